@@ -36,9 +36,14 @@ async fn hosts_get_other_addresses_one_after_the_other_and_everything_follows() 
         bed.start_daemon(number)?;
         is_at_home(&bed, number).await?;
         bed.wait_healthy("app", LATER).await?;
-        let connection = bed.connection("app").await?;
-        let strings = serde_json::to_string(&connection)?;
-        ensure!(strings.contains(&elsewhere(number)) && !strings.contains(&old), "{old} is still named: {strings}");
+        // The strings name an address only when the cluster's certificate does, which is renewed after the address is recorded.
+        let named = async || {
+            let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
+            let hosts = &connection.read_write.hosts;
+            if hosts.contains(&elsewhere(number)) { Ok(connection) } else { Err(format!("{hosts:?}")) }
+        };
+        let strings = serde_json::to_string(&bed.wait_for("the strings name the new address", SOON, named).await?)?;
+        ensure!(!strings.contains(&old), "{old} is still named: {strings}");
         // Through this node's gateway alone, under the certificate that members and gateways share.
         let through_it = async || {
             let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
