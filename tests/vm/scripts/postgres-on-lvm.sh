@@ -12,7 +12,8 @@ start_daemon() {
     bash -c "echo \$\$ >$processes/cgroup.procs; exec pgstead node run" >>/var/log/pgstead.log 2>&1 &
 }
 kill_everything() { kill_group "$processes"; }
-sql() { pgstead psql app -- -At -c "$1"; }
+# The connection string allows a login 10 s, and an emulated processor may need more. The statement may run twice.
+sql() { within 120 pgstead psql "${2:-app}" -- -At -c "$1" >&2 && cat /tmp/said; }
 
 ! pgstead pool create nvme --device /dev/vdc </dev/null >/tmp/said 2>&1 || fail "it did not ask"
 grep -q "give --yes if you are sure" /tmp/said || fail "$(cat /tmp/said)"
@@ -35,8 +36,8 @@ pgstead init
 start_daemon
 within 60 pgstead status
 say "the node runs"
-timeout 120 pgstead cluster create app --members 1 || fail "the cluster does not come to be"
-within 60 pgstead psql app -- -At -c "CREATE TABLE t AS SELECT generate_series(1, 1000) AS id"
+timeout 300 pgstead cluster create app --members 1 || fail "the cluster does not come to be"
+within 180 pgstead psql app -- -At -c "CREATE TABLE t AS SELECT generate_series(1, 1000) AS id"
 say "the cluster takes clients"
 findmnt -n -o SOURCE,FSTYPE,OPTIONS --target "$(ls -d /var/lib/pgstead/volumes/nvme/*/data)"
 lvs --noheadings -o lv_name,lv_size,data_percent nvme
@@ -71,16 +72,16 @@ within 60 bash -c '[ "$(lvs --noheadings -o lv_name nvme | grep -c snap-)" = 2 ]
 say "a snapshot is kept, one whose time is over is not, and one is taken by itself"
 
 begun=$(date +%s%N)
-timeout 120 pgstead cluster fork app twin || fail "there is no fork"
+timeout 300 pgstead cluster fork app twin || fail "there is no fork"
 say "a fork takes $((($(date +%s%N) - begun) / 1000000)) ms"
-in_twin() { pgstead psql twin -- -At -c "$1"; }
+in_twin() { sql "$1" twin; }
 [ "$(in_twin "SELECT count(*) FROM t")" = 1000 ] || fail "the fork lacks rows"
 in_twin "DELETE FROM t" >/dev/null
 [ "$(sql "SELECT count(*) FROM t")" = 1000 ] || fail "the source lost what its fork has deleted"
 within 20 bash -c '[ "$(pgstead snapshot list | grep -c " fork ")" = 0 ]'
 kept=$(pgstead snapshot list --cluster app | grep ' kept' | cut -d' ' -f1)
-timeout 120 pgstead cluster fork app old --snapshot "$kept" || fail "there is no fork of a snapshot"
-[ "$(pgstead psql old -- -At -c "SELECT count(*) FROM t")" = 1000 ] || fail "the fork of a snapshot lacks rows"
+timeout 300 pgstead cluster fork app old --snapshot "$kept" || fail "there is no fork of a snapshot"
+[ "$(sql "SELECT count(*) FROM t" old)" = 1000 ] || fail "the fork of a snapshot lacks rows"
 for fork in twin old; do
     timeout 60 pgstead cluster delete "$fork" --now --yes || fail "$fork is not deleted"
 done
@@ -90,7 +91,7 @@ say "a fork has the source's rows, and neither sees what the other writes"
 say "every process dies"
 kill_everything
 start_daemon
-within 60 pgstead psql app -- -At -c "INSERT INTO t VALUES (1001)"
+within 180 pgstead psql app -- -At -c "INSERT INTO t VALUES (1001)"
 [ "$(sql "SELECT count(*) FROM t")" = 1001 ] || fail "rows are missing"
 
 say "and the host begins anew"
@@ -98,7 +99,7 @@ kill_everything
 umount /var/lib/pgstead/volumes/nvme/*
 vgchange -q -an nvme
 start_daemon
-within 60 pgstead psql app -- -At -c "INSERT INTO t VALUES (1002)"
+within 180 pgstead psql app -- -At -c "INSERT INTO t VALUES (1002)"
 [ "$(sql "SELECT count(*) FROM t")" = 1002 ] || fail "rows are missing"
 [ "$(volumes)" = "$volume" ] || fail "it is another volume"
 say "no row is lost, on the same volume"
