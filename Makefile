@@ -23,7 +23,7 @@ build: ## Build target/debug/pgstead
 	cargo build $(LOCKED) -p pgstead
 
 .PHONY: demo
-demo: ## Three nodes on this machine, and the loss of the leader's: shown live
+demo: ## Three nodes on this machine, the loss of the leader's, and a dropped table: shown live
 	@scripts/setup.sh build postgres
 	@cargo build $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin demo
 	@target/debug/demo
@@ -128,4 +128,11 @@ bench-volumes: ## Measure snapshots, forks and thin volumes beside plain disks a
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-vm --bin pgstead --bin bench-volumes
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),5,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/release/bench-volumes
 
-# Measurements: `bench`.
+# The size of the database of `bench-backup`. It needs five times as much disk space.
+GIGABYTES ?= 2
+
+.PHONY: bench-backup
+bench-backup: ## Measure backups and restores beside pgBackRest and pg_basebackup, as root
+	@scripts/setup.sh build postgres pgbackrest
+	cargo build --release $(LOCKED) -p pgstead
+	scripts/bench-backup.py target/release/pgstead $(GIGABYTES) $(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS))

@@ -4,9 +4,11 @@
 # Usage: scripts/setup.sh [build] [postgres] [test] [vm] [verify]     (all of them when none is named)
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
-#   test       what the tests use besides: a Postgres client that is not ours, ip, nft and mkfs.xfs, and a newer Postgres in target/
+#   test       what the tests use besides: a Postgres client that is not ours, ip, nft and mkfs.xfs, and in target/ a newer Postgres
+#              and an S3 server
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
 #   verify     rustfmt, clippy and cargo-deny
+#   pgbackrest the program that backups are measured beside; only when it is named
 # Quick and silent but for one line when nothing is missing. Works on Debian and its kin; elsewhere it names what to install.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -33,6 +35,7 @@ packages=() # Debian packages.
 rust=()     # Any of: toolchain, components.
 deny=no
 newer=no # Postgres, unpacked under target/.
+s3=no    # Python packages, under target/.
 vm=no    # A kernel and a root for it, under target/.
 
 # What is missing. ----------------------------------------------------------------------------------------------------
@@ -83,6 +86,8 @@ check_test() {
     has mkfs.xfs || [ -x /usr/sbin/mkfs.xfs ] || packages+=(xfsprogs)
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || packages+=(python3-psycopg2)
     scripts/newer-postgres.sh --have || newer=yes
+    /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
+    cmp -s tests/cluster/requirements.txt target/python/requirements.txt || s3=yes
 }
 
 check_vm() {
@@ -102,17 +107,19 @@ check_verify() {
 for part in "${parts[@]}"; do
     case "$part" in
     build | postgres | test | vm | verify) "check_$part" ;;
-    *) fail "there is no part $part; expected build, postgres, test, vm or verify" ;;
+    pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
+    *) fail "there is no part $part; expected build, postgres, test, vm, verify or pgbackrest" ;;
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ ${#rust[@]} -eq 0 ] && [ "$deny$newer$vm" = nonono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ ${#rust[@]} -eq 0 ] && [ "$deny$newer$vm$s3" = nononono ]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
 [ ${#packages[@]} -eq 0 ] || say "will install the Debian packages: ${packages[*]}"
 [[ " ${rust[*]-} " != *" toolchain "* ]] || say "will install Rust $rust_wanted with rustup, for this user"
 [[ " ${rust[*]-} " != *" components "* ]] || say "will install rustfmt and clippy with rustup, for this user"
+[ "$s3" = no ] || say "will install the Python packages of tests/cluster/requirements.txt into target/python"
 [ "$deny" = no ] || say "will build cargo-deny $deny_wanted into target/tools (a minute or two, once)"
 
 # Installing it. ------------------------------------------------------------------------------------------------------
@@ -173,6 +180,13 @@ install_components() {
     rustup component add rustfmt clippy
 }
 
+install_s3() {
+    /usr/bin/python3 -m venv --clear target/python
+    target/python/bin/python -m pip install --quiet --requirement tests/cluster/requirements.txt ||
+        fail "pip could not install tests/cluster/requirements.txt; see above"
+    cp tests/cluster/requirements.txt target/python/
+}
+
 install_deny() {
     # Unoptimised: built in half the time, and it checks our tree in three seconds all the same.
     cargo install --quiet --locked --debug --config profile.dev.debug=false --root target/tools \
@@ -184,6 +198,7 @@ install_deny() {
 [ ${#packages[@]} -eq 0 ] || install_packages
 for what in "${rust[@]}"; do "install_$what"; done
 [ "$deny" = no ] || install_deny
+[ "$s3" = no ] || install_s3
 # It says itself what it fetches.
 [ "$newer" = no ] || scripts/newer-postgres.sh
 [ "$vm" = no ] || scripts/vm-root.sh

@@ -89,3 +89,18 @@ groups:
         annotations:
           summary: "There are findings about cluster {{ $labels.cluster }}."
           description: "`pgstead cluster show {{ $labels.cluster }}` lists them. Some only inform."
+
+      - alert: PgsteadBackupsBehind
+        expr: time() - max by (cluster, repository) (pgstead_backup_restorable_until_timestamp_seconds) > 60
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Repository {{ $labels.repository }} cannot restore the last minutes of cluster {{ $labels.cluster }}."
+
+      - alert: PgsteadRestoreDrillFailed
+        expr: max by (cluster, repository) (pgstead_backup_drill_failed) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The last restore drill of cluster {{ $labels.cluster }} from repository {{ $labels.repository }} has failed."

@@ -48,7 +48,7 @@ pub(crate) fn next(scene: &Scene<'_>) -> Next {
     }
 }
 
-/// A new cluster's first member makes the database; nobody does once the record knows a system identifier.
+/// A new cluster's first member makes the database, empty or from a backup; nobody does once the record knows a system identifier.
 fn make(scene: &Scene<'_>) -> Next {
     if scene.cluster.begins() {
         return Next::act(Action::InitDatabase { incarnation: scene.member.current() });
@@ -89,7 +89,7 @@ fn promote(scene: &Scene<'_>, config: &EpochConfig, standby: &StandbySeen) -> Ne
         timeline: config.timeline,
         sync_set: config.loaded().clone(),
         // Nobody copies a fork before its passwords are its own, which the next step sees to.
-        admitted: if scene.cluster.forked.is_some() { BTreeSet::new() } else { admitted(scene) },
+        admitted: if scene.cluster.has_source() { BTreeSet::new() } else { admitted(scene) },
     })
 }
 

@@ -1,7 +1,9 @@
 //! What the API needs of the node it runs on. The daemon implements it; the tests have a fake.
 
+use crate::backups::BackupService;
 use async_trait::async_trait;
 use bytes::Bytes;
+use pgstead_types::backups::ArchiveSeen;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::placement::{Judged, Judgement};
 use pgstead_types::record::{ForcedLoss, NodeService, Record, Refusal};
@@ -119,6 +121,9 @@ pub trait Backend: Send + Sync + 'static {
     ) -> Result<SnapshotSeen, Rejected>;
     async fn remove_snapshot(&self, node: NodeId, snapshot: SnapshotId) -> Result<(), Rejected>;
 
+    /// Repositories, backups and restores.
+    fn backups(&self) -> Result<&dyn BackupService, Rejected>;
+
     /// Sends a request as it is to another node's API and brings back its answer. The bearer token travels along and is
     /// checked again there. `Rejected::Unreachable` when nothing was sent, `Rejected::Unknown` when it may have been.
     async fn forward(&self, to: NodeId, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, Rejected>;
@@ -147,6 +152,8 @@ pub struct Observations {
     pub findings: Vec<Finding>,
     /// Of the nodes that have looked at theirs.
     pub storage: BTreeMap<NodeId, StorageSeen>,
+    /// From the nodes of the present leaders.
+    pub archives: Vec<ArchiveSeen>,
 }
 
 /// A node as the controller sees it.

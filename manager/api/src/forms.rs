@@ -2,6 +2,7 @@
 //! its form. Whether a value fits the others and the present state, the description's words say.
 
 use crate::page::LIMIT_MAX;
+use pgstead_types::backups::REPOSITORIES_MAX;
 use pgstead_types::objects::OBJECTS_MAX;
 use pgstead_types::placement::REGIONS_MAX;
 use pgstead_types::spec::MEMBERS_MAX;
@@ -59,6 +60,8 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         (_, "connection_limit") => Form::Number(0, usize::from(u16::MAX)),
         ("PasswordBody", "present") => Form::Length(1, 1000),
         (_, "name" | "keep_as" | "storage_class") => Form::Text(NAME.into()),
+        (_, "repositories") => Form::Each(NAME.into(), REPOSITORIES_MAX),
+        (_, "recovery_window") => Form::Text("[1-9][0-9]{0,3}[mhdw]".into()),
         (_, "regions") => Form::Each(NAME.into(), REGIONS_MAX),
         (_, "members" | "zones_min") => Form::Number(1, members),
         (_, "sync_replicas") => Form::Number(0, members - 1),

@@ -4,6 +4,7 @@
 //! has a file per resource; `forward` takes a request to the node that can answer it.
 
 pub mod backend;
+pub mod backups;
 pub mod client;
 
 mod extract;

@@ -30,6 +30,8 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::placement::routes())
         .merge(routes::volumes::routes())
         .merge(routes::snapshots::routes())
+        .merge(routes::repositories::routes())
+        .merge(routes::backups::routes())
 }
 
 /// Routes that every node answers from its copy of the record.

@@ -1,11 +1,13 @@
 //! Everything that can be typed. The texts are the manual.
 
+mod backups;
 mod cluster;
 mod connection;
 mod io_limits;
 mod objects;
 mod placement;
 
+pub use backups::{BackupCommands, BackupPolicyArgs, LocationArgs, RepositoryCommands, RestoreArgs, TargetArgs};
 pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, RollbackArgs, SwitchoverArgs, UpdateArgs};
 pub use connection::ConnectionArgs;
 pub use io_limits::IoLimitArgs;
@@ -64,6 +66,9 @@ pub enum Commands {
     /// Take, show and remove snapshots of members' volumes
     #[command(subcommand)]
     Snapshot(SnapshotCommands),
+    /// Add, show and check the places that hold backups
+    #[command(subcommand)]
+    Repository(RepositoryCommands),
     /// Show where members go, and why not elsewhere
     #[command(subcommand)]
     Placement(PlacementCommands),

@@ -9,11 +9,12 @@ mod exit;
 mod plain;
 mod render;
 mod screen;
+mod secret_file;
 mod spec;
 mod spec_file;
 mod wait;
 
-pub use args::{Commands, GlobalArgs, NodeCommands, Output};
+pub use args::{BackupCommands, Commands, GlobalArgs, LocationArgs, NodeCommands, Output, TargetArgs};
 pub use exit::{EXIT_CODES, Exit, Failure};
 
 use pgstead_api::client::{Client, Profile};
@@ -22,12 +23,22 @@ use std::process::ExitCode;
 
 /// Does one command and answers with its exit code. Makes a runtime of its own, so call it outside of any.
 pub fn run(command: &Commands, global: &GlobalArgs) -> ExitCode {
+    if let Commands::Repository(args::RepositoryCommands::NewKey) = command {
+        // It needs no deployment.
+        let printed = Screen::with_real(global.output, commands::repository::print_new_key);
+        return printed.map_or_else(|failure| failure.report(global.output), |()| ExitCode::SUCCESS);
+    }
     enter(global, async |client, screen| commands::run(command, client, screen).await)
 }
 
 /// The same for the commands under `node` that ask the API.
 pub fn run_node(command: &NodeCommands, global: &GlobalArgs) -> ExitCode {
     enter(global, async |client, screen| commands::node::run(command, client, screen).await)
+}
+
+/// The same for the commands under `backup` that ask the API.
+pub fn run_backup(command: &BackupCommands, global: &GlobalArgs) -> ExitCode {
+    enter(global, async |client, screen| commands::backup::run(command, client, screen).await)
 }
 
 fn enter(global: &GlobalArgs, work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -> Result<(), Failure>) -> ExitCode {

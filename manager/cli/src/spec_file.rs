@@ -103,7 +103,7 @@ fn form(path: &Path, text: &str) -> Result<Form, String> {
 }
 
 /// UTF-8, or UTF-16 as Windows' shells and editors write it; with a byte-order mark or without, and lines that end as they do there.
-fn decode(bytes: &[u8]) -> Option<String> {
+pub fn decode(bytes: &[u8]) -> Option<String> {
     let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();
         let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();

@@ -7,8 +7,8 @@ use crate::screen::Screen;
 use indicatif::{ProgressBar, ProgressStyle};
 use pgstead_api::Code;
 use pgstead_api::client::{Client, ClientError};
-use pgstead_api::view::{NodeServiceView, NodeView, OperationStateView, OperationView};
-use pgstead_types::{OperationId, Tick};
+use pgstead_api::view::{ArchiveView, JobView, NodeServiceView, NodeView, OperationStateView, OperationView};
+use pgstead_types::{BackupId, OperationId, Tick};
 use std::time::Duration;
 
 /// Progress is looked at so often: a person sees it move, and a hundred waiters cost the controller nothing.
@@ -126,6 +126,37 @@ async fn watch_copies(client: &Client, cluster: &str, progress: &mut Progress<'_
             progress.say(&format!("{member}: {}", finding.message))?;
         }
     }
+}
+
+/// The end of a backup or a verification. `ask` begins it without an id, and follows it with one.
+pub async fn for_job(
+    ask: impl AsyncFn(Option<BackupId>) -> Result<JobView, ClientError>,
+    screen: &mut Screen<'_>,
+) -> Result<(BackupId, ArchiveView), Failure> {
+    let mut progress = Progress::begin(screen);
+    let follow = async {
+        let (mut job, mut heard) = (ask(None).await?, Tick::now());
+        loop {
+            if let Some(result) = job.result {
+                return Ok((job.id, result));
+            }
+            progress.say(&job.progress)?;
+            match ask(Some(job.id)).await {
+                Err(error) if is_passing(&error) && Tick::now().since(heard) < SILENCE_MAX => {
+                    tokio::time::sleep(LOOK_EVERY).await
+                }
+                answer => (job, heard) = (answer?, Tick::now()),
+            }
+        }
+    };
+    let ended = tokio::select! {
+        ended = follow => ended,
+        Ok(()) = tokio::signal::ctrl_c() => {
+            Err(Failure::new(Exit::Interrupted, "interrupted; the work goes on, and `pgstead backup list` shows its result"))
+        }
+    };
+    progress.end();
+    ended
 }
 
 /// The node when it has no members any more.

@@ -24,6 +24,8 @@ pub enum Who<'a> {
     New,
     /// Of a fork: the first one where its data is, others rather on these nodes, which have data that they can begin with.
     Fork { of: ClusterId, first: NodeId, major: u16, beside: &'a BTreeSet<NodeId> },
+    /// Of a cluster that begins with a backup of that one.
+    Restore { of: ClusterId, major: u16 },
     /// So many more members of one that runs.
     More { cluster: &'a ClusterRecord, count: usize },
     /// One that takes the place of a member: on that node, or on the best one.
@@ -35,20 +37,20 @@ pub enum Who<'a> {
 impl<'a> Who<'a> {
     fn cluster(&self) -> Option<&'a ClusterRecord> {
         match self {
-            Self::New | Self::Fork { .. } => None,
+            Self::New | Self::Restore { .. } | Self::Fork { .. } => None,
             Self::More { cluster, .. } | Self::Instead { cluster, .. } | Self::Again { cluster, .. } => Some(cluster),
         }
     }
     /// Whose databases they are to have.
     fn databases_of(&self) -> Option<ClusterId> {
         match self {
-            Self::Fork { of, .. } => Some(*of),
+            Self::Fork { of, .. } | Self::Restore { of, .. } => Some(*of),
             _ => self.cluster().map(|cluster| cluster.id),
         }
     }
     fn count(&self, spec: &ClusterSpec) -> usize {
         match self {
-            Self::New | Self::Fork { .. } => usize::from(spec.members),
+            Self::New | Self::Restore { .. } | Self::Fork { .. } => usize::from(spec.members),
             Self::More { count, .. } => *count,
             Self::Instead { .. } | Self::Again { .. } => 1,
         }
@@ -56,7 +58,7 @@ impl<'a> Who<'a> {
     /// The one that is not counted where it is.
     fn goes(&self) -> Option<MemberId> {
         match self {
-            Self::New | Self::Fork { .. } | Self::More { .. } => None,
+            Self::New | Self::Restore { .. } | Self::Fork { .. } | Self::More { .. } => None,
             Self::Instead { member, .. } | Self::Again { member, .. } => Some(*member),
         }
     }
@@ -65,7 +67,7 @@ impl<'a> Who<'a> {
         match self {
             Self::Fork { first, .. } => Some(*first),
             Self::Instead { to, .. } => *to,
-            Self::New | Self::More { .. } | Self::Again { .. } => None,
+            Self::New | Self::Restore { .. } | Self::More { .. } | Self::Again { .. } => None,
         }
     }
 }
@@ -93,7 +95,9 @@ pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, who: Who<'_>) -
     let wanted = who.count(spec);
     let world = match who {
         Who::New => newest_common(record, facts, spec, wanted),
-        Who::Fork { major, .. } => World::new(record, facts, spec, who, Some(major)).filled(wanted),
+        Who::Fork { major, .. } | Who::Restore { major, .. } => {
+            World::new(record, facts, spec, who, Some(major)).filled(wanted)
+        }
         Who::More { cluster, .. } | Who::Instead { cluster, .. } | Who::Again { cluster, .. } => {
             World::new(record, facts, spec, who, Some(cluster.postgres_major)).filled(wanted)
         }

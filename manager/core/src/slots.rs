@@ -2,6 +2,7 @@
 //! that, and what people have made is theirs to drop.
 
 use crate::observed::{Observed, Policy};
+use pgstead_types::backups::SLOT_PREFIX;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::slots::{SlotKind, SlotSeen, SlotsSeen, can_copy_slots};
 use pgstead_types::{Bytes, Finding, MemberId, OperationId};
@@ -340,6 +341,10 @@ fn near(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Option<Fi
         Some(member) => {
             (format!("the slot of {}", member.name), format!("{0} is copied anew; bring {0} back", member.name))
         }
+        None if slot.name.starts_with(SLOT_PREFIX) => (
+            "the slot of a backup repository".to_string(),
+            "the backups get a gap; bring the repository back".to_string(),
+        ),
         None => (
             described(slot),
             "its consumer must begin anew; have the consumer go on, or drop the slot if nobody needs it".to_string(),
@@ -363,6 +368,9 @@ fn lost(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Finding {
             "the slot of {} has lost log that it needs: it is made anew, and {0} is copied anew if it lacks that log.{budget}",
             member.name
         ),
+        None if slot.name.starts_with(SLOT_PREFIX) => {
+            format!("the slot of a backup repository has lost WAL; it is created again automatically.{budget}")
+        }
         None => format!(
             "{} has lost log or rows that it needs and cannot be used any more: its consumer must make a new slot and copy what it \
              follows; then drop this one.{budget}",

@@ -1,5 +1,7 @@
 //! What the API needs of this node: the record, the controller's view, and every change as one proposal.
 
+use crate::backup_requests::drills::Drills;
+use crate::backups::{Backups, status};
 use crate::controller::ControllerHandle;
 use crate::forking::{Becomes, Forks};
 use crate::instances::Instances;
@@ -18,13 +20,14 @@ use pgstead_api::backend::{
     Observations, PasswordAsked, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, SnapshotOf,
     SwitchoverAsked, SwitchoverChecked,
 };
+use pgstead_api::backups::BackupService;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
 use pgstead_core::{Connection, Policy, Who, place};
 use pgstead_types::memory::MemorySize;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{
-    ClusterChange, ClusterPorts, ClusterRecord, ClusterSecrets, Command, Deleted, MemberRecord, NewCluster, NodeRecord,
-    NodeService, Record, Refusal, RolePasswords, SETTINGS_CHANGE, Standing,
+    BACKUPS, ClusterChange, ClusterPorts, ClusterRecord, ClusterSecrets, Command, Deleted, MemberRecord, NewCluster,
+    NodeRecord, NodeService, Record, Refusal, RolePasswords, SETTINGS_CHANGE, Standing,
 };
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
@@ -55,6 +58,8 @@ pub struct NodeBackend {
     pub draining: Draining,
     pub places: Places,
     pub forks: Forks,
+    pub backups: Backups,
+    pub drills: Drills,
     /// Of this node's own Postgres.
     pub settings: SettingsCheck,
     pub presence: Presence,
@@ -120,6 +125,11 @@ impl NodeBackend {
         }
     }
 
+    fn check_backups(&self, spec: &ClusterSpec) -> Result<(), Rejected> {
+        self.consensus.record().check_repositories(spec)?;
+        if spec.names_backups() { self.check_known(BACKUPS, "a cluster with backups") } else { Ok(()) }
+    }
+
     pub(crate) fn cluster(&self, id: ClusterId) -> Result<ClusterRecord, Rejected> {
         let record = self.consensus.record();
         record.clusters.get(&id).cloned().ok_or(Rejected::NotFound { what: "cluster", id: id.to_string() })
@@ -171,6 +181,7 @@ impl NodeBackend {
 
     pub(crate) fn new_cluster(&self, spec: ClusterSpec, who: Who<'_>) -> Result<NewCluster, Rejected> {
         spec.check()?;
+        self.check_backups(&spec)?;
         let record = self.consensus.record();
         if record.cluster_named(&spec.name).is_some() {
             return Err(Rejected::Refused(Refusal::Exists { what: "cluster".into(), name: spec.name.clone() }));
@@ -310,6 +321,8 @@ impl Backend for NodeBackend {
         }
         observations.findings.extend(self.draining.findings(&record));
         observations.findings.extend(self.places.findings(&record));
+        observations.findings.extend(self.drills.findings(&record));
+        observations.archives = status::reported(&record, &view.observed, now);
         Some(observations)
     }
 
@@ -353,6 +366,7 @@ impl Backend for NodeBackend {
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
         let operation = OperationId::from_uuid(Uuid::now_v7());
+        self.send_last_wal(cluster).await;
         let change = match keep {
             Some(keep) => {
                 let removal = OperationId::from_uuid(Uuid::now_v7());
@@ -378,6 +392,7 @@ impl Backend for NodeBackend {
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
         let operation = OperationId::from_uuid(Uuid::now_v7());
+        self.check_backups(&spec)?;
         let restart = self.checked_settings(&self.cluster(cluster)?, &spec, restart).await?;
         let added = self.placed_more(cluster, &spec).await?;
         let same_members = spec.members == self.cluster(cluster)?.spec.members && added.is_empty();
@@ -414,6 +429,7 @@ impl Backend for NodeBackend {
     async fn check_update(&self, cluster: ClusterId, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
         let held = self.cluster(cluster)?;
         self.check_extensions(&held, spec)?;
+        self.check_backups(spec)?;
         self.settings_at_start(&held, spec).await
     }
 
@@ -561,6 +577,10 @@ impl Backend for NodeBackend {
             PeerError::Connect { .. } => Rejected::Unreachable { node: to, why: error.to_string() },
             PeerError::Timeout(_) | PeerError::Broken(_) => Rejected::Unknown { why: error.to_string() },
         })
+    }
+
+    fn backups(&self) -> Result<&dyn BackupService, Rejected> {
+        Ok(self)
     }
 
     fn metrics(&self) -> String {

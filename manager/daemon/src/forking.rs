@@ -82,9 +82,9 @@ impl NodeBackend {
             ForkOf::Snapshot(node, _) => *node,
         };
         let (spec, secrets) = match becomes {
-            Becomes::Itself => (fork_spec(&held.spec, &asked), None),
+            Becomes::Itself => (fork_spec(&held.spec, &asked.name, asked.members), None),
             // Clients are to find it as they left the other one.
-            Becomes::Source { .. } => (taker_spec(&held.spec, &asked), Some(held.secrets.clone())),
+            Becomes::Source { .. } => (taker_spec(&held.spec, &asked.name), Some(held.secrets.clone())),
         };
         let of_now = matches!(asked.of, ForkOf::Member(_));
         // An older state has no standbys with as much of it, and a standby may have less than the others.
@@ -251,16 +251,17 @@ fn creation_of(record: &Record, cluster: ClusterId, name: &str) -> Option<Accept
     record.operations.values().find(creates).map(|held| Accepted { operation: held.id, cluster })
 }
 
-/// What the source asks for, but for what is a fork's own: by default it has one member, and takes no snapshots by itself.
-fn fork_spec(source: &ClusterSpec, asked: &ForkAsked) -> ClusterSpec {
+/// What the source asks for, but for what is a fork's own: by default it has one member, and takes no snapshots and no backups.
+pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> ClusterSpec {
     let mut settings = source.settings.clone();
     // A fork has none of them, until somebody gives it some.
     settings.retain(|name, _| !name.eq_ignore_ascii_case("max_logical_replication_workers"));
     ClusterSpec {
-        name: asked.name.clone(),
-        members: asked.members,
-        sync_replicas: source.sync_replicas.filter(|_| asked.members == source.members),
-        zones_min: source.zones_min.filter(|zones| *zones <= asked.members),
+        name: name.to_string(),
+        members,
+        repositories: BTreeSet::new(),
+        sync_replicas: source.sync_replicas.filter(|_| members == source.members),
+        zones_min: source.zones_min.filter(|zones| *zones <= members),
         snapshots: SnapshotSchedule::Off,
         settings,
         ..source.clone()
@@ -268,9 +269,9 @@ fn fork_spec(source: &ClusterSpec, asked: &ForkAsked) -> ClusterSpec {
 }
 
 /// All that the source asks for, but for workers of subscriptions. Its schedule of snapshots comes with its place.
-fn taker_spec(source: &ClusterSpec, asked: &ForkAsked) -> ClusterSpec {
+pub(crate) fn taker_spec(source: &ClusterSpec, name: &str) -> ClusterSpec {
     let mut settings = source.settings.clone();
     // Its subscriptions would take changes before they are disabled.
     settings.retain(|name, _| !name.eq_ignore_ascii_case("max_logical_replication_workers"));
-    ClusterSpec { name: asked.name.clone(), snapshots: SnapshotSchedule::Off, settings, ..source.clone() }
+    ClusterSpec { name: name.to_string(), snapshots: SnapshotSchedule::Off, settings, ..source.clone() }
 }

@@ -1,6 +1,7 @@
 //! The nodes' own routes, for connections that showed a node's certificate: Raft's messages and reports.
 
 use crate::address;
+use crate::backups::{self, Backups, calls};
 use crate::controller::{Arrived, ControllerHandle};
 use crate::granting::{self, GRANT_TIME_MAX};
 use crate::instances::Instances;
@@ -44,6 +45,7 @@ pub struct Internal {
     pub peers: Peers,
     pub presence: Presence,
     pub settings: SettingsCheck,
+    pub backups: Backups,
 }
 
 pub fn router(internal: Internal) -> Router {
@@ -60,6 +62,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/snapshots", post(snapshot))
         .route("/internal/snapshots/{snapshot}/remove", post(remove_snapshot))
         .route("/internal/settings", post(check_settings))
+        .route(calls::PATH, post(backup_call))
         .route_layer(axum::middleware::from_fn_with_state(internal.consensus.clone(), nodes_only))
         .with_state(internal)
 }
@@ -226,6 +229,13 @@ async fn check_settings(State(internal): State<Internal>, Json(asked): Json<Sett
         Ok(answer) => Json(answer).into_response(),
         Err(why) => (StatusCode::CONFLICT, why).into_response(),
     }
+}
+
+async fn backup_call(State(internal): State<Internal>, Json(call): Json<calls::Call>) -> Response {
+    backups::serve(&internal.backups, call)
+        .await
+        .map_err(|why| (StatusCode::CONFLICT, format!("{why:#}")))
+        .into_response()
 }
 
 async fn remove_snapshot(State(internal): State<Internal>, Path(snapshot): Path<SnapshotId>) -> Response {

@@ -2,10 +2,13 @@
 
 mod address;
 mod backend;
+mod backup_requests;
+mod backups;
 mod certificates;
 mod command;
 mod config;
 mod controller;
+mod fetch_backup;
 mod files;
 mod forking;
 mod founding;
@@ -75,6 +78,9 @@ enum Top {
     /// Make pools of this host's disks
     #[command(subcommand)]
     Pool(make_pool::PoolCommand),
+    /// Take, list, verify and try backups
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Parent of one Postgres; started by the daemon
     #[command(hide = true)]
     Guard(GuardArgs),
@@ -101,6 +107,14 @@ enum NodeCommand {
     RecoverQuorum(recover::RecoverArgs),
     #[command(flatten)]
     Operator(pgstead_cli::NodeCommands),
+}
+
+#[derive(Subcommand)]
+enum BackupCommand {
+    #[command(flatten)]
+    Operator(pgstead_cli::BackupCommands),
+    /// Write a backup and its WAL into a folder that plain Postgres starts from. It needs no deployment
+    Fetch(fetch_backup::FetchArgs),
 }
 
 #[derive(Args)]
@@ -144,6 +158,8 @@ fn main() -> ExitCode {
         Top::Gateway(args) => return gateway(args),
         Top::Operator(command) => return pgstead_cli::run(&command, &cli.global),
         Top::Node(NodeCommand::Operator(command)) => return pgstead_cli::run_node(&command, &cli.global),
+        Top::Backup(BackupCommand::Operator(command)) => return pgstead_cli::run_backup(&command, &cli.global),
+        Top::Backup(BackupCommand::Fetch(args)) => fetch_backup::run(&args),
         Top::Init(args) => init(&args),
         Top::Pool(command) => make_pool::run(command),
         Top::Node(NodeCommand::Run(args)) => run_node(&args),
@@ -240,6 +256,7 @@ fn run_node(args: &ConfigArgs) -> anyhow::Result<()> {
 /// INFO and above for our own crates unless `PGSTEAD_LOG` says otherwise, as plain text. openraft warns of each
 /// heartbeat that a node does not answer; `presence` says once that it is gone.
 fn log_to_stderr() {
-    let filter = EnvFilter::try_from_env("PGSTEAD_LOG").unwrap_or_else(|_| EnvFilter::new("info,openraft=error"));
+    let filter = EnvFilter::try_from_env("PGSTEAD_LOG")
+        .unwrap_or_else(|_| EnvFilter::new("info,openraft=error,object_store=warn"));
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false).init();
 }

@@ -4,7 +4,8 @@
 use crate::controller::View;
 use pgstead_consensus::Leadership;
 use pgstead_core::Connection;
-use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::backups::ArchiveSeen;
+use pgstead_types::record::{ClusterRecord, Drilled, Record};
 use pgstead_types::report::{MemberReport, PostgresSeen};
 use pgstead_types::storage::PoolState;
 use pgstead_types::{NodeId, Tick};
@@ -12,6 +13,33 @@ use std::fmt::Write;
 
 /// Labels and a value for each line of a family.
 type Series = Vec<(String, f64)>;
+
+type OfArchive = fn(&ArchiveSeen, Option<&Drilled>) -> Option<f64>;
+
+/// For each cluster and repository.
+const BACKUPS: [(&str, &str, OfArchive); 7] = [
+    ("pgstead_backup_wal_age_seconds", "Time since the repository last had all WAL.", |seen, _| {
+        Some(seen.wal_age_ms as f64 / 1e3)
+    }),
+    ("pgstead_backup_last_timestamp_seconds", "End of the newest backup; 0 without one.", |seen, _| {
+        Some(seen.last_backup.unwrap_or_default().0 as f64 / 1e6)
+    }),
+    ("pgstead_backup_restorable_from_timestamp_seconds", "Beginning of the newest restorable range.", |seen, _| {
+        Some(seen.restorable?.from.0 as f64 / 1e6)
+    }),
+    ("pgstead_backup_restorable_until_timestamp_seconds", "End of that range; 0 without one.", |seen, _| {
+        Some(seen.restorable.map_or(0, |range| range.until.0) as f64 / 1e6)
+    }),
+    ("pgstead_backup_proven_timestamp_seconds", "When a restore drill last succeeded.", |_, drilled| {
+        Some(drilled?.proven?.at.0 as f64 / 1e3)
+    }),
+    ("pgstead_backup_restore_seconds", "How long the restore of that drill took.", |_, drilled| {
+        Some(drilled?.proven?.took_ms as f64 / 1e3)
+    }),
+    ("pgstead_backup_drill_failed", "Whether the last restore drill failed.", |_, drilled| {
+        Some(drilled?.failure.is_some().into())
+    }),
+];
 
 /// One line per series, families together, as the format wants.
 pub fn render(
@@ -46,7 +74,8 @@ pub fn render(
     );
     family("pgstead_raft_term", "Raft's term.", vec![(here.clone(), raft.term as f64)]);
     family("pgstead_record_revision", "Revision of the record here.", vec![(here, record.revision as f64)]);
-    let clusters = || record.clusters.values();
+    // The cluster of a drill never has a leader, which must not raise an alert.
+    let clusters = || record.clusters.values().filter(|cluster| !cluster.is_drill());
     let label = |cluster: &ClusterRecord| format!("cluster=\"{}\"", cluster.spec.name);
     family("pgstead_cluster_epoch", "The cluster's epoch.", clusters().map(|c| (label(c), c.epoch.0 as f64)).collect());
     family(
@@ -75,6 +104,15 @@ pub fn render(
     family("pgstead_pool_full", "Whether the pool is too full, or not well enough, for new volumes.", full);
     let findings = clusters().map(|c| (label(c), view.findings.get(&c.id).map_or(0, Vec::len) as f64)).collect();
     family("pgstead_cluster_findings", "Findings about the cluster.", findings);
+    let archives = crate::backups::status::reported(record, &view.observed, now);
+    for (name, help, value) in BACKUPS {
+        let line = |seen: &ArchiveSeen| {
+            let labels = format!("{},repository=\"{}\"", label(record.clusters.get(&seen.cluster)?), seen.repository);
+            Some((labels, value(seen, record.drilled(seen.cluster, &seen.repository))?))
+        };
+        family(name, help, archives.iter().filter_map(line).collect());
+    }
+
     let mut streaming = Vec::new();
     let mut lag = Vec::new();
     let (mut lease, mut refusing) = (Vec::new(), Vec::new());

@@ -3,6 +3,9 @@
 
 use crate::address::Address;
 use crate::backend::NodeBackend;
+use crate::backup_requests::drills::Drills;
+use crate::backups::calls::Nodes;
+use crate::backups::{self, Backups};
 use crate::config::{NodeConfig, Pool, PoolConfig, user_named};
 use crate::controller;
 use crate::files::{self, FolderLock, Layout};
@@ -119,6 +122,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     };
     let storage = Pools::new(config.pool.iter().zip(drivers).map(pool).collect());
     let settings = SettingsCheck::new(&postgres, run_as, &layout.run(), instances.clone());
+    let backups = Backups::new(Nodes { consensus: consensus.clone(), peers: peers.clone() }, instances.clone());
     let backend = NodeBackend {
         consensus: consensus.clone(),
         controller: controller.clone(),
@@ -130,6 +134,8 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         draining: Draining::default(),
         places: Places::default(),
         forks: Forks::default(),
+        backups: backups.clone(),
+        drills: Drills::default(),
         presence: presence.clone(),
         settings: settings.clone(),
     };
@@ -141,6 +147,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         storage: storage.clone(),
         peers: peers.clone(),
         presence: presence.clone(),
+        backups: backups.clone(),
         settings,
     }));
     let tls = tls::server(&identity.ca_pem, address.shown.clone())?;
@@ -152,6 +159,8 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     tokio::spawn(membership::run(consensus.clone(), stop.clone()));
     tokio::spawn(certificates::run(consensus.clone(), stop.clone()));
     tokio::spawn(backend.clone().drain(stop.clone()));
+    tokio::spawn(backend.clone().run_drills(stop.clone()));
+    tokio::spawn(backups::supervise(backups.clone(), stop.clone()));
     tokio::spawn(backend.take_places(stop.clone()));
 
     let reports = Reports::default();
@@ -175,6 +184,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         leases: leases.clone(),
         asks,
         session,
+        restores: backups.restores.clone(),
     };
     tokio::spawn(storage.clone().run(stop.clone()));
     let members = tokio::spawn(supervise(Arc::new(context), reports.clone(), stop.clone()));
@@ -192,6 +202,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         leases,
         instances,
         presence,
+        backups,
     };
     tokio::spawn(reporter.run(stop.clone()));
     let feed = GatewayFeed {

@@ -1,5 +1,6 @@
 //! What this node says of its members, and its way to the controller: at once on a change, briefly every heartbeat.
 
+use crate::backups::{Backups, status};
 use crate::controller::{Arrived, ControllerHandle};
 use crate::gateway_process::GatewayHealth;
 use crate::instances::Instances;
@@ -136,6 +137,7 @@ pub struct Reporter {
     pub instances: Instances,
     pub presence: Presence,
     pub software: Software,
+    pub backups: Backups,
 }
 
 impl Reporter {
@@ -186,6 +188,7 @@ impl Reporter {
         let mut findings = self.gateway.findings();
         findings.extend(self.storage.findings());
         findings.extend(self.older_builds(&record).await);
+        let backups = status::report(&self.backups, &mut findings);
         let report = NodeReport {
             node: self.consensus.node(),
             session: self.session,
@@ -197,6 +200,7 @@ impl Reporter {
             round_trip_us: if is_own { Some(0) } else { trips.shortest_us(leader) },
             version: Some(env!("CARGO_PKG_VERSION").to_string()),
             software: software.as_ref().map(|(_, seen)| Arc::clone(seen)),
+            backups,
             record_form: pgstead_types::record::FORM,
         };
         let sent = Tick::now();

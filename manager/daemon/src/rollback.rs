@@ -207,7 +207,7 @@ fn give_up(taker: &ClusterRecord, operation: OperationId, why: String) -> Cluste
     }
 }
 
-fn free_name(record: &Record, of: &str, what: &str) -> Result<String, Rejected> {
+pub(crate) fn free_name(record: &Record, of: &str, what: &str) -> Result<String, Rejected> {
     let of: String = of.chars().take(NAME_KEPT).collect();
     let of = of.trim_end_matches('-');
     let numbered = (2..NAMES_MAX).map(|n| format!("{of}-{what}-{n}"));

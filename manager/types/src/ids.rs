@@ -96,6 +96,14 @@ id!(
     /// A join token; the secret itself is never recorded, only its hash.
     TokenId, "token"
 );
+id!(
+    /// A place for backups and WAL, at whatever URL it is found.
+    RepositoryId, "repository"
+);
+id!(
+    /// One base backup of a cluster.
+    BackupId, "backup"
+);
 
 /// For test suites that number their nodes, as openraft's does.
 impl From<u64> for NodeId {

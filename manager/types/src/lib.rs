@@ -1,6 +1,7 @@
 //! The words that every room shares: identities, positions, specs, the replicated record and what nodes report.
 //! A leaf without IO: nothing here opens a file or a socket, and only `time` reads a clock.
 
+pub mod backups;
 mod bounds;
 pub mod finding;
 pub mod growth;
@@ -32,7 +33,8 @@ pub mod window;
 
 pub use finding::{Finding, Severity};
 pub use ids::{
-    ClusterId, DeploymentId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, SnapshotId, TokenId, VolumeId,
+    BackupId, ClusterId, DeploymentId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, RepositoryId,
+    SnapshotId, TokenId, VolumeId,
 };
 pub use position::{Bytes, Epoch, Lsn, Position, Timeline};
 pub use secret::Secret;

@@ -1,6 +1,7 @@
 //! What a node tells the controller of its members. The same observation is the agent's input on the node itself, so
 //! that both decide from one description.
 
+use crate::backups::BackupsSeen;
 use crate::finding::Finding;
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId};
 use crate::objects::ObjectsSeen;
@@ -46,6 +47,8 @@ pub struct NodeReport {
     /// What it knows of the record: [`crate::record::FORM`]. 0 from a daemon that does not say.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub record_form: u32,
+    #[serde(default, skip_serializing_if = "BackupsSeen::is_empty")]
+    pub backups: BackupsSeen,
 }
 
 /// One member as its own node sees it.

@@ -1,5 +1,6 @@
 //! What a person asks for. Every field is checked here, before anything is recorded, with one sentence per mistake.
 
+use crate::backups::{BackupSchedule, DrillSchedule, REPOSITORIES_MAX, RecoveryWindow};
 use crate::growth::VolumeGrowth;
 use crate::io_limits::{BadIoLimit, IoLimits};
 use crate::memory::MemorySize;
@@ -184,6 +185,18 @@ pub struct ClusterSpec {
     /// When snapshots of the leader's volume are taken by themselves: `off`, or such as `every 6h keep 7d`.
     #[serde(default, skip_serializing_if = "SnapshotSchedule::is_off")]
     pub snapshots: SnapshotSchedule,
+    /// The repositories that get its WAL and its backups, by name. Without one it has no backups.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub repositories: BTreeSet<String>,
+    /// How often backups are taken and which are kept: `daily keep 14d`.
+    #[serde(default, skip_serializing_if = "BackupSchedule::is_default")]
+    pub backups: BackupSchedule,
+    /// How far back every moment can be restored: `7d`.
+    #[serde(default, skip_serializing_if = "RecoveryWindow::is_default")]
+    pub recovery_window: RecoveryWindow,
+    /// How often a restore is tried: `off`, or such as `weekly`.
+    #[serde(default, skip_serializing_if = "DrillSchedule::is_default")]
+    pub drills: DrillSchedule,
     /// After how long a member whose node is lost is replaced by a new one on another node: `10m`, or `off`.
     #[serde(default, skip_serializing_if = "ReplaceAfter::is_default")]
     pub replace_after: ReplaceAfter,
@@ -291,6 +304,10 @@ impl ClusterSpec {
             volume_growth: VolumeGrowth::default(),
             wal_volume_size: None,
             snapshots: SnapshotSchedule::Off,
+            repositories: BTreeSet::new(),
+            backups: BackupSchedule::default(),
+            recovery_window: RecoveryWindow::default(),
+            drills: DrillSchedule::default(),
             replace_after: ReplaceAfter::default(),
             regions: BTreeSet::new(),
             zones_min: None,
@@ -300,6 +317,25 @@ impl ClusterSpec {
             roles: Roles::new(),
             databases: Databases::new(),
         }
+    }
+
+    /// Whether it says anything of backups.
+    pub fn names_backups(&self) -> bool {
+        !(self.repositories.is_empty()
+            && self.backups.is_default()
+            && self.recovery_window.is_default()
+            && self.drills.is_default())
+    }
+
+    pub fn backups_in_words(&self) -> String {
+        if self.repositories.is_empty() {
+            return "no backups (no repository)".to_string();
+        }
+        let names = self.repositories.iter().cloned().collect::<Vec<_>>().join(" and ");
+        format!(
+            "backups to {names} ({}), recovery window {}, drills {}",
+            self.backups, self.recovery_window, self.drills
+        )
     }
 
     /// The maintenance window, if there is one.
@@ -385,6 +421,11 @@ impl ClusterSpec {
         self.io_limits.check()?;
         self.check_bounds()?;
         self.check_placement()?;
+        if self.repositories.len() > REPOSITORIES_MAX {
+            let why = format!("there are too many; expected at most {REPOSITORIES_MAX}");
+            return Err(SpecError::OutOfBounds { key: "repositories", why });
+        }
+        self.repositories.iter().try_for_each(|name| check_name("repository name", name))?;
         check_objects(&self.roles, &self.databases)?;
         if self.slot_wal_budget != WalBudget::Auto && self.setting("max_slot_wal_keep_size").is_some() {
             return Err(SpecError::TwoWalBudgets { budget: self.slot_wal_budget });
@@ -439,9 +480,9 @@ const OWNED: &[(&str, &str)] = &[
     ("primary_conninfo", "it follows the recorded leader"),
     ("primary_slot_name", "it follows the recorded leader"),
     ("restore_command", "a streaming member has none: it would delay a promotion"),
-    ("archive_mode", "archiving is not offered by this version"),
-    ("archive_command", "archiving is not offered by this version"),
-    ("archive_library", "archiving is not offered by this version"),
+    ("archive_mode", "pgstead sends WAL to the repositories of the spec"),
+    ("archive_command", "pgstead sends WAL to the repositories of the spec"),
+    ("archive_library", "pgstead sends WAL to the repositories of the spec"),
     ("recovery_target_timeline", "members follow the recorded history"),
     ("recovery_target", "members follow the recorded history"),
     ("recovery_target_lsn", "members follow the recorded history"),

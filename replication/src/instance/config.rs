@@ -125,6 +125,10 @@ fn render_conf(config: &InstanceConfig, applied: &Applied) -> String {
     set("pre_auth_delay", "0");
     // Logins are told from workers by their titles.
     set("update_process_title", "on");
+    if config.major >= 18 {
+        // Nobody streams from the slots of repositories, or from those that standbys keep.
+        set("idle_replication_slot_timeout", "0");
+    }
     if config.major < 17 {
         set("db_user_namespace", "off");
     }

@@ -113,6 +113,12 @@ pub enum InstanceError {
     RewindLacksWal { from: Lsn, segment: String },
     #[error("segment {segment} of a log is refused: {why}")]
     OtherLog { segment: String, why: String },
+    #[error(
+        "replay of the backup ended at {found}, expected {expected}; restore to an earlier time, or from another repository"
+    )]
+    RestoredElsewhere { found: Lsn, expected: Lsn },
+    #[error("Postgres cannot {doing}: {why}")]
+    Alone { doing: String, why: String },
     #[error("a certificate or key is not usable: {why}")]
     BadCertificate { why: String },
 }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// It begins with a checkpoint, which takes as long as there are dirty pages.
-const BEGIN_TIME_MAX: Duration = Duration::from_secs(600);
+pub(super) const BEGIN_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// Two copies of one member at a time are two slots.
 static COPIES: AtomicU64 = AtomicU64::new(1);
@@ -61,9 +61,9 @@ fn first_file(folder: &Path) -> io::Result<Option<std::path::PathBuf>> {
 }
 
 /// What the end of a backup says, beside the label.
-struct Ended {
-    label: String,
-    upto: Lsn,
+pub(super) struct Ended {
+    pub label: String,
+    pub upto: Lsn,
 }
 
 impl Instance {
@@ -90,7 +90,7 @@ impl Instance {
         let received = "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text";
         let received = sql.value("ask what was received", received).await?.and_then(|text| text.parse::<Lsn>().ok());
         sql.values_within("begin a copy", "SELECT pg_backup_start('pgstead', true)", BEGIN_TIME_MAX).await?;
-        let (from, to) = (config.data_dir.clone(), target.clone());
+        let (from, to, owner) = (config.data_dir.clone(), target.clone(), config.owner());
         let failed = InstanceError::file("copy", &from);
         let copied = with_progress(
             move |stopped, percent| {
@@ -102,7 +102,7 @@ impl Instance {
                 }
                 copy.run(&from, &to)?;
                 // Last: on a standby it says how far the log has to be replayed.
-                copy_control(&from.join("global/pg_control"), &to.join("global/pg_control"))?;
+                files::replace(&to.join("global/pg_control"), &read_control(&from)?, owner, Survives::PowerLoss)?;
                 Ok(None)
             },
             progress,
@@ -115,7 +115,7 @@ impl Instance {
         // A tablespace may have been made meanwhile.
         self.check_self_contained().await?;
         let (from, segment_bytes) = (config.data_dir.clone(), control.segment_bytes);
-        let (whose, owner) = (config.beside_data("identity"), config.owner());
+        let whose = config.beside_data("identity");
         on_disk("copy the log of", &config.data_dir, move || {
             let Some(begin) = begin_of(&ended.label) else {
                 return Err(io::Error::other("the label of the copy does not say where its log begins"));
@@ -179,14 +179,17 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     fs::File::open(to)?.sync_all()
 }
 
-/// Again where Postgres has written it meanwhile. Only the whole one goes to disk, which may take longer than all the rest.
-fn copy_control(from: &Path, to: &Path) -> io::Result<()> {
+/// Again where Postgres has written it meanwhile.
+pub(super) fn read_control(data_dir: &Path) -> io::Result<Vec<u8>> {
+    until_whole(|| files::read_plain(&data_dir.join("global/pg_control")))
+}
+
+fn until_whole(mut read: impl FnMut() -> io::Result<Vec<u8>>) -> io::Result<Vec<u8>> {
     let begun = Tick::now();
     loop {
-        plain_copy(from, to)?;
-        if control_file::checksum_at(&fs::read(to)?).is_some() {
-            own(to, from)?;
-            return fs::File::open(to)?.sync_all();
+        let bytes = read()?;
+        if control_file::checksum_at(&bytes).is_some() {
+            return Ok(bytes);
         }
         if Tick::now().since(begun) > WRITE_TIME_MAX {
             return Err(io::Error::other("the checksum of its control file stays wrong"));
@@ -201,7 +204,7 @@ fn own(path: &Path, like: &Path) -> io::Result<()> {
     chown(path, Some(like.uid()), Some(like.gid()))
 }
 
-async fn end(sql: &Sql) -> Result<Ended, InstanceError> {
+pub(super) async fn end(sql: &Sql) -> Result<Ended, InstanceError> {
     let doing = "end a copy";
     let text = "SELECT json_build_array(lsn, labelfile)::text FROM pg_backup_stop(false)";
     let answer = sql.values_within(doing, text, BEGIN_TIME_MAX).await?.into_iter().next().flatten();
@@ -216,7 +219,7 @@ async fn end(sql: &Sql) -> Result<Ended, InstanceError> {
 }
 
 /// `START WAL LOCATION: 0/2000028 (file 000000010000000000000002)`, where the log begins that recovery needs.
-fn begin_of(label: &str) -> Option<Lsn> {
+pub(super) fn begin_of(label: &str) -> Option<Lsn> {
     let line = label.lines().find_map(|line| line.strip_prefix("START WAL LOCATION: "))?;
     line.split_whitespace().next()?.parse().ok()
 }
@@ -234,21 +237,10 @@ mod tests {
 
     #[test]
     fn a_control_file_that_is_being_written_is_copied_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let (from, to) = (folder.path().join("pg_control"), folder.path().join("copy"));
         let whole = control_file::example();
         let mut torn = whole.clone();
         torn[100] ^= 1;
-        fs::write(&from, torn).unwrap();
-        std::thread::scope(|scope| {
-            let copied = scope.spawn(|| copy_control(&from, &to));
-            // It is written to its end once half of it was copied.
-            while !to.exists() {
-                std::thread::yield_now();
-            }
-            fs::write(&from, &whole).unwrap();
-            copied.join().unwrap().unwrap();
-        });
-        assert_eq!(fs::read(&to).unwrap(), whole);
+        let mut reads = [torn, whole.clone()].into_iter();
+        assert_eq!(until_whole(|| Ok(reads.next().unwrap())).unwrap(), whole);
     }
 }

@@ -48,10 +48,14 @@ const NEWER: &[(u16, &str, &str)] = &[(17, "transaction_timeout", "0")];
 
 /// The `options` of a session with a Postgres of this major version.
 pub fn options(major: u16, who: Who) -> String {
-    let superusers = SUPERUSERS.iter().filter(|_| who == Who::Superuser);
-    let newer = superusers.chain(NEWER).filter(|(since, ..)| major >= *since);
-    let all = ALWAYS.iter().copied().chain(newer.map(|(_, name, value)| (*name, *value)));
-    all.map(|(name, value)| option(name, value)).collect::<Vec<_>>().join(" ")
+    settings(major, who).map(|(name, value)| option(name, value)).collect::<Vec<_>>().join(" ")
+}
+
+/// The same as names and values.
+pub fn settings(major: u16, who: Who) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let superusers = SUPERUSERS.iter().filter(move |_| who == Who::Superuser);
+    let newer = superusers.chain(NEWER).filter(move |(since, ..)| major >= *since);
+    ALWAYS.iter().copied().chain(newer.map(|(_, name, value)| (*name, *value)))
 }
 
 /// The `options` for `primary_conninfo`, of which a WAL receiver reads 1023 bytes: what can end a stream, which runs no statements, and from

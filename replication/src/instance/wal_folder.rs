@@ -196,6 +196,18 @@ impl Instance {
         Ok(())
     }
 
+    /// Gives an empty data folder its link, where the log has a file system of its own.
+    pub(super) async fn link_new_log(&self) -> Result<(), InstanceError> {
+        let config = self.config();
+        on_disk("link the log of", &config.data_dir.clone(), move || {
+            let Some(log) = config.new_log()? else { return Ok(()) };
+            files::ensure_folder(&log, config.owner())?;
+            symlink(log, config.pg_wal())?;
+            config.make_link_relative()
+        })
+        .await
+    }
+
     /// After such a program, before the data is complete.
     pub(super) async fn settle_log(&self) -> Result<(), InstanceError> {
         let config = self.config();

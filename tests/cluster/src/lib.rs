@@ -15,7 +15,10 @@ mod writers;
 
 pub use appends::{Appends, Via};
 pub use client::{Target, TargetError};
-pub use command::{Said, pgstead_binary, postgres_bin, run, run_blocking, run_showing};
+pub use command::{
+    Said, pgstead_binary, postgres_bin, postgres_user, run, run_blocking, run_postgres, run_showing, run_with,
+    spawn_piped,
+};
 pub use history::{Append, Fault, History, Look, Outcome, SplitBrain, Stamp};
 pub use lab::{Direction, Disk, Lab, between};
 pub use place::{Place, PlaceError};

@@ -405,6 +405,7 @@ impl State {
         for hears in 0u8..(1 << self.members.len()) {
             let nodes = (0..self.members.len()).filter(|n| hears & (1 << n) != 0).map(|n| {
                 let report = NodeReport {
+                    backups: Default::default(),
                     node: node_id(n),
                     session: 1,
                     sequence: 1,

@@ -298,6 +298,7 @@ impl World {
         }
         let session = daemon.session;
         let mut report = NodeReport {
+            backups: Default::default(),
             node: id,
             session,
             sequence: daemon.sequence,

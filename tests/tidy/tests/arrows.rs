@@ -22,6 +22,7 @@ const ARROWS: &[(&str, Option<&[&str]>)] = &[
     ("volumes", Some(&[TYPES, "pgstead-lvm"])),
     ("volumes/lvm", Some(&[TYPES])),
     ("replication", Some(&[TYPES])),
+    ("backups", Some(&[TYPES])),
     ("tests/sim", None),
     ("tests/model", None),
     ("tests/cluster", None),
@@ -40,6 +41,7 @@ const SIMULATED: &[&str] = &["manager/core", "manager/agent", "manager/consensus
 const ONLY_IN: &[(&str, &[&str])] = &[
     ("openraft", &["manager/consensus", "tests/sim"]),
     ("openraft-rt-sim", &["manager/consensus", "tests/sim"]),
+    ("object_store", &["backups"]),
     ("redb", &["manager/consensus", "tests/sim"]),
 ];
 
@@ -106,7 +108,14 @@ fn only_the_daemon_composes() {
     let mut faults = Vec::new();
     for (folder, manifest) in members() {
         let names = dependencies(&manifest, PRODUCT);
-        let rooms = ["pgstead-core", "pgstead-agent", "pgstead-volumes", "pgstead-replication", "pgstead-gateway"];
+        let rooms = [
+            "pgstead-core",
+            "pgstead-agent",
+            "pgstead-volumes",
+            "pgstead-replication",
+            "pgstead-gateway",
+            "pgstead-backups",
+        ];
         let used: Vec<_> = rooms.iter().filter(|room| names.iter().any(|name| name == *room)).collect();
         if used.len() > 1 && folder != "manager/daemon" && !folder.starts_with("tests/") {
             faults.push(format!("{folder} composes {used:?}"));

@@ -106,6 +106,7 @@ pub(crate) fn record() -> ClusterRecord {
         takes_place: None,
         aside: None,
         unproven: None,
+        restored: None,
     }
 }
 /// Epoch 3 is open.

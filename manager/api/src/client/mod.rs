@@ -3,6 +3,7 @@
 //! A server that cannot be reached, or that knows no controller, has done nothing, so the next one is asked. Once a
 //! write may have been sent, it is never sent again by itself, unless it has an id by which it is known as the same one.
 
+mod backups;
 mod https;
 mod profile;
 

@@ -579,6 +579,10 @@ impl Backend for Fake {
         let body = body.collect().await.map_err(|error| Rejected::Unknown { why: error.to_string() })?.to_bytes();
         Ok(http::Response::from_parts(parts, body))
     }
+    fn backups(&self) -> Result<&dyn crate::backups::BackupService, Rejected> {
+        Err(Rejected::Conflict { why: "this node has no disks, and so no backups".into() })
+    }
+
     fn metrics(&self) -> String {
         let panic = self.state().panic.clone();
         if let Some(text) = panic {

@@ -12,6 +12,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header;
 use pgstead_types::ClusterId;
+use pgstead_types::backups::{BackupSchedule, DrillSchedule, RecoveryWindow};
 use pgstead_types::growth::VolumeGrowth;
 use pgstead_types::io_limits::IoLimits;
 use pgstead_types::memory::MemoryWanted;
@@ -201,6 +202,21 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub snapshots: Option<SnapshotSchedule>,
+    /// All its repositories, by name. An empty list ends its backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repositories: Option<BTreeSet<String>>,
+    /// Such as `daily keep 14d, weekly keep 8w`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub backups: Option<BackupSchedule>,
+    /// Such as `7d`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub recovery_window: Option<RecoveryWindow>,
+    /// `off`, or such as `weekly`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub drills: Option<DrillSchedule>,
     /// `off`, or such as `10m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -263,6 +279,10 @@ impl SpecChange {
         spec.volume_growth = self.volume_growth.unwrap_or(spec.volume_growth);
         spec.wal_volume_size = self.wal_volume_size.or(spec.wal_volume_size);
         spec.snapshots = self.snapshots.unwrap_or(spec.snapshots);
+        spec.repositories = self.repositories.clone().unwrap_or(spec.repositories);
+        spec.backups = self.backups.clone().unwrap_or(spec.backups);
+        spec.recovery_window = self.recovery_window.unwrap_or(spec.recovery_window);
+        spec.drills = self.drills.unwrap_or(spec.drills);
         spec.replace_after = self.replace_after.unwrap_or(spec.replace_after);
         spec.regions = self.regions.clone().unwrap_or(spec.regions);
         spec.zones_min = self.zones_min.or(spec.zones_min);

@@ -1,5 +1,6 @@
 //! One file per resource. Each offers `routes()`; `router` decides what stands before them.
 
+pub mod backups;
 pub mod clusters;
 pub mod connection;
 pub mod events;
@@ -12,6 +13,7 @@ pub mod nodes;
 pub mod objects;
 pub mod operations;
 pub mod placement;
+pub mod repositories;
 pub mod rollback;
 pub mod settings;
 pub mod snapshots;

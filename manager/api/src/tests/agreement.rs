@@ -48,7 +48,8 @@ const TIED: &[&str] = &[
 fn right_body(operation: &str) -> Value {
     match operation {
         "createCluster" => json!({ "name": "new", "members": 7, "settings": { "max_wal_size": "32MB" } }),
-        "forkCluster" => json!({ "name": "new" }),
+        "addRepository" => json!({ "name": "near", "url": "/mnt/backups", "recovery_key": "none" }),
+        "createRestorePoint" | "forkCluster" => json!({ "name": "new" }),
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
         "createRole" | "createDatabase" | "createExtension" => json!({ "name": "shop" }),
         "moveMember" => json!({ "member": "app-2" }),
@@ -146,7 +147,7 @@ impl Described {
 
 /// `{cluster}` and the like in a path, by something that is there.
 fn filled(path: &str) -> String {
-    let path = path.replace("{cluster}", "app").replace("{node}", "n2");
+    let path = path.replace("{cluster}", "app").replace("{node}", "n2").replace("{repository}", "near");
     let path = path.replace("{role}", "app").replace("{database}", "shop").replace("{extension}", "hstore");
     path.replace("{operation}", ID).replace("{snapshot}", ID).replace("{volume}", ID)
 }

@@ -1,6 +1,7 @@
 //! A cluster as the API shows it. It must answer "why": who leads since when, whose acknowledgement counts, what each
 //! member is at, and what would be lost if the leader were lost now.
 
+use super::backups::{ProtectionView, RestoredView, protection};
 use super::world::{cluster_named, cluster_ref, member_name, member_ref};
 use super::{
     ClusterRef, DatabaseSchema, FindingView, ForcedView, IoLimitsSchema, MemberRef, MemberView, Role, RoleSchema,
@@ -36,6 +37,12 @@ pub struct ClusterView {
     pub postgres_major: u16,
     /// Whose data it began with, where it is a fork.
     pub forked: Option<ForkedView>,
+    /// The backup that it began with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<RestoredView>,
+    /// One entry for each of its repositories.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<ProtectionView>,
     /// The cluster that takes its place, or has taken it: until it has it back, this one takes no clients.
     pub kept_aside_by: Option<ClusterRef>,
     /// The cluster whose place it is to take.
@@ -282,6 +289,18 @@ pub struct SpecSchema {
     /// `every 6h keep 7d`, in minutes (`m`), hours or days; every 5 minutes at most, and 90 kept at most.
     #[schema(required = false, default = "off", value_type = String)]
     snapshots: SnapshotSchedule,
+    /// The repositories that get its WAL and its backups, by name. Without one it has no backups.
+    #[schema(required = false)]
+    repositories: Vec<String>,
+    /// How often backups are taken and which are kept, by age or count: such as `daily keep 14d, weekly keep 8`.
+    #[schema(required = false, default = "daily keep 14d")]
+    backups: String,
+    /// How far back every moment can be restored, in `m`, `h`, `d` or `w`.
+    #[schema(required = false, default = "7d")]
+    recovery_window: String,
+    /// How often a restore is tried: `off`, `daily`, `weekly`, `monthly`, or such as `every 3d`.
+    #[schema(required = false, default = "off")]
+    drills: String,
     /// After how long a member whose node is lost is replaced by a new one on another node: such as `10m`, in seconds (`s`, 10 at
     /// least), minutes, hours or days, or `off`.
     #[schema(required = false, default = "10m", value_type = String)]
@@ -329,6 +348,8 @@ impl ClusterView {
             kept_aside_by: cluster.aside.map(|aside| cluster_named(world.record, aside.to)),
             takes_place_of: cluster.takes_place.as_ref().map(|place| cluster_named(world.record, place.of)),
             deleted_until: cluster.deleted().map(|deleted| deleted.until.to_string()),
+            restored: cluster.restored.as_ref().map(RestoredView::from),
+            backups: protection(world, cluster),
             forked: cluster.forked.as_ref().map(|forked| ForkedView {
                 cluster: forked.cluster,
                 name: forked.name.clone(),

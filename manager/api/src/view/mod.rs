@@ -2,6 +2,7 @@
 //!
 //! Field names end in their unit; times are RFC 3339 in UTC. A field that only observations can fill is `null` without.
 
+mod backups;
 mod cluster;
 mod connection;
 mod finding;
@@ -18,6 +19,10 @@ mod volume;
 mod world;
 mod writes;
 
+pub use backups::{
+    ArchiveView, BackupView, JobView, ProtectionView, RangeView, ReachView, RepositoryView, RestorePointView,
+    RestoreView, RestoredView,
+};
 pub use cluster::{
     ClusterSummary, ClusterView, Health, HistoryView, Phase, PortsView, RpoState, RpoView, SpecSchema, SyncSetView,
 };

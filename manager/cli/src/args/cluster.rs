@@ -1,6 +1,8 @@
 //! `pgstead cluster`, as it is typed.
 
-use super::{ConnectionArgs, IoLimitArgs, PasswordArgs, PlacementArgs, WaitArgs};
+use super::{
+    BackupPolicyArgs, ConnectionArgs, IoLimitArgs, PasswordArgs, PlacementArgs, RestoreArgs, TargetArgs, WaitArgs,
+};
 use clap::{Args, Subcommand, ValueEnum};
 use pgstead_api::parse_duration;
 use pgstead_types::SnapshotId;
@@ -29,11 +31,15 @@ pub enum ClusterCommands {
         --members 3\n  pgstead cluster fork app yesterday --snapshot 0193…"
     )]
     Fork(ForkArgs),
-    /// Go back to what the cluster was at a snapshot. A cluster is made from it, with as many members, and takes this one's place: name,
+    /// Make a new cluster from backups, as the source was at any moment, and wait until it serves
+    #[command(after_help = "Examples:\n  pgstead cluster restore app app-tuesday --at \"2026-12-15 14:03:20+01\"\n  \
+        pgstead cluster restore app app-copy --latest --members 3 --dry-run")]
+    Restore(RestoreArgs),
+    /// Go back to a snapshot, or to any moment in the backups. A cluster is made from it, with as many members, and takes this one's place: name,
     /// connection strings, passwords. Until then this one serves; then it is kept under another name and takes no clients. What was
-    /// written after the snapshot is there alone
+    /// written after that moment is there alone
     #[command(
-        after_help = "Examples:\n  pgstead cluster rollback app --to 0193…\n  pgstead cluster rollback app --undo\n  pgstead cluster \
+        after_help = "Examples:\n  pgstead cluster rollback app --to 0193…\n  pgstead cluster rollback app --at 14:03\n  pgstead cluster rollback app --undo\n  pgstead cluster \
         rollback app --cancel"
     )]
     Rollback(RollbackArgs),
@@ -228,6 +234,8 @@ pub struct CreateArgs {
     #[command(flatten)]
     pub placement: PlacementArgs,
     #[command(flatten)]
+    pub backup: BackupPolicyArgs,
+    #[command(flatten)]
     pub io_limits: IoLimitArgs,
     /// A spec in TOML or JSON, or - to read it from standard input; the other options win over it
     #[arg(long, value_name = "FILE")]
@@ -264,7 +272,7 @@ pub struct ForkArgs {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(group = clap::ArgGroup::new("where").required(true).args(["to", "undo", "cancel"]))]
+#[command(group = clap::ArgGroup::new("where").required(true)    .args(["to", "undo", "cancel", "at", "position", "transaction", "before_transaction", "named", "backup"]))]
 pub struct RollbackArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
@@ -272,6 +280,14 @@ pub struct RollbackArgs {
     /// This snapshot, as `pgstead snapshot list` shows it
     #[arg(long, value_name = "SNAPSHOT")]
     pub to: Option<SnapshotId>,
+    #[command(flatten)]
+    pub target: TargetArgs,
+    /// Restore from this repository [default: one that reaches the target]
+    #[arg(long, conflicts_with_all = ["to", "undo", "cancel"])]
+    pub repository: Option<String>,
+    /// Show the plan of a rollback from backups, and change nothing
+    #[arg(long, conflicts_with_all = ["to", "undo", "cancel"])]
+    pub dry_run: bool,
     /// Exchange the cluster again with what the last rollback has kept. What was written since the rollback is kept aside then
     #[arg(long)]
     pub undo: bool,
@@ -292,7 +308,8 @@ pub struct RollbackArgs {
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true)
     .args(["members", "sync_replicas", "durability", "slot_wal_budget", "cascade", "logical_replication", "volume_size",
         "volume_limit", "volume_growth", "wal_volume_size", "snapshots", "replace_after", "regions", "any_region", "zones_min", "storage_class",
-        "placement_weights", "read_iops", "write_iops", "read_rate", "write_rate", "set", "unset", "memory", "maintenance_window", "file"]))]
+        "placement_weights", "read_iops", "write_iops", "read_rate", "write_rate", "set", "unset", "memory", "maintenance_window", "file",
+        "repository", "backups", "recovery_window", "drills"]))]
 pub struct UpdateArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
@@ -351,6 +368,8 @@ pub struct UpdateArgs {
     /// How much each term of a node's score counts, 0 to 100 each, some of latency, free, health and idle
     #[arg(long, value_name = "TERM=N,…")]
     pub placement_weights: Option<PlacementWeights>,
+    #[command(flatten)]
+    pub backup: BackupPolicyArgs,
     #[command(flatten)]
     pub io_limits: IoLimitArgs,
     /// Give a Postgres setting another value; may be repeated. Postgres checks it first

@@ -1,6 +1,6 @@
 //! `pgstead cluster`.
 
-use super::{connection, deletion, leaders, objects, rollback, update};
+use super::{connection, deletion, leaders, objects, restore, rollback, update};
 use crate::args::{ClusterCommands, WaitArgs};
 use crate::exit::{Exit, Failure};
 use crate::screen::Screen;
@@ -39,6 +39,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
             finish(client, &accepted, args.wait, screen, &done).await
         }
         ClusterCommands::Rollback(args) => rollback::run(args, client, screen).await,
+        ClusterCommands::Restore(args) => restore::to_new_cluster(args, client, screen).await,
         ClusterCommands::List => screen.show(&client.clusters().await?, |all, width| render::clusters(all, width)),
         ClusterCommands::Show { name } => screen.show(&client.cluster(name).await?, render::cluster),
         ClusterCommands::Delete { name, keep, now, yes, wait } => {

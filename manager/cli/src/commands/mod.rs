@@ -1,5 +1,6 @@
 //! Does what was asked: one file per noun.
 
+pub mod backup;
 mod cluster;
 mod connection;
 mod deletion;
@@ -11,6 +12,8 @@ mod objects;
 mod operation;
 mod placement;
 mod psql;
+pub mod repository;
+mod restore;
 mod rollback;
 mod snapshot;
 mod update;
@@ -40,6 +43,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         }
         Commands::Member(command) => member::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,
+        Commands::Repository(command) => repository::run(command, client, screen).await,
         Commands::Volume(command) => volume::run(command, client, screen).await,
         Commands::Placement(PlacementCommands::Explain(args)) => placement::explain(args, client, screen).await,
         Commands::Operation(command) => operation::run(command, client, screen).await,

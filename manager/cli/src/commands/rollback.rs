@@ -14,6 +14,15 @@ pub async fn run(args: &RollbackArgs, client: &Client, screen: &mut Screen<'_>) 
         return screen.show(&cancelled, |_, _| format!("the rollback of {name} is cancelled; it stays as it is"));
     }
     let cluster = client.cluster(name).await?;
+    // By id: another cluster may have the name meanwhile.
+    let id = cluster.id.to_string();
+    let done = format!(
+        "{0} is what it was; `pgstead cluster list` shows what is kept aside, and `pgstead cluster rollback {0} --undo` exchanges them again",
+        cluster.name
+    );
+    if args.to.is_none() && !args.undo {
+        return super::restore::in_place(&id, args, &done, client, screen).await;
+    }
     let body = RollBackBody {
         snapshot: args.to.map(|snapshot| snapshot.to_string()),
         undo: args.undo,
@@ -43,11 +52,6 @@ pub async fn run(args: &RollbackArgs, client: &Client, screen: &mut Screen<'_>) 
         };
         type_the_name(&cluster.name, &text, "rolling back", screen)?;
     }
-    // By id: another cluster may have the name meanwhile.
-    let accepted = client.roll_back(&cluster.id.to_string(), &body).await?;
-    let done = format!(
-        "{0} is what it was; `pgstead cluster list` shows what is kept aside, and `pgstead cluster rollback {0} --undo` exchanges them again",
-        cluster.name
-    );
+    let accepted = client.roll_back(&id, &body).await?;
     finish(client, &accepted, args.wait, screen, &done).await
 }

@@ -15,6 +15,10 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
     let change = asked(args, &cluster.spec, screen)?;
     let wanted = change.apply_to(cluster.spec.clone());
     wanted.check().map_err(|error| Failure::usage(error.to_string()))?;
+    let changes_backups = change.repositories.is_some()
+        || change.backups.is_some()
+        || change.recovery_window.is_some()
+        || change.drills.is_some();
     let says = |spec: &ClusterSpec| {
         let budget = match args.slot_wal_budget {
             Some(_) => format!(", slot_wal_budget {}", spec.slot_wal_budget),
@@ -47,6 +51,7 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
             },
             args.placement_weights
                 .map_or_else(String::new, |_| format!(", placement_weights {}", spec.placement_weights)),
+            if changes_backups { format!(", {}", spec.backups_in_words()) } else { String::new() },
             change.io_limits.map_or_else(String::new, |_| format!(", io_limits: {}", spec.io_limits)),
         ]
         .concat();
@@ -108,6 +113,10 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         storage_class: args.storage_class.clone().or(file.storage_class),
         placement_weights: args.placement_weights.or(file.placement_weights),
         io_limits: io_limits.or(file.io_limits),
+        repositories: args.backup.repositories().or(file.repositories),
+        backups: args.backup.backups.clone().or(file.backups),
+        recovery_window: args.backup.recovery_window.or(file.recovery_window),
+        drills: args.backup.drills.or(file.drills),
         roles: file.roles,
         databases: file.databases,
         settings,

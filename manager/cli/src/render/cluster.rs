@@ -92,6 +92,13 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if let Some(forked) = &view.forked {
         facts.push(("forked from", format!("{} as it was at {}", forked.name, forked.taken_at)));
     }
+    if let Some(from) = &view.restored {
+        facts.push(("restored from", format!("{} as it was at {}", from.source.name, from.moment)));
+    }
+    if !view.backups.is_empty() {
+        facts.push(("backup policy", view.spec.backups_in_words()));
+    }
+    facts.extend(view.backups.iter().map(|one| ("backups", super::backups::protection(one))));
     if let Some(held) = &view.slots {
         facts.push(("slots", slots::summary(held)));
     }
@@ -245,6 +252,9 @@ fn working(one: &WorkingView) -> String {
 
 /// What the members are at, in one line, without times that would make every line new.
 pub fn describe_steps(view: &ClusterView) -> String {
+    if let Some(finding) = view.findings.iter().find(|finding| finding.code == "restoring") {
+        return finding.message.clone();
+    }
     let steps = view.members.iter().filter_map(|one| {
         let working = one.observed.as_ref()?.working.as_ref()?;
         let percent = working.percent.map_or_else(String::new, |percent| format!(" {percent} %"));

@@ -1,5 +1,6 @@
 //! Tables for people, readable at 100 columns. Pure: a view and a width in, text out.
 
+mod backups;
 mod cluster;
 mod leaders;
 mod lists;
@@ -8,6 +9,7 @@ mod objects;
 mod placement;
 mod slots;
 
+pub use backups::{archives, reach, repositories, repository, restore};
 pub use cluster::{cluster, clusters, connection, describe_steps, members};
 pub use leaders::{failover_check, switchover_check};
 pub use lists::{Status, about_token, node, nodes, snapshots, status, volumes};

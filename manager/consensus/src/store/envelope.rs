@@ -39,8 +39,10 @@ const WITH_DELETED_OR_SEEDS: u32 = 5;
 /// with several members of a cluster that are being replaced at once.
 const WITH_SETTINGS_OR_SEVERAL_MOVES: u32 = 6;
 
+/// And of one with repositories or restored clusters.
+const WITH_BACKUPS: u32 = 7;
 /// The newest that this build reads.
-const SNAPSHOT_NEWEST: u32 = WITH_SETTINGS_OR_SEVERAL_MOVES;
+const SNAPSHOT_NEWEST: u32 = WITH_BACKUPS;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -252,6 +254,7 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
+                    () if record.has_backups() => WITH_BACKUPS,
                     () if record.has_settings_changing() || record.has_several_moves() => {
                         WITH_SETTINGS_OR_SEVERAL_MOVES
                     }

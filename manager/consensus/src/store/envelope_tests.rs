@@ -1,16 +1,17 @@
 //! The stored form of log entries, and what happens to entries of a newer version.
 
 use super::*;
+use pgstead_types::backups::{Credentials, Location, Moment, RestoreEnd};
 use pgstead_types::objects::{DatabaseSpec, RoleSpec};
 use pgstead_types::record::{
     Aside, ClusterChange, ClusterPorts, ClusterSecrets, Deleted, Deployment, Forked, JoinToken, LogFetch, MemberRecord,
-    Moving, NewCluster, NodeRecord, NodeService, Standing, TakesPlace,
+    Moving, NewCluster, NodeRecord, NodeService, OperationState, RepositoryRecord, Restored, Standing, TakesPlace,
 };
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{
-    ClusterId, DeploymentId, Epoch, Incarnation, Lsn, MemberId, OperationId, Position, RecoveryId, Secret, SnapshotId,
-    Timeline, TokenId, VolumeId, WallTime,
+    BackupId, Bytes, ClusterId, DeploymentId, Epoch, Incarnation, Lsn, MemberId, OperationId, Position, RecoveryId,
+    RepositoryId, Secret, SnapshotId, Timeline, TokenId, VolumeId, WallTime,
 };
 use std::path::Path;
 use std::time::Duration;
@@ -198,6 +199,68 @@ fn later_changes() -> Vec<Command> {
     changes.map(|change| Command::ChangeCluster { at, cluster, revision: 7, change }).into()
 }
 
+/// A repository is added, used for a drill, and removed.
+fn of_backups() -> [Command; 4] {
+    let Command::CreateCluster { at, mut cluster } = one_of_each().remove(5) else {
+        panic!("the sixth creates a cluster")
+    };
+    cluster.spec = ClusterSpec { members: 1, backups: "weekly keep 8w".parse().unwrap(), ..cluster.spec };
+    let credentials = Some(Credentials { access_key_id: "id".into(), secret_access_key: Secret::new("secret") });
+    let location = Location { url: "s3://backups".into(), credentials, ..Location::default() };
+    let repository = RepositoryRecord {
+        id: RepositoryId::from_u128(600),
+        name: "far".into(),
+        location,
+        key: Secret::new("key"),
+        encrypted: true,
+    };
+    let restored = Restored {
+        repository: "far".into(),
+        cluster: ClusterId::from_u128(99),
+        name: "source".into(),
+        backup: BackupId::from_u128(700),
+        stop: Position { timeline: Timeline(3), lsn: Lsn(1 << 30) },
+        moment: Moment(1),
+        last_timeline: Timeline(4),
+        size: Bytes(2),
+        wal: Bytes(3),
+        keeps_passwords: false,
+        verifiers: None,
+        drill: true,
+    };
+    let end = Command::EndRestore {
+        at,
+        cluster: cluster.id,
+        deletion: OperationId::from_u128(209),
+        end: RestoreEnd { took_ms: 5, failure: None },
+    };
+    [
+        Command::AddRepository { at, repository },
+        Command::RestoreCluster { at, cluster, restored, takes_place: None },
+        end,
+        Command::RemoveRepository { at, name: "far".into() },
+    ]
+}
+
+#[test]
+fn the_end_of_a_restore_never_deletes_a_cluster_that_has_led_and_older_builds_refuse_the_record() {
+    let (mut record, [add, restore, end, remove]) = (Record::default(), of_backups());
+    for command in [&one_of_each()[0], &add, &restore] {
+        record.apply(command).unwrap();
+    }
+    assert!(record.apply(&remove).is_err());
+    let mut promoted = record.clone();
+    promoted.clusters.values_mut().for_each(|cluster| cluster.system_identifier = Some("1".into()));
+    assert!(promoted.apply(&end).is_err());
+    record.apply(&end).unwrap();
+    assert!(matches!(record.operations[&OperationId::from_u128(200)].state, OperationState::Succeeded { .. }));
+
+    let snapshot = SnapshotEnvelope::Known(Arc::new(record));
+    let text = serde_json::to_string(&snapshot).unwrap();
+    assert!(text.contains(r#""version":7,"kind":"record""#), "{text}");
+    assert_eq!(serde_json::from_str::<SnapshotEnvelope>(&text).unwrap(), snapshot);
+}
+
 /// The compiler asks for a line here when a kind is added; the line belongs in `one_of_each` as well.
 fn kind(command: &Command) -> &'static str {
     match command {
@@ -214,6 +277,10 @@ fn kind(command: &Command) -> &'static str {
         Command::SetNodeService { .. } => "set_node_service",
         Command::RollBackCluster { .. } => "roll_back_cluster",
         Command::TakePlace { .. } => "take_place",
+        Command::RestoreCluster { .. } => "restore_cluster",
+        Command::EndRestore { .. } => "end_restore",
+        Command::AddRepository { .. } => "add_repository",
+        Command::RemoveRepository { .. } => "remove_repository",
     }
 }
 
@@ -229,6 +296,7 @@ fn entries() -> Vec<Entry> {
     let changes = one_of_each()
         .into_iter()
         .chain(later_changes())
+        .chain(of_backups())
         .map(|command| Payload::Normal(Change::Known(Arc::new(command))));
     let at = |index| LogPosition { term: 4, index };
     own.into_iter()
@@ -290,9 +358,9 @@ fn a_snapshot_survives_its_stored_form() {
     assert_eq!(read.meta, snapshot.meta);
     assert_eq!(read.snapshot, snapshot.snapshot);
 
-    let newer = text.replacen(r#""version":1"#, r#""version":7"#, 1);
+    let newer = text.replacen(r#""version":1"#, r#""version":8"#, 1);
     let why = serde_json::from_str::<StoredSnapshot>(&newer).unwrap().into_raft().unwrap_err();
-    assert!(why.contains("version 7"), "{why}");
+    assert!(why.contains("version 8"), "{why}");
 
     // A voter that knows nothing of members that move stops at this, instead of forgetting them.
     let mut moving = Record::default();

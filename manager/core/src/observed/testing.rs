@@ -94,6 +94,7 @@ pub(crate) fn world() -> World {
         takes_place: None,
         aside: None,
         unproven: None,
+        restored: None,
     };
     let now = Tick::from_millis(100_000);
     let observed = Observed { now, revision: 1, ..Observed::default() };
@@ -145,6 +146,7 @@ impl World {
             findings: Vec::new(),
         };
         let report = NodeReport {
+            backups: Default::default(),
             node: node(name),
             session: 1,
             sequence: 1,

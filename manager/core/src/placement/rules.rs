@@ -68,11 +68,11 @@ impl<'a> Rules<'a> {
     pub(super) fn new(facts: &'a Facts, spec: &'a ClusterSpec, who: Who<'_>, major: Option<u16>) -> Self {
         let own = match who {
             Who::Again { member, .. } => Some(member),
-            Who::New | Who::Fork { .. } | Who::More { .. } | Who::Instead { .. } => None,
+            Who::New | Who::Restore { .. } | Who::Fork { .. } | Who::More { .. } | Who::Instead { .. } => None,
         };
         let data = match who {
             Who::Fork { first, .. } => Some(first),
-            Who::New | Who::More { .. } | Who::Instead { .. } | Who::Again { .. } => None,
+            Who::New | Who::Restore { .. } | Who::More { .. } | Who::Instead { .. } | Who::Again { .. } => None,
         };
         let cluster = who.cluster();
         let members = cluster.into_iter().flat_map(|cluster| cluster.members.values());

@@ -11,10 +11,13 @@ use pgstead_agent::Action;
 use pgstead_replication::guard::StopMode;
 use pgstead_replication::instance::{Bootstrap, CloneProgress, Divergence, Isolation, SafetyCopy, Seeded, StartAs};
 use pgstead_replication::{Instance, InstanceError};
-use pgstead_types::record::{ClusterRecord, MemberRecord};
+use pgstead_types::record::{ClusterRecord, MemberRecord, Restored};
 use pgstead_types::report::{DataSeen, PostgresSeen, PromiseAnswer, Upstream};
 use pgstead_types::{Bytes, Epoch, Lsn, MemberId, Position, SnapshotId, Step, Tick, VolumeId};
-use pgstead_volumes::{Creation, Forking, NewVolume, Owner, Removal, Removed, ToFill, VolumeError, VolumeTags};
+use pgstead_volumes::{
+    Creation, Extension, Forking, NewVolume, Owner, Part, Removal, Removed, ToFill, Volume, VolumeDriver, VolumeError,
+    VolumeTags,
+};
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -39,6 +42,8 @@ pub enum ExecuteError {
     Volume(#[from] VolumeError),
     #[error("{0}")]
     VolumeRefused(pgstead_volumes::Refusal),
+    #[error("the restore begins again: {0:#}")]
+    Restore(anyhow::Error),
     #[error(
         "there is no snapshot {0} on this node any more, of which the cluster was to be made; delete the cluster, and fork again"
     )]
@@ -106,6 +111,9 @@ impl Executor<'_> {
         match action {
             Action::CreateVolume => self.create_volume().await,
             Action::InitDatabase { .. } => {
+                if let Some(from) = &self.cluster.restored {
+                    return self.restore(from).await.map_err(ExecuteError::Restore);
+                }
                 let spec = &self.cluster.spec;
                 let bootstrap = Bootstrap {
                     database: spec.database.clone(),
@@ -253,9 +261,29 @@ impl Executor<'_> {
         let class = self.cluster.spec.storage_class.as_deref();
         let pool = self.context.storage.for_new(new.id, class).await?.map_err(ExecuteError::VolumeRefused)?;
         match pool.volumes.create(new).await? {
-            Creation::Made(_) | Creation::AlreadyThere(_) => Ok(()),
+            Creation::Made(volume) | Creation::AlreadyThere(volume) => {
+                self.fit_to_backup(&*pool.volumes, &volume).await
+            }
             Creation::Refused(why) => Err(ExecuteError::VolumeRefused(why)),
         }
+    }
+
+    /// The volumes of the source may have grown beyond the spec, and a restore needs room for all its WAL at once.
+    async fn fit_to_backup(&self, driver: &dyn VolumeDriver, volume: &Volume) -> Result<(), ExecuteError> {
+        let Some(from) = self.cluster.restored.as_ref().filter(|_| self.cluster.creating.is_some()) else {
+            return Ok(());
+        };
+        let parts =
+            [(Part::Data, volume.size, from.room()), (Part::Wal, volume.wal.as_ref().map(|wal| wal.size), from.wal)];
+        for (part, size, needed) in parts {
+            let wanted = Bytes(needed.0 + needed.0 / 3);
+            if size.is_some_and(|size| size < wanted)
+                && let Extension::Refused(why) = driver.extend(volume.id, part, wanted).await?
+            {
+                return Err(ExecuteError::VolumeRefused(why));
+            }
+        }
+        Ok(())
     }
 
     async fn fork_volume(&self, new: NewVolume, from: SnapshotId) -> Result<(), ExecuteError> {
@@ -281,6 +309,11 @@ impl Executor<'_> {
         // One that was taken for this alone has done its part. If it stays, its time ends by itself.
         pool.discard_used(from).await;
         Ok(())
+    }
+
+    async fn restore(&self, from: &Restored) -> anyhow::Result<()> {
+        let repository = self.context.consensus.record().repository(&from.repository)?.clone();
+        self.context.restores.run(self.instance, self.cluster.id, from, repository).await
     }
 
     async fn adopt_data(&self) -> Result<(), ExecuteError> {
@@ -319,22 +352,26 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// A fork gets its own passwords, once.
+    /// A fork or a restored cluster gets its own passwords, once.
     async fn isolate(&self) -> Result<(), ExecuteError> {
-        let Some(forked) = &self.cluster.forked else { return Ok(()) };
+        let (source, keeps_passwords, verifiers) = match (&self.cluster.forked, &self.cluster.restored) {
+            (Some(from), _) => (&from.name, from.keeps_passwords, &from.verifiers),
+            (_, Some(from)) => (&from.name, from.keeps_passwords, &from.verifiers),
+            (None, None) => return Ok(()),
+        };
         // Whoever keeps the snapshot's has those, also where newer ones are recorded.
-        let recorded_hold = !forked.keeps_passwords || self.cluster.takes_place.is_some();
+        let recorded_hold = !keeps_passwords || self.cluster.takes_place.is_some();
         let recorded = Some(&self.cluster.secrets.roles.known).filter(|_| recorded_hold);
         let isolation = Isolation {
             cluster: self.cluster.id,
             owner: self.cluster.spec.owner.clone(),
             owner_password: self.cluster.secrets.owner_password.clone(),
             passwords: recorded.cloned().unwrap_or_default(),
-            keeps_passwords: forked.keeps_passwords,
-            verifiers: forked.verifiers.clone(),
+            keeps_passwords,
+            verifiers: verifiers.clone(),
         };
         if self.instance.isolate(&isolation).await? {
-            tracing::info!(cluster = %self.cluster.spec.name, source = %forked.name, "a fork has passwords of its own");
+            tracing::info!(cluster = %self.cluster.spec.name, %source, "a fork has passwords of its own");
         }
         Ok(())
     }

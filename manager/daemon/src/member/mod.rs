@@ -414,7 +414,7 @@ impl MemberTask {
             cluster,
             member: self.member,
         };
-        let interruptible = action.is_interruptible();
+        let interruptible = action.is_interruptible() || (step == Step::InitDatabase && cluster.restored.is_some());
         let result = if interruptible {
             let mut record = self.context.consensus.watch_record();
             let (id, epoch, lifecycle) = (cluster.id, cluster.epoch, cluster.lifecycle);

@@ -55,7 +55,7 @@ pub fn instance_config(
             key_pem: cluster.secrets.server_key_pem.clone(),
         },
         settings: cluster.spec.effective_settings(),
-        forked: cluster.forked.is_some(),
+        forked: cluster.has_source(),
         logical_replication: cluster.spec.logical_replication,
         guard: GuardLaunch {
             program: context.binary.clone(),

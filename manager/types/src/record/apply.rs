@@ -3,6 +3,7 @@
 
 use super::cluster::{ClusterRecord, EpochConfig, HistoryEntry, Leadership, Lifecycle, Switchover};
 use super::command::{ClusterChange, Command};
+use super::create::Origin;
 use super::settings::SettingsAsked;
 use super::trash::Deleted;
 use super::{
@@ -125,10 +126,19 @@ impl Record {
                 self.note(*at, "join_token_made", message, None, None);
             }
             Command::CreateCluster { at, cluster } => self.create_cluster(*at, cluster, None)?,
-            Command::ForkCluster { at, cluster, forked } => self.create_cluster(*at, cluster, Some(forked))?,
-            Command::RollBackCluster { at, cluster, forked, takes_place } => {
-                self.begin_rollback(*at, cluster, forked, takes_place)?;
+            Command::ForkCluster { at, cluster, forked } => {
+                self.create_cluster(*at, cluster, Some(Origin::Fork(forked)))?
             }
+            Command::RollBackCluster { at, cluster, forked, takes_place } => {
+                self.begin_rollback(*at, cluster, Origin::Fork(forked), takes_place)?;
+            }
+            Command::RestoreCluster { at, cluster, restored, takes_place } => match takes_place {
+                Some(place) => self.begin_rollback(*at, cluster, Origin::Backup(restored), place)?,
+                None => self.create_cluster(*at, cluster, Some(Origin::Backup(restored)))?,
+            },
+            Command::EndRestore { at, cluster, deletion, end } => self.end_restore(*at, *cluster, *deletion, end)?,
+            Command::AddRepository { at, repository } => self.add_repository(*at, repository)?,
+            Command::RemoveRepository { at, name } => self.remove_repository(*at, name)?,
             Command::TakePlace { at, cluster, revision, of_revision } => {
                 self.take_place(*at, *cluster, *revision, *of_revision)?;
             }
@@ -155,7 +165,7 @@ impl Record {
         }
     }
 
-    fn change_cluster(
+    pub(super) fn change_cluster(
         &mut self,
         at: WallTime,
         id: ClusterId,
@@ -188,6 +198,7 @@ impl Record {
         let mut cluster = before.clone();
         let mut outcome = Outcome::default();
         cluster.change(change, &mut outcome)?;
+        self.check_repositories(&cluster.spec)?;
         cluster.drop_void_upstreams();
         cluster.revision += 1;
         cluster.note_returned(&before);

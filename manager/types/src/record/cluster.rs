@@ -1,5 +1,6 @@
 //! One cluster as recorded: its members, its epoch, who leads it, and what an election must hear.
 
+use super::backups::Restored;
 use super::fetch::LogFetch;
 use super::members::{Departed, Standing};
 use super::moves::Moving;
@@ -73,6 +74,9 @@ pub struct ClusterRecord {
     /// Whose data the cluster began with, where it is a fork.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forked: Option<Forked>,
+    /// The backup that the cluster began with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<Restored>,
     /// Who was sent back to the leader in this epoch, and by which revision. The leader's node has to know that one before it
     /// lets them in: until then that they do not hear the leader says nothing of it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -1,6 +1,7 @@
 //! The entries of the replicated log. Each is stored as `{version, kind, body}` with named fields; a voter that meets a
 //! kind it does not know stops rather than skips it.
 
+use super::backups::{RepositoryRecord, Restored};
 use super::cluster::{ClusterPorts, ClusterSecrets, EpochReason, Forked, PossibleLoss, is_false};
 use super::fetch::LogFetch;
 use super::operator::{ForcedLoss, ScheduledSwitchover};
@@ -8,6 +9,7 @@ use super::place::TakesPlace;
 use super::sync_set::SyncSet;
 use super::trash::Deleted;
 use super::{Deployment, JoinToken, MemberRecord, NodeRecord, NodeService};
+use crate::backups::RestoreEnd;
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, TokenId};
 use crate::position::{Epoch, Lsn, Position, Timeline};
 use crate::secret::Secret;
@@ -69,6 +71,29 @@ pub enum Command {
         cluster: Box<NewCluster>,
         forked: Forked,
         takes_place: TakesPlace,
+    },
+    /// A cluster begins with a backup, and may take the place of its source then.
+    RestoreCluster {
+        at: WallTime,
+        cluster: Box<NewCluster>,
+        restored: Restored,
+        takes_place: Option<TakesPlace>,
+    },
+    /// A drill is over, or a restore has failed for good: the cluster that was made for it is deleted.
+    EndRestore {
+        at: WallTime,
+        cluster: ClusterId,
+        deletion: OperationId,
+        end: RestoreEnd,
+    },
+    AddRepository {
+        at: WallTime,
+        repository: RepositoryRecord,
+    },
+    /// Its files stay.
+    RemoveRepository {
+        at: WallTime,
+        name: String,
     },
     /// A cluster takes the place of one that is set aside, and that one's leader has been seen to take no clients. Decided on exactly
     /// these revisions of the two.

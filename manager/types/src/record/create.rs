@@ -1,21 +1,29 @@
-//! Clusters that begin: from nothing, or as forks with the data of others.
+//! Clusters that begin: from nothing, or with the data of others, as forks or from backups.
 
 use super::apply::{Refusal, conflict, not_found};
 use super::cluster::{ClusterRecord, EpochConfig, Forked, Leadership, Lifecycle};
 use super::command::NewCluster;
-use super::{OperationKind, Record, SyncSet};
+use super::{OperationKind, Record, Restored, SyncSet};
 use crate::ids::{MemberId, NodeId, SnapshotId};
 use crate::position::{Epoch, Position, Timeline};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
+
+/// Whose data a cluster begins with.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    Fork(&'a Forked),
+    Backup(&'a Restored),
+}
 
 impl Record {
     pub(super) fn create_cluster(
         &mut self,
         at: WallTime,
         new: &NewCluster,
-        forked: Option<&Forked>,
+        origin: Option<Origin<'_>>,
     ) -> Result<(), Refusal> {
+        self.check_repositories(&new.spec)?;
         if self.clusters.contains_key(&new.id) || self.has_name(&new.spec.name) {
             return Err(Refusal::Exists { what: "cluster".into(), name: new.spec.name.clone() });
         }
@@ -44,9 +52,16 @@ impl Record {
         let epoch = Epoch(1);
         // Timeline 1 is initdb's own; the first promotion makes timeline 2. That of a fork is above all that its source was given
         // until now: above all that its data can hold.
-        let timeline = match forked {
-            Some(forked) => self.check_forked(new, forked, first)?.last_timeline.next(),
-            None => Timeline(2),
+        let (timeline, forked, restored) = match origin {
+            Some(Origin::Fork(forked)) => {
+                (self.check_forked(new, forked, first)?.last_timeline.next(), Some(forked), None)
+            }
+            Some(Origin::Backup(restored)) => {
+                self.repository(&restored.repository)?;
+                // The end of the recovery takes a number too.
+                (restored.last_timeline.next().next(), None, Some(restored.clone()))
+            }
+            None => (Timeline(2), None, None),
         };
         let config = EpochConfig {
             epoch,
@@ -91,13 +106,17 @@ impl Record {
                 let begins_on = (!forked.seeds.is_empty()).then_some(timeline);
                 Forked { begins_on, ..forked }
             }),
+            restored,
             returned: Default::default(),
             takes_place: None,
             aside: None,
             unproven: None,
         };
-        let message = match forked {
-            Some(forked) => {
+        let message = match origin {
+            Some(Origin::Backup(from)) => {
+                format!("cluster {} restored from {} as it was at {}", new.spec.name, from.name, from.moment)
+            }
+            Some(Origin::Fork(forked)) => {
                 format!("cluster {} forked from {} as it was at {}", new.spec.name, forked.name, forked.taken)
             }
             None => format!("cluster {} created with {} members", new.spec.name, new.members.len()),

@@ -6,6 +6,7 @@
 //! those of Postgres change.
 
 mod apply;
+mod backups;
 mod cascade;
 mod cluster;
 mod command;
@@ -24,6 +25,7 @@ mod trash;
 mod update;
 
 pub use apply::{Applied, Refusal};
+pub use backups::{Drilled, Proven, RepositoryRecord, Restored};
 pub use cluster::{
     ClusterPorts, ClusterRecord, ClusterSecrets, EpochConfig, EpochReason, Forked, HistoryEntry, Leadership, Lifecycle,
     MemberRecord, PossibleLoss, Restart, Seed, Switchover,
@@ -55,7 +57,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The forms of the record's entries. It rises with a kind that an older voter does not know, and would stop at: such an entry is
 /// proposed once every node that is heard says that it knows it ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = SETTINGS_CHANGE;
+pub const FORM: u32 = BACKUPS;
+/// Repositories, restores, and specs that say anything of backups.
+pub const BACKUPS: u32 = 2;
 /// [`ClusterChange::ChangeSettings`] with all that follows from it, planned restarts, and [`ClusterChange::ChangePassword`].
 pub const SETTINGS_CHANGE: u32 = 1;
 /// [`ClusterChange::AlsoMoveMember`].
@@ -79,6 +83,12 @@ pub struct Record {
     pub operations: BTreeMap<OperationId, OperationRecord>,
     #[serde(default)]
     pub join_tokens: BTreeMap<TokenId, JoinToken>,
+    /// By name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub repositories: BTreeMap<String, RepositoryRecord>,
+    /// By the name of the repository.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub drills: BTreeMap<String, BTreeMap<ClusterId, Drilled>>,
     /// Oldest first.
     #[serde(default)]
     pub events: VecDeque<EventRecord>,

@@ -6,7 +6,8 @@
 //! The name by which the other one is to be kept is nobody else's from the beginning.
 
 use super::apply::{conflict, not_found};
-use super::cluster::{ClusterRecord, Forked, Lifecycle};
+use super::cluster::{ClusterRecord, Lifecycle};
+use super::create::Origin;
 use super::{ClusterChange, NewCluster, OperationKind, Outcome, Record, Refusal};
 use crate::ids::{ClusterId, OperationId};
 use crate::schedule::SnapshotSchedule;
@@ -67,12 +68,16 @@ impl Record {
         &mut self,
         at: WallTime,
         new: &NewCluster,
-        forked: &Forked,
+        origin: Origin<'_>,
         takes_place: &TakesPlace,
     ) -> Result<(), Refusal> {
         let of = self.clusters.get(&takes_place.of).ok_or_else(|| not_found("cluster", takes_place.of))?;
-        let source = self.clusters.get(&forked.cluster).and_then(|source| source.aside);
-        if forked.cluster != of.id && source.is_none_or(|aside| aside.to != of.id) {
+        let (from, when) = match origin {
+            Origin::Fork(forked) => (forked.cluster, forked.taken.to_string()),
+            Origin::Backup(restored) => (restored.cluster, restored.moment.to_string()),
+        };
+        let source = self.clusters.get(&from).and_then(|source| source.aside);
+        if from != of.id && source.is_none_or(|aside| aside.to != of.id) {
             return Err(conflict(
                 "what takes a cluster's place is made from that cluster's data, or of what it took the place of",
             ));
@@ -88,12 +93,12 @@ impl Record {
             return Err(conflict("both clusters would have one name"));
         }
         let name = of.spec.name.clone();
-        self.create_cluster(at, new, Some(forked))?;
+        self.create_cluster(at, new, Some(origin))?;
         if let Some(made) = self.clusters.get_mut(&new.id) {
             made.takes_place = Some(takes_place.clone());
         }
         self.start_operation(at, takes_place.operation, OperationKind::RollBackCluster, takes_place.of, &name);
-        let message = format!("cluster {name} goes back to what it was at {}, as {}", forked.taken, new.spec.name);
+        let message = format!("cluster {name} goes back to what it was at {when}, as {}", new.spec.name);
         self.note(at, "rollback_requested", message, Some(takes_place.of), None);
         Ok(())
     }

@@ -40,10 +40,14 @@ impl ClusterRecord {
         kept.storage_class.clone_from(&self.spec.storage_class);
         kept.placement_weights = self.spec.placement_weights;
         kept.io_limits = self.spec.io_limits;
+        kept.repositories.clone_from(&self.spec.repositories);
+        kept.backups.clone_from(&self.spec.backups);
+        kept.recovery_window = self.spec.recovery_window;
+        kept.drills = self.spec.drills;
         if kept != self.spec {
             return Err(conflict(
                 "only members, sync_replicas, durability, slot_wal_budget, cascade, logical_replication, volume_size, \
-                 volume_limit, volume_growth, wal_volume_size, snapshots, replace_after, regions, zones_min, storage_class, placement_weights and io_limits of a running cluster can change; settings change apart from these, and everything else stays as it was made",
+                 volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, recovery_window, drills, replace_after, regions, zones_min, storage_class, placement_weights and io_limits of a running cluster can change; settings change apart from these, and everything else stays as it was made",
             ));
         }
         if *spec == self.spec {
@@ -93,7 +97,8 @@ impl ClusterRecord {
                 true => String::new(),
                 false => format!(", io_limits: {}", spec.io_limits),
             };
-            format!("{members}{asked}{cascade}{logical}{sizes}{snapshots}{replaced}{placed}{limited}")
+            let backups = if spec.names_backups() { format!(", {}", spec.backups_in_words()) } else { String::new() };
+            format!("{members}{asked}{cascade}{logical}{sizes}{snapshots}{replaced}{placed}{limited}{backups}")
         };
         outcome.event("spec_changed", format!("asked for: {}; before: {}", text(spec), text(&self.spec)));
         if spec.logical_replication != self.spec.logical_replication {

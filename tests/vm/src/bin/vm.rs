@@ -15,13 +15,14 @@ const SUITE: [&str; 2] = ["ext4:: xfs:: wal::", "lvm::"];
 /// And beside it, or after it. A single node is in the tests.
 const FIRST: &str = "three-nodes-on-lvm.sh";
 /// With how many disks of so many GiB.
-const SCRIPTS: [(&str, usize, u64); 6] = [
+const SCRIPTS: [(&str, usize, u64); 7] = [
     ("postgres-on-lvm.sh", 2, 8),
     ("three-nodes-on-lvm.sh", 3, 3),
     ("pool-repair.sh", 3, 6),
     ("io-limits.sh", 2, 8),
     ("encrypted-pool.sh", 2, 6),
     ("wal-volume.sh", 2, 6),
+    ("backups.sh", 2, 6),
 ];
 
 /// A machine and what it runs.

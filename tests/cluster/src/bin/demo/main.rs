@@ -1,6 +1,7 @@
 //! `make demo`: three nodes on loopback, a cluster with three members, writers, and the loss of every process of the
-//! leader's node. With a terminal it stays up afterwards; without one its last line is the result.
+//! leader's node; then a dropped table and its restore. With a terminal it stays up afterwards; without one its last line is the result.
 
+mod backups;
 mod checks;
 mod screen;
 
@@ -118,6 +119,7 @@ async fn show(bed: &mut Testbed, screen: &mut Screen) -> anyhow::Result<Outcome>
     }
     screen
         .say(&format!("(The clients saw {} failed statements and tried again, as applications do.)", written.failures));
+    let lost = lost.max(backups::show(bed, screen, CLUSTER, &written.acknowledged).await?);
     screen.plain("");
     Ok(Outcome { failover, acknowledged: checked.acknowledged, lost })
 }

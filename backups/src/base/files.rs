@@ -1,0 +1,108 @@
+//! The files of a data folder that belong into a backup (Postgres manual, "Backing Up the Data Directory").
+
+use crate::error::{Error, Result};
+use pgstead_types::Bytes;
+use rustix::fs::OFlags;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// Folders that are restored empty.
+const EMPTIED: [&str; 7] =
+    ["pg_replslot", "pg_dynshmem", "pg_notify", "pg_serial", "pg_snapshots", "pg_stat_tmp", "pg_subtrans"];
+/// These belong to one running server or an earlier copy, or the restore makes them.
+const LEFT_OUT: [&str; 10] = [
+    "pg_wal",
+    "global/pg_control",
+    "postmaster.pid",
+    "postmaster.opts",
+    "standby.signal",
+    "recovery.signal",
+    "backup_label",
+    "backup_label.old",
+    "backup_manifest",
+    "tablespace_map",
+];
+/// Of one file of a relation.
+const BLOCKS_PER_FILE: u64 = 131_072;
+
+/// Follows no link and waits for nothing, whatever the folder's owner has put there.
+pub fn open_plain(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32).open(path)
+}
+
+/// `None` for what Postgres has removed meanwhile; replay removes it too. A data folder that is gone as a whole is an error.
+pub fn unless_removed<T>(root: &Path, path: &str, read: io::Result<T>) -> Result<Option<T>> {
+    match read {
+        Err(error) if error.kind() == ErrorKind::NotFound && root.join("PG_VERSION").exists() => Ok(None),
+        read => read.map(Some).map_err(Error::file("read", &root.join(path))),
+    }
+}
+
+/// A file such as `base/5/16384_vm.2`: its path without fork and number, its fork, and its number.
+fn relation(path: &str) -> Option<(&str, &str, u32)> {
+    let name = path.strip_prefix("global/").or_else(|| Some(path.strip_prefix("base/")?.split_once('/')?.1))?;
+    let (stem, number) = name.split_once('.').unwrap_or((name, "0"));
+    let (node, fork) = stem.split_once('_').unwrap_or((stem, ""));
+    node.parse::<u32>().ok()?;
+    Some((&path[..path.len() - name.len() + node.len()], fork, number.parse().ok()?))
+}
+
+/// The first block of a file whose checksums must be right. A crash may tear the free space map, and Postgres repairs it.
+pub fn first_block(path: &str) -> Option<u64> {
+    relation(path)
+        .filter(|(_, fork, _)| ["", "vm", "init"].contains(fork))
+        .map(|(.., number)| u64::from(number) * BLOCKS_PER_FILE)
+}
+
+fn is_temporary(folder: &str, name: &str) -> bool {
+    let backend = name.strip_prefix('t').and_then(|rest| rest.split_once('_'));
+    let is_table = folder.starts_with("base/") && backend.is_some_and(|(number, _)| number.parse::<u32>().is_ok());
+    is_table || name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init")
+}
+
+/// Paths are relative to the data folder.
+#[derive(Default)]
+pub struct Found {
+    pub folders: Vec<String>,
+    pub files: Vec<(String, Bytes)>,
+}
+
+pub fn find(root: &Path) -> Result<Found> {
+    let (mut found, mut queue) = (Found::default(), vec![String::new()]);
+    while let Some(folder) = queue.pop() {
+        let entries = fs::read_dir(root.join(&folder)).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        for entry in unless_removed(root, &folder, entries)?.unwrap_or_default() {
+            let refused = |why| {
+                Error::Refused(format!(
+                    "{} {why}; a backup takes only plain files and folders, and no tablespaces",
+                    entry.path().display()
+                ))
+            };
+            let name = entry.file_name().into_string().map_err(|_| refused("has a name that is not UTF-8"))?;
+            let path = format!("{folder}{name}");
+            if LEFT_OUT.contains(&path.as_str()) || is_temporary(&folder, &name) {
+                continue;
+            }
+            match unless_removed(root, &path, entry.metadata())? {
+                Some(kind) if kind.is_file() => found.files.push((path, Bytes(kind.len()))),
+                Some(kind) if kind.is_dir() => {
+                    queue.extend((!EMPTIED.contains(&path.as_str())).then(|| format!("{path}/")));
+                    found.folders.push(path);
+                }
+                Some(_) => return Err(refused("is a link or a special file")),
+                None => {}
+            }
+        }
+    }
+    // Recovery empties unlogged tables. Only they have an init fork.
+    let relations = found.files.iter().filter_map(|(path, _)| relation(path));
+    let unlogged: BTreeSet<String> =
+        relations.filter(|(_, fork, _)| *fork == "init").map(|(node, ..)| node.to_string()).collect();
+    found
+        .files
+        .retain(|(path, _)| relation(path).is_none_or(|(node, fork, _)| fork == "init" || !unlogged.contains(node)));
+    Ok(found)
+}

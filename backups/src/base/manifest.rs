@@ -1,0 +1,105 @@
+//! What a backup consists of. A manifest names every pack that it needs, so no backup depends on another one.
+
+use super::pack::{Frame, Packs};
+use super::pages::PAGE;
+use crate::error::{Error, Result};
+use crate::repository::Archive;
+use crate::seal::base64_text;
+use pgstead_types::backups::Moment;
+use pgstead_types::{BackupId, Bytes, Lsn, MemberId, Position};
+use serde::{Deserialize, Serialize};
+
+/// Pages that are compressed together; one bit of a `u128` for each.
+pub const EXTENT: usize = 128 * PAGE;
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Manifest {
+    pub id: BackupId,
+    /// The member whose files were read.
+    pub member: MemberId,
+    /// By the leader's clock, which also stamps the commits.
+    pub begun: Moment,
+    pub finished: Moment,
+    /// Replay begins here.
+    pub start: Lsn,
+    /// No restore stops before this: until here the files are not consistent.
+    pub end: Position,
+    pub postgres_major: u16,
+    /// The cluster's spec. It stays JSON, so that a field of a later build cannot make the backup unreadable.
+    pub spec: serde_json::Value,
+    /// The files `backup_label` and `global/pg_control`.
+    pub label: String,
+    #[serde(with = "base64_text")]
+    pub control: Vec<u8>,
+    pub contents: Contents,
+}
+
+impl Manifest {
+    pub(crate) fn name(id: BackupId) -> String {
+        format!("backups/{id}")
+    }
+}
+
+/// The files of a backup.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Contents {
+    pub(crate) index: Frame,
+    pub(crate) packs: Packs,
+    /// Of the files.
+    pub size: Bytes,
+    /// What this backup has added to the repository.
+    pub written: Bytes,
+}
+
+impl Contents {
+    pub(crate) fn read_index(&self, archive: &Archive) -> Result<Index> {
+        serde_json::from_slice(&self.index.read(archive)?)
+            .map_err(|error| Error::damaged(&self.index.pack.name(), error))
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Index {
+    /// Parents come first.
+    pub folders: Vec<String>,
+    pub slices: Vec<Slice>,
+}
+
+/// A part of a file that one thread reads. Offset and length are in bytes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Slice {
+    pub path: String,
+    pub offset: u64,
+    pub length: u64,
+    pub hashes: Hashes,
+    /// The layers of each extent, oldest first. A page is that of the last layer that has it.
+    pub extents: Vec<Vec<Layer>>,
+}
+
+/// Eight bytes for each page of a slice. Only the next backup reads them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Hashes {
+    Inline(#[serde(with = "base64_text")] Vec<u8>),
+    Packed(Frame),
+}
+
+/// Some pages of an extent, one after the other.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Layer {
+    pub frame: Frame,
+    /// The lowest bit stands for the first page.
+    pub pages: u128,
+}
+
+impl Slice {
+    pub fn frames(&self) -> impl Iterator<Item = Frame> {
+        let hashes = if let Hashes::Packed(frame) = self.hashes { Some(frame) } else { None };
+        self.extents.iter().flatten().map(|layer| layer.frame).chain(hashes)
+    }
+}
+
+/// Every page of an extent of so many bytes.
+pub fn all_pages(bytes: usize) -> u128 {
+    u128::MAX.unbounded_shr(128 - bytes.min(EXTENT).div_ceil(PAGE) as u32)
+}

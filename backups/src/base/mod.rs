@@ -1,0 +1,8 @@
+//! Base backups: which files belong to one, how their pages are checked and packed, and the manifest that makes them a backup.
+
+pub mod copy;
+pub mod files;
+pub mod manifest;
+pub mod pack;
+pub mod pages;
+pub mod publish;

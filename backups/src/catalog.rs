@@ -1,0 +1,206 @@
+//! What an archive holds, and what can be restored from it. It is derived from listings each time, and never stored.
+
+use crate::base::manifest::Manifest;
+use crate::base::pack::PackId;
+use crate::error::{Error, Result, if_intact};
+use crate::repository::Archive;
+use crate::store::Listing;
+use crate::wal::chain::Chain;
+use crate::wal::piece::{Alive, Piece, Run, Span, calc_runs};
+use crate::work::each;
+use pgstead_types::backups::{Moment, RecoveryWindow, Restorable};
+use pgstead_types::{BackupId, Bytes, Lsn, Timeline};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Names of objects at some time: those that retention will delete, or those that a verification has found damaged.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Noted {
+    pub at: Moment,
+    pub names: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Backup {
+    pub manifest: Manifest,
+    /// Why it cannot be restored.
+    pub flaw: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Catalog {
+    /// In the order of the WAL, whatever clocks have said.
+    pub backups: Vec<Backup>,
+    /// Manifests that do not open.
+    pub unreadable: Vec<String>,
+    /// The result of the last verification.
+    pub verified: Option<Noted>,
+    /// That of the greatest timeline: only confirmed leaders write one, and timelines only grow.
+    pub(crate) chain: Chain,
+    pub(crate) runs: Vec<Run>,
+    pub(crate) objects: Listing,
+    pub(crate) going: BTreeMap<String, Noted>,
+}
+
+impl Catalog {
+    pub fn read(archive: &Archive) -> Result<Self> {
+        // Lists of deletions come before the objects: a list goes only after its objects, so a deletion shows in one of the two.
+        let mut going = BTreeMap::new();
+        for name in archive.list("going")?.into_keys() {
+            going.insert(name.clone(), if_intact(archive.get_json(&name))?.unwrap_or_default());
+        }
+        // In the reverse order of writing: whatever a listed object needs was there before it.
+        let mut objects = Listing::new();
+        for folder in ["verified", "backups", "packs", "alive", "wal", "chain"] {
+            objects.append(&mut archive.list(folder)?);
+        }
+        let within = |folder: &'static str| objects.keys().filter(move |name| name.starts_with(folder));
+        let chain = match within("chain/").next_back() {
+            Some(name) => archive.get_json(name)?,
+            None => Chain { timeline: Timeline(0), forks: Vec::new(), segment_size: Bytes(16 << 20) },
+        };
+        let verified =
+            within("verified/").next_back().map(|name| if_intact(archive.get_json(name))).transpose()?.flatten();
+        let names: Vec<String> = within("backups/").cloned().collect();
+        let mut catalog =
+            Self { backups: Vec::new(), unreadable: Vec::new(), verified, chain, runs: Vec::new(), objects, going };
+
+        let pieces =
+            catalog.objects.keys().filter(|name| !catalog.is_damaged(name)).filter_map(|name| Piece::parse(name));
+        catalog.runs = calc_runs(&catalog.chain, pieces);
+        // Without the chain of a newer timeline, the abandoned end of this one would pass for the newest state.
+        if let Some(newer) = catalog.pieces().find(|piece| piece.timeline > catalog.chain.timeline) {
+            return Err(Error::Missing { name: archive.path(&Chain::name(newer.timeline)) });
+        }
+        for (name, read) in each(&names, |name| Ok((name, if_intact(archive.get_json(name))?)))? {
+            match read {
+                Some(manifest) => catalog.backups.push(Backup { flaw: catalog.flaw(&manifest), manifest }),
+                None => catalog.unreadable.push(archive.path(name)),
+            }
+        }
+        catalog.backups.sort_by_key(|backup| (backup.manifest.end, backup.manifest.finished));
+        Ok(catalog)
+    }
+
+    /// The backups that can be restored, oldest first.
+    pub fn good(&self) -> impl DoubleEndedIterator<Item = &Manifest> {
+        self.backups.iter().filter(|backup| backup.flaw.is_none()).map(|backup| &backup.manifest)
+    }
+
+    /// The newest backup, if the WAL leads from it to the newest state.
+    pub fn current(&self) -> Option<&Manifest> {
+        let end = self.wal_end();
+        self.good().next_back().filter(|backup| self.run_of(backup).is_some_and(|run| run.to == end))
+    }
+
+    /// Where the WAL is known to have come to, also if its last pieces are damaged or gone.
+    pub fn wal_end(&self) -> Lsn {
+        let listed = calc_runs(&self.chain, self.pieces()).last().map(|run| run.to);
+        let fork = self.chain.forks.last().map(|fork| fork.lsn);
+        listed.max(fork).max(self.alive().map(|alive| alive.end.lsn)).unwrap_or_default()
+    }
+
+    pub fn backup(&self, id: BackupId) -> Result<&Manifest> {
+        match self.backups.iter().find(|backup| backup.manifest.id == id) {
+            Some(Backup { manifest, flaw: None }) => Ok(manifest),
+            Some(Backup { flaw: Some(why), .. }) => {
+                Err(Error::Refused(format!("backup {id} cannot be restored: {why}; choose another one")))
+            }
+            None => Err(Error::Refused(format!(
+                "the repository has no backup {id} of this cluster; `pgstead backup list` shows them"
+            ))),
+        }
+    }
+
+    /// Oldest first. Between two ranges the WAL has expired or was lost.
+    pub fn restorable(&self) -> Vec<Restorable> {
+        self.runs.iter().filter_map(|run| self.times_of(run)).collect()
+    }
+
+    /// The two ends of the newest gap between restorable times, if it lies within the window.
+    pub fn gap(&self, window: RecoveryWindow, now: Moment) -> Option<(Moment, Moment)> {
+        let [.., before, after] = self.restorable()[..] else { return None };
+        (now.since(after.from) < window.0).then_some((before.until, after.from))
+    }
+
+    /// Of everything that the archive holds.
+    pub fn size(&self) -> Bytes {
+        Bytes(self.objects.values().sum())
+    }
+
+    /// Objects that are there and do not open.
+    pub fn damaged(&self) -> Vec<String> {
+        let found =
+            self.verified.iter().flat_map(|verified| &verified.names).filter(|name| self.objects.contains_key(*name));
+        found.chain(&self.unreadable).cloned().collect()
+    }
+
+    pub(crate) fn pieces(&self) -> impl Iterator<Item = Piece> {
+        self.objects.keys().filter_map(|name| Piece::parse(name))
+    }
+
+    /// The last sign of the present leader. A deposed one may go on writing them, and knows nothing of newer commits.
+    pub(crate) fn alive(&self) -> Option<Alive> {
+        self.objects
+            .keys()
+            .filter_map(|name| Alive::parse(name))
+            .filter(|alive| alive.end.timeline == self.chain.timeline)
+            .max()
+    }
+
+    pub(crate) fn good_in<'a>(&'a self, run: &'a Run) -> impl DoubleEndedIterator<Item = &'a Manifest> {
+        self.good().filter(|backup| run.from < backup.end.lsn && backup.end.lsn <= run.to)
+    }
+
+    pub(crate) fn times_of(&self, run: &Run) -> Option<Restorable> {
+        let (first, last) = (self.good_in(run).next()?, self.good_in(run).next_back()?);
+        // The last stamp, not the greatest: a clock that once ran ahead proves nothing about later commits.
+        let stamp = run.spans.iter().rev().filter(|span| span.to == span.piece.to).find_map(|span| span.piece.times);
+        let alive = self.alive().filter(|alive| (run.from..=run.to).contains(&alive.end.lsn));
+        let until = stamp.map(|(_, last)| last).max(alive.map(|alive| alive.at)).unwrap_or_default().max(last.finished);
+        Some(Restorable {
+            from: self.good_in(run).map(|backup| backup.finished).fold(first.finished, Moment::min),
+            until,
+        })
+    }
+
+    /// Postgres reads the header of a segment before any record in it.
+    pub(crate) fn wal_begin(&self, backup: &Manifest) -> Lsn {
+        self.chain.segment(backup.start).start
+    }
+
+    pub(crate) fn run_of(&self, backup: &Manifest) -> Option<&Run> {
+        self.runs.iter().find(|run| run.from <= self.wal_begin(backup) && backup.end.lsn <= run.to)
+    }
+
+    /// Exactly the WAL that leads from a backup to `stop`.
+    pub(crate) fn wal_for(&self, backup: &Manifest, stop: Lsn) -> Option<Vec<Span>> {
+        let run = self.run_of(backup).filter(|run| (backup.end.lsn..=run.to).contains(&stop))?;
+        let cut = |span: &Span| Span { from: span.from.max(self.wal_begin(backup)), to: span.to.min(stop), ..*span };
+        Some(run.spans.iter().map(cut).filter(|span| span.from < span.to).collect())
+    }
+
+    pub(crate) fn flaw(&self, backup: &Manifest) -> Option<String> {
+        if let Some((pack, _)) = backup.contents.packs.iter().find(|(id, size)| !self.has_pack(**id, **size)) {
+            return Some(format!("{} is missing or damaged", pack.name()));
+        }
+        if !self.chain.contains(backup.end) {
+            return Some("a failover has abandoned the end of its WAL".to_string());
+        }
+        self.run_of(backup)
+            .is_none()
+            .then(|| format!("WAL between {} and {} is missing or damaged", self.wal_begin(backup), backup.end.lsn))
+    }
+
+    pub(crate) fn has_pack(&self, id: PackId, size: Bytes) -> bool {
+        self.objects.get(&id.name()) == Some(&size.0) && !self.is_damaged(&id.name())
+    }
+
+    fn is_damaged(&self, name: &str) -> bool {
+        self.verified.as_ref().is_some_and(|verified| verified.names.contains(name))
+    }
+
+    pub(crate) fn is_going(&self, name: &str) -> bool {
+        self.going.values().any(|list| list.names.contains(name))
+    }
+}

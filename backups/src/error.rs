@@ -1,0 +1,59 @@
+//! Why work on a repository has failed. "It is not there" and "the store did not answer" are never the same error.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot {doing} {name} in the repository: {why}")]
+    Store { doing: &'static str, name: String, why: String },
+    #[error("{name} is missing in the repository; `pgstead backup verify` shows what can still be restored")]
+    Missing { name: String },
+    #[error("{name} in the repository is damaged ({why}); `pgstead backup verify` shows what can still be restored")]
+    Damaged { name: String, why: String },
+    #[error(
+        "the place is empty or holds another repository; check the URL, and that the share is mounted on this host"
+    )]
+    NotTheOne,
+    #[error("cannot {doing} {path}")]
+    File {
+        doing: &'static str,
+        path: PathBuf,
+        #[source]
+        error: io::Error,
+    },
+    #[error(
+        "block {block} of {path} has a wrong checksum, so this member's data is damaged; replace the member with `pgstead member move`"
+    )]
+    Corrupt { path: String, block: u64 },
+    /// The text says why, and what to do.
+    #[error("{0}")]
+    Refused(String),
+    #[error("it was interrupted")]
+    Stopped,
+}
+
+impl Error {
+    /// Whether the same call may succeed later without anybody's decision.
+    pub fn may_pass(&self) -> bool {
+        matches!(self, Self::Store { .. } | Self::NotTheOne | Self::Stopped)
+    }
+
+    pub(crate) fn file(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |error| Self::File { doing, path: path.to_path_buf(), error }
+    }
+
+    pub(crate) fn damaged(name: &str, why: impl ToString) -> Self {
+        Self::Damaged { name: name.to_string(), why: why.to_string() }
+    }
+}
+
+/// `None` for an object that is missing or damaged. A store that does not answer stays an error.
+pub(crate) fn if_intact<T>(read: Result<T>) -> Result<Option<T>> {
+    match read {
+        Err(Error::Missing { .. } | Error::Damaged { .. }) => Ok(None),
+        other => other.map(Some),
+    }
+}

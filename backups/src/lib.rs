@@ -1,0 +1,35 @@
+//! Base backups and WAL in a repository. This crate reads and writes files; it never runs Postgres or talks to it.
+//!
+//! Every call blocks, so call it on a thread of its own. From the bottom: `store`, `seal` and `repository` keep objects; `wal` and
+//! `base` write them; `catalog` says what is there; `plan`, `restore`, `verify` and `retention` act on that.
+//! `docs/backup-format.md` describes what is stored.
+
+mod base;
+mod catalog;
+mod error;
+mod plan;
+mod repository;
+mod restore;
+mod retention;
+mod seal;
+mod store;
+mod verify;
+mod wal;
+mod work;
+
+pub use base::copy::{Reuse, copy};
+pub use base::manifest::{Contents, Manifest};
+pub use base::publish::publish;
+pub use catalog::{Backup, Catalog};
+pub use error::{Error, Result};
+pub use plan::{Plan, plan};
+pub use repository::{Archive, Repository};
+pub use restore::restore;
+pub use retention::expire;
+pub use verify::verify;
+pub use wal::merge::merge;
+pub use wal::sender::Sender;
+pub use work::Progress;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,129 @@
+//! Deletes what the policy no longer needs, in two phases: an object is listed first, and deleted a day later if it is still not
+//! needed. `calc_unneeded` decides, and is pure.
+
+use crate::base::manifest::Manifest;
+use crate::catalog::{Catalog, Noted};
+use crate::error::{Error, Result};
+use crate::repository::{Archive, json};
+use crate::wal::piece::{Alive, Piece};
+use crate::work::{Progress, each};
+use pgstead_types::BackupId;
+use pgstead_types::backups::{BackupSchedule, Moment, RecoveryWindow};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use uuid::Uuid;
+
+/// Between the two phases: time for a person to correct a policy.
+const GRACE: Duration = Duration::from_hours(24);
+
+/// The newest backup that is older than the window, or else the oldest. `good` is oldest first.
+///
+/// From one backup to the next at most one interval is counted. So neither an outage nor a clock that jumps ages them all at once.
+fn calc_anchor<'a>(
+    good: &[&'a Manifest],
+    interval: Duration,
+    window: RecoveryWindow,
+    now: Moment,
+) -> Option<&'a Manifest> {
+    let (mut age, mut later) = (Duration::ZERO, now);
+    let beyond = good.iter().rev().find(|backup| {
+        age += later.since(backup.finished).min(interval);
+        later = backup.finished;
+        age >= window.0 && now.since(backup.finished) >= window.0
+    });
+    beyond.or(good.first()).copied()
+}
+
+/// For each rule, the first backup of each of the newest periods that have one.
+fn calc_scheduled(good: &[&Manifest], schedule: &BackupSchedule) -> BTreeSet<BackupId> {
+    let mut kept = BTreeSet::new();
+    for rule in schedule.rules() {
+        let period = |backup: &Manifest| backup.begun.since(Moment(0)).as_secs() / rule.every.as_secs();
+        let periods = good.chunk_by(|one, next| period(one) == period(next));
+        kept.extend(periods.rev().take(rule.periods() as usize).map(|backups| backups[0].id));
+    }
+    kept
+}
+
+fn calc_unneeded(
+    catalog: &Catalog,
+    schedule: &BackupSchedule,
+    window: RecoveryWindow,
+    now: Moment,
+) -> BTreeSet<String> {
+    let good: Vec<&Manifest> = catalog.good().collect();
+    let Some(anchor) = calc_anchor(&good, schedule.interval(), window, now) else { return BTreeSet::new() };
+    // A damaged backup replaces no good one, and stays as long as a good one would: somebody may put the missing object back.
+    let all: Vec<&Manifest> = catalog.backups.iter().map(|backup| &backup.manifest).collect();
+    let anchor =
+        calc_anchor(&all, schedule.interval(), window, now).filter(|older| older.end < anchor.end).unwrap_or(anchor);
+    let scheduled = &calc_scheduled(&good, schedule) | &calc_scheduled(&all, schedule);
+    let wal_begin = all.iter().filter(|backup| backup.end >= anchor.end).map(|backup| catalog.wal_begin(backup)).min();
+    let mut needed = BTreeSet::new();
+    for backup in all.into_iter().filter(|backup| backup.end >= anchor.end || scheduled.contains(&backup.id)) {
+        needed.insert(Manifest::name(backup.id));
+        needed.extend(backup.contents.packs.keys().map(|pack| pack.name()));
+        needed.extend(catalog.wal_for(backup, backup.end.lsn).iter().flatten().map(|span| span.piece.name()));
+    }
+    needed.extend(catalog.alive().map(|alive| alive.name()));
+    let used = used_pieces(catalog);
+    let expires = |name: &&String| match Piece::parse(name) {
+        Some(piece) => Some(piece.to) <= wal_begin || merged_into(&used, &piece).is_some(),
+        None => name.starts_with("backups/") || name.starts_with("packs/") || Alive::parse(name).is_some(),
+    };
+    catalog.objects.keys().filter(|name| !needed.contains(*name)).filter(expires).cloned().collect()
+}
+
+/// The pieces that restores read, by where their use begins.
+fn used_pieces(catalog: &Catalog) -> BTreeMap<u64, Piece> {
+    catalog.runs.iter().flat_map(|run| &run.spans).map(|span| (span.from.0, span.piece)).collect()
+}
+
+fn merged_into<'a>(used: &'a BTreeMap<u64, Piece>, piece: &Piece) -> Option<&'a Piece> {
+    let (_, larger) = used.range(..=piece.from.0).next_back()?;
+    (larger != piece && larger.timeline == piece.timeline && piece.to <= larger.to).then_some(larger)
+}
+
+/// Does what is due of both phases.
+pub fn expire(
+    archive: &Archive,
+    schedule: &BackupSchedule,
+    window: RecoveryWindow,
+    now: Moment,
+    progress: &Progress,
+) -> Result<()> {
+    let catalog = Catalog::read(archive)?;
+    if let Some(name) = catalog.unreadable.first() {
+        return Err(Error::Refused(format!(
+            "{name} cannot be read, so nobody knows what it needs; put it back from a copy, or delete it"
+        )));
+    }
+    let unneeded = calc_unneeded(&catalog, schedule, window, now);
+    let ripe: Vec<_> = catalog.going.iter().filter(|(_, list)| now.since(list.at) >= GRACE).collect();
+    let due: BTreeSet<&String> = ripe.iter().flat_map(|(_, list)| list.names.intersection(&unneeded)).collect();
+
+    // A backup whose own day is not over keeps all that it needs.
+    let mut spared = BTreeSet::new();
+    for backup in catalog.good().filter(|backup| !due.contains(&Manifest::name(backup.id))) {
+        spared.extend(backup.contents.packs.keys().map(|pack| pack.name()));
+        spared.extend(catalog.wal_for(backup, backup.end.lsn).iter().flatten().map(|span| span.piece.name()));
+    }
+    // A merged piece is about to be the only copy of its parts.
+    let used = used_pieces(&catalog);
+    let mut merged: Vec<&Piece> = due.iter().filter_map(|name| merged_into(&used, &Piece::parse(name)?)).collect();
+    merged.dedup();
+    each(&merged, |piece| piece.read(archive).map(drop))?;
+
+    // Manifests go first and lists last, so an interruption leaves only litter that is still listed.
+    let (manifests, others) =
+        due.into_iter().filter(|name| !spared.contains(*name)).partition(|name| name.starts_with("backups/"));
+    for names in [manifests, others, ripe.iter().map(|(name, _)| *name).collect::<Vec<_>>()] {
+        each(&names, |name| progress.check().and_then(|()| archive.delete(name)))?;
+    }
+    let is_listed = |name: &String| catalog.going.values().any(|list| list.at <= now && list.names.contains(name));
+    let names: BTreeSet<String> = unneeded.iter().filter(|name| !is_listed(name)).cloned().collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    archive.put(&format!("going/{}", Uuid::now_v7()), &json(&Noted { at: now, names }))
+}

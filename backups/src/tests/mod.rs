@@ -1,0 +1,9 @@
+//! The engine against a store that fails and lies, with WAL and pages that the tests write. `tests/cluster` has the real Postgres.
+
+mod copies;
+mod deletion;
+mod faults;
+mod format;
+mod memory;
+mod targets;
+mod world;

@@ -1,0 +1,59 @@
+//! Reads all that restores need, and stores which objects are damaged. Plans, retention and later backups avoid those from then on.
+
+use crate::base::manifest::Slice;
+use crate::base::pack::Batch;
+use crate::catalog::{Catalog, Noted};
+use crate::error::{Result, if_intact};
+use crate::repository::{Archive, json};
+use crate::wal::piece::Piece;
+use crate::work::{Progress, each, give_way};
+use pgstead_types::Bytes;
+use pgstead_types::backups::Moment;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the catalog with the result in it.
+pub fn verify(archive: &Archive, now: Moment, progress: &Progress) -> Result<Catalog> {
+    let catalog = Catalog::read(archive)?;
+    let (mut frames, mut names) = (BTreeMap::new(), BTreeSet::new());
+    for contents in catalog.backups.iter().map(|backup| &backup.manifest.contents) {
+        progress.check()?;
+        // The listing shows the others as missing or cut short.
+        let is_there =
+            |pack| contents.packs.get(&pack).is_some_and(|size| catalog.objects.get(&pack.name()) == Some(&size.0));
+        if !is_there(contents.index.pack) {
+            continue;
+        }
+        match if_intact(contents.read_index(archive))? {
+            Some(index) => frames.extend(
+                index
+                    .slices
+                    .iter()
+                    .flat_map(Slice::frames)
+                    .filter(|frame| is_there(frame.pack))
+                    .map(|frame| (frame, ())),
+            ),
+            None => names.extend([contents.index.pack.name()]),
+        }
+    }
+    let (batches, pieces) = (Batch::group(frames), catalog.pieces().collect::<Vec<_>>());
+    let of_batch = |batch: &Batch<()>| batch.whole.to - batch.whole.from;
+    let of_piece = |piece: &Piece| catalog.objects[&piece.name()];
+    progress.begin(Bytes(batches.iter().map(of_batch).chain(pieces.iter().map(of_piece)).sum()));
+    let judge = |name: String, size: u64, read: Result<()>| {
+        give_way();
+        progress.add(size)?;
+        Ok(if_intact(read)?.is_none().then_some(name))
+    };
+    let packs =
+        each(&batches, |batch| judge(batch.whole.pack.name(), of_batch(batch), batch.read(archive, |(), _| Ok(()))))?;
+    let wal = each(&pieces, |piece| judge(piece.name(), of_piece(piece), piece.read(archive).map(drop)))?;
+    names.extend(packs.into_iter().chain(wal).flatten());
+
+    // Numbered, not dated: the last result must win whatever the clock says.
+    let last = catalog.objects.keys().filter_map(|name| name.strip_prefix("verified/")?.parse::<u32>().ok()).max();
+    archive.put(
+        &format!("verified/{:010}", last.map_or(0, |last| last.saturating_add(1))),
+        &json(&Noted { at: now, names }),
+    )?;
+    Catalog::read(archive)
+}

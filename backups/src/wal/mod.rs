@@ -1,0 +1,7 @@
+//! WAL in a repository: its records, the chain of timelines, the pieces that hold it, and the sender that writes them.
+
+pub mod chain;
+pub mod merge;
+pub mod piece;
+pub mod records;
+pub mod sender;

@@ -1,0 +1,136 @@
+//! Sends a leader's WAL from `pg_wal` to an archive, one piece after the other. It remembers nothing across restarts: a listing says
+//! where to go on.
+
+use super::chain::Chain;
+use super::piece::{Alive, PIECE_BYTES, Piece, calc_runs};
+use super::records::{End, Records};
+use crate::base::files::open_plain;
+use crate::error::{Error, Result, if_intact};
+use crate::repository::{Archive, json};
+use pgstead_types::backups::Moment;
+use pgstead_types::{Bytes, Lsn, Position, Timeline};
+use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+pub struct Sender {
+    archive: Archive,
+    pg_wal: PathBuf,
+    chain: Chain,
+    sent: Lsn,
+    skipped_at_first: Bytes,
+}
+
+impl Sender {
+    /// For the confirmed leader of `timeline`, whose oldest segment begins at `oldest`.
+    pub fn open(archive: Archive, pg_wal: &Path, timeline: Timeline, segment_size: Bytes, oldest: Lsn) -> Result<Self> {
+        let path = pg_wal.join(format!("{:08X}.history", timeline.0));
+        let history = open_plain(&path).and_then(std::io::read_to_string);
+        let chain =
+            history.and_then(|text| Chain::parse(timeline, &text, segment_size).ok_or(ErrorKind::InvalidData.into()));
+        let chain = chain.map_err(Error::file("read", &path))?;
+        put_over_damaged(&archive, &Chain::name(timeline), &json(&chain))?;
+        let listed = archive.list_after("wal", &Piece::names_from(oldest))?;
+        let runs = calc_runs(&chain, listed.keys().filter_map(|name| Piece::parse(name)));
+        let sent = match runs.last().and_then(|run| run.spans.last()) {
+            // The sender before may have ended between writing this piece and checking it.
+            Some(last) if if_intact(last.piece.read(&archive))?.is_none() => {
+                if last.from >= oldest {
+                    archive.delete(&last.piece.name())?;
+                }
+                last.from
+            }
+            Some(last) => last.to,
+            None => Lsn(0),
+        };
+        Ok(Self {
+            archive,
+            pg_wal: pg_wal.to_path_buf(),
+            chain,
+            sent: sent.max(oldest),
+            skipped_at_first: oldest.bytes_since(sent),
+        })
+    }
+
+    /// Not zero if the archive's WAL did not reach the oldest segment on disk.
+    pub fn skipped_at_first(&self) -> Bytes {
+        self.skipped_at_first
+    }
+
+    /// No WAL before this is needed from Postgres any more.
+    pub fn sent(&self) -> Position {
+        self.chain.ending(self.sent)
+    }
+
+    /// Takes one step towards `flushed`; `None` when every whole record before it is sent. Otherwise the number of bytes that were
+    /// skipped because they are gone or damaged: waiting would not bring them back, and later WAL serves the next backup.
+    pub fn send(&mut self, flushed: Lsn) -> Result<Option<Bytes>> {
+        let (timeline, fork) = self.chain.at(self.sent);
+        let (limit, mut size) = (flushed.min(fork), PIECE_BYTES);
+        while self.sent < limit {
+            let upto = limit.min(Lsn(self.sent.0 + size));
+            let bytes = self.read(upto, flushed)?;
+            let mut records = Records::new(&bytes, self.sent, self.chain.segment_size);
+            let piece = Piece::of(timeline, self.sent, &mut records);
+            if piece.to > piece.from {
+                put_over_damaged(&self.archive, &piece.name(), &bytes[..(piece.to.0 - piece.from.0) as usize])?;
+                self.sent = piece.to;
+                return Ok(Some(Bytes(0)));
+            }
+            let is_gone = (bytes.len() as u64) < upto.0 - self.sent.0;
+            if is_gone || records.end == Some(End::Invalid) || upto == fork {
+                return self.skip(flushed).map(Some);
+            }
+            if upto == limit {
+                break;
+            }
+            size *= 2;
+        }
+        Ok(None)
+    }
+
+    fn skip(&mut self, flushed: Lsn) -> Result<Bytes> {
+        let (from, next) = (self.sent, self.chain.segment(self.sent).end);
+        if next > flushed {
+            return Err(Error::Refused(format!(
+                "the leader's WAL is damaged at {from}; switch over to a standby, which has a copy"
+            )));
+        }
+        tracing::warn!(cluster = %self.archive.cluster, lsn = %from, "the rest of a WAL segment is gone or damaged, and is not sent");
+        self.sent = next;
+        Ok(next.bytes_since(from))
+    }
+
+    /// Ends early at a segment that is gone. One that Postgres recycles meanwhile fails the checks of its records.
+    fn read(&self, upto: Lsn, flushed: Lsn) -> Result<Vec<u8>> {
+        let mut bytes = vec![0; (upto.0 - self.sent.0) as usize];
+        for part in self.chain.by_segment(self.sent..upto) {
+            let (begin, end) = ((part.start.0 - self.sent.0) as usize, (part.end.0 - self.sent.0) as usize);
+            let path = self.pg_wal.join(self.chain.segment_file(part.start, flushed));
+            let offset = part.start.0 % self.chain.segment_size.0;
+            match open_plain(&path).and_then(|file| file.read_exact_at(&mut bytes[begin..end], offset)) {
+                Err(error) if error.kind() == ErrorKind::NotFound && self.pg_wal.is_dir() => {
+                    bytes.truncate(begin);
+                    break;
+                }
+                read => read.map_err(Error::file("read", &path))?,
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Stores that all WAL which was flushed at that time is sent.
+    pub fn note_alive(&self, at: Moment) -> Result<()> {
+        self.archive.put(&Alive { end: self.sent(), at }.name(), &[])
+    }
+}
+
+/// An object that does not open would keep its name taken for ever. One that opens with other contents stays, and is an error.
+fn put_over_damaged(archive: &Archive, name: &str, plain: &[u8]) -> Result<()> {
+    match archive.put(name, plain) {
+        Err(_) if matches!(archive.get(name), Err(Error::Damaged { .. })) => {
+            archive.delete(name).and_then(|()| archive.put(name, plain))
+        }
+        stored => stored,
+    }
+}

@@ -1,0 +1,156 @@
+//! Requests about repositories, backups and restores, and what the node must provide to answer them.
+
+use crate::backend::Rejected;
+use crate::view::{ArchiveView, ClusterRef, JobView, ReachView, RestoreView};
+use async_trait::async_trait;
+use pgstead_types::backups::{Location, RecoveryKey, Target};
+use pgstead_types::{BackupId, ClusterId, Lsn, MemberId, Secret};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A `source` is the name or id of a cluster, which may exist in a repository only.
+#[async_trait]
+pub trait BackupService: Send + Sync {
+    async fn add_repository(&self, name: String, location: Location, key: Option<RecoveryKey>) -> Result<(), Rejected>;
+    async fn remove_repository(&self, name: String) -> Result<(), Rejected>;
+    /// Has every node write, read and delete an object.
+    async fn check_repository(&self, name: &str) -> Result<Vec<ReachView>, Rejected>;
+    async fn clusters_in(&self, repository: &str) -> Result<Vec<ClusterRef>, Rejected>;
+    async fn archives(&self, source: &str, repository: Option<&str>) -> Result<Vec<ArchiveView>, Rejected>;
+    /// Begins the job unless that id is known, and waits a second for its end.
+    async fn run_job(
+        &self,
+        cluster: ClusterId,
+        repository: String,
+        id: BackupId,
+        job: JobAsked,
+    ) -> Result<JobView, Rejected>;
+    async fn create_restore_point(&self, cluster: ClusterId, name: String) -> Result<Lsn, Rejected>;
+    async fn restore(&self, source: &str, target: Option<Target>, asked: RestoreBody) -> Result<RestoreView, Rejected>;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobAsked {
+    Backup { member: Option<MemberId>, full: bool },
+    Verify,
+}
+
+/// A repository to be created, or one that exists.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AddRepository {
+    pub name: String,
+    /// An absolute path that every host has mounted, or `s3://bucket/prefix`.
+    pub url: String,
+    /// The URL of a store other than Amazon's.
+    pub endpoint: Option<String>,
+    /// `us-east-1` if absent.
+    pub region: Option<String>,
+    pub access_key_id: Option<String>,
+    #[schema(value_type = Option<String>)]
+    pub secret_access_key: Option<Secret>,
+    /// As `pgstead repository new-key` prints it, or `none` for a repository without encryption. It is not stored.
+    #[schema(value_type = String)]
+    pub recovery_key: Secret,
+}
+
+/// A backup to be taken.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TakeBackup {
+    /// New if absent. Send the request again with the id of the answer to follow the same backup.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub id: Option<BackupId>,
+    /// One of the cluster's repositories; the first if absent.
+    pub repository: Option<String>,
+    /// The member to read from; a standby if absent.
+    pub member: Option<String>,
+    /// Stores every page, also those that the repository has.
+    #[serde(default)]
+    pub full: bool,
+}
+
+/// A verification to be run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VerifyBackups {
+    /// New if absent. Send the request again with the id of the answer to follow the same verification.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub id: Option<BackupId>,
+    /// One of the cluster's repositories; the first if absent.
+    pub repository: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewRestorePoint {
+    pub name: String,
+}
+
+/// What becomes of the restored data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RestorePurpose {
+    /// It serves beside its source.
+    #[default]
+    NewCluster,
+    /// It takes the name and the connection strings of its source, which is kept aside.
+    InPlace,
+    /// It is checked and deleted.
+    Drill,
+}
+
+/// A restore. It has at most one target; without one it goes to the newest state, and a drill to a random moment.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreBody {
+    #[serde(default)]
+    pub purpose: RestorePurpose,
+    /// The name of the new cluster; a free one if absent.
+    pub name: Option<String>,
+    /// For `new_cluster`: its members, 1 if absent.
+    pub members: Option<u8>,
+    /// For `new_cluster`: roles other than the owner keep the passwords that they have in the backup.
+    #[serde(default)]
+    pub keep_passwords: bool,
+    /// For `in_place`: the name under which the present cluster is kept; a free one if absent.
+    pub keep_as: Option<String>,
+    /// Only this repository is searched.
+    pub repository: Option<String>,
+    /// Target: a time with an offset, such as `2026-12-15 14:03:20+01`.
+    pub at: Option<String>,
+    /// Target: a WAL position, such as `16/B374D848`.
+    #[schema(value_type = Option<String>)]
+    pub position: Option<Lsn>,
+    /// Target: just after the commit of this transaction.
+    pub transaction: Option<u64>,
+    /// Target: just before the commit of this transaction.
+    pub before_transaction: Option<u64>,
+    /// Target: the newest restore point of this name.
+    pub named: Option<String>,
+    /// Target: the end of this backup.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub backup: Option<BackupId>,
+    /// Plans the restore, and changes nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+impl RestoreBody {
+    pub fn target(&self) -> Result<Option<Target>, String> {
+        let targets = [
+            self.at.as_deref().map(str::parse).transpose()?.map(Target::Time),
+            self.position.map(Target::Position),
+            self.transaction.map(Target::Transaction),
+            self.before_transaction.map(Target::BeforeTransaction),
+            self.named.clone().map(Target::Named),
+            self.backup.map(Target::Backup),
+        ];
+        let mut named = targets.into_iter().flatten();
+        match (named.next(), named.next()) {
+            (target, None) => Ok(target),
+            _ => Err("the restore has several targets; expected one of at, position, transaction, before_transaction, named and backup".into()),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The client's calls for repositories, backups and restores. Each may wait for a slow store.
+
+use super::{Ask, COPY_TIMEOUT, Client, ClientError, parse};
+use crate::backups::{AddRepository, NewRestorePoint, RestoreBody, TakeBackup, VerifyBackups};
+use crate::percent::encode;
+use crate::view::{ArchiveView, JobView, ReachView, RepositoryView, RestorePointView, RestoreView};
+use http::Method;
+
+fn slow(method: Method, path: &str) -> Ask<'_> {
+    Ask { method, timeout: COPY_TIMEOUT, ..Ask::get(path) }
+}
+
+impl Client {
+    pub async fn repositories(&self) -> Result<Vec<RepositoryView>, ClientError> {
+        self.get("/v1/repositories").await
+    }
+
+    pub async fn repository(&self, name: &str) -> Result<RepositoryView, ClientError> {
+        parse(self.answer(slow(Method::GET, &format!("/v1/repositories/{}", encode(name)))).await?)
+    }
+
+    pub async fn add_repository(&self, body: &AddRepository) -> Result<(), ClientError> {
+        let body = serde_json::to_vec(body).expect("request bodies are plain structs");
+        self.answer(Ask { body: Some(body.into()), ..slow(Method::POST, "/v1/repositories") }).await.map(drop)
+    }
+
+    pub async fn remove_repository(&self, name: &str) -> Result<(), ClientError> {
+        self.answer(slow(Method::DELETE, &format!("/v1/repositories/{}", encode(name)))).await.map(drop)
+    }
+
+    pub async fn check_repository(&self, name: &str) -> Result<Vec<ReachView>, ClientError> {
+        parse(self.answer(slow(Method::POST, &format!("/v1/repositories/{}/check", encode(name)))).await?)
+    }
+
+    pub async fn backups(&self, cluster: &str, repository: Option<&str>) -> Result<Vec<ArchiveView>, ClientError> {
+        let only = repository.map(|name| format!("?repository={}", encode(name))).unwrap_or_default();
+        parse(self.answer(slow(Method::GET, &format!("/v1/clusters/{}/backups{only}", encode(cluster)))).await?)
+    }
+
+    pub async fn take_backup(&self, cluster: &str, body: &TakeBackup) -> Result<JobView, ClientError> {
+        self.post_slow(&format!("/v1/clusters/{}/backups", encode(cluster)), body).await
+    }
+
+    pub async fn verify_backups(&self, cluster: &str, body: &VerifyBackups) -> Result<JobView, ClientError> {
+        self.post_slow(&format!("/v1/clusters/{}/backups/verify", encode(cluster)), body).await
+    }
+
+    pub async fn create_restore_point(&self, cluster: &str, name: &str) -> Result<RestorePointView, ClientError> {
+        self.post_slow(
+            &format!("/v1/clusters/{}/restore-points", encode(cluster)),
+            &NewRestorePoint { name: name.into() },
+        )
+        .await
+    }
+
+    pub async fn restore(&self, source: &str, body: &RestoreBody) -> Result<RestoreView, ClientError> {
+        self.post_slow(&format!("/v1/clusters/{}/restore", encode(source)), body).await
+    }
+}

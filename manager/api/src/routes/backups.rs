@@ -1,0 +1,137 @@
+//! `/v1/clusters/{cluster}/backups`, `restore-points` and `restore`.
+
+use crate::backend::Rejected;
+use crate::backups::{JobAsked, NewRestorePoint, RestoreBody, TakeBackup, VerifyBackups};
+use crate::extract::{Asked, Body, OptionalBody, Params, find_cluster, find_member};
+use crate::problem::{Code, Problem};
+use crate::router::App;
+use crate::view::{ArchiveView, JobView, RestorePointView, RestoreView};
+use axum::Json;
+use axum::extract::State;
+use pgstead_types::BackupId;
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::spec::check_name;
+use serde::Deserialize;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new()
+        .routes(routes!(list, take))
+        .routes(routes!(verify))
+        .routes(routes!(mark))
+        .routes(routes!(restore))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ListParams {
+    /// Only this repository.
+    repository: Option<String>,
+}
+
+/// The backups of a cluster and the times that can be restored, for each repository.
+#[utoipa::path(get, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "listBackups",
+    params(("cluster" = String, Path, description = "Name or id, also of a cluster that is gone"), ListParams), responses(
+    (status = 200, body = Vec<ArchiveView>),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn list(
+    State(app): State<App>,
+    Asked(asked): Asked,
+    Params(params): Params<ListParams>,
+) -> Result<Json<Vec<ArchiveView>>, Problem> {
+    Ok(Json(app.backups()?.archives(&asked, params.repository.as_deref()).await?))
+}
+
+/// Takes a backup. The answer comes within seconds, with the progress or the result.
+#[utoipa::path(post, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "takeBackup",
+    params(("cluster" = String, Path, description = "Name or id")), request_body = Option<TakeBackup>, responses(
+    (status = 200, body = JobView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn take(
+    State(app): State<App>,
+    Asked(asked): Asked,
+    OptionalBody(body): OptionalBody<TakeBackup>,
+) -> Result<Json<JobView>, Problem> {
+    let record = app.record();
+    let cluster = find_cluster(&record, &asked)?;
+    let member = body.member.map(|name| find_member(cluster, &name)).transpose()?.map(|member| member.id);
+    run(&app, cluster, body.repository, body.id, JobAsked::Backup { member, full: body.full }).await
+}
+
+/// Reads all backups and all WAL of a cluster in one repository. The answer comes within seconds, with the progress or the result.
+#[utoipa::path(post, path = "/v1/clusters/{cluster}/backups/verify", tag = "backups", operation_id = "verifyBackups",
+    params(("cluster" = String, Path, description = "Name or id")), request_body = Option<VerifyBackups>, responses(
+    (status = 200, body = JobView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn verify(
+    State(app): State<App>,
+    Asked(asked): Asked,
+    OptionalBody(body): OptionalBody<VerifyBackups>,
+) -> Result<Json<JobView>, Problem> {
+    run(&app, find_cluster(&app.record(), &asked)?, body.repository, body.id, JobAsked::Verify).await
+}
+
+async fn run(
+    app: &App,
+    cluster: &ClusterRecord,
+    repository: Option<String>,
+    id: Option<BackupId>,
+    job: JobAsked,
+) -> Result<Json<JobView>, Problem> {
+    let id = id.unwrap_or_else(|| BackupId::from_uuid(uuid::Uuid::now_v7()));
+    let repository = repository_of(cluster, repository.as_deref())?;
+    Ok(Json(app.backups()?.run_job(cluster.id, repository, id, job).await?))
+}
+
+fn repository_of(cluster: &ClusterRecord, asked: Option<&str>) -> Result<String, Problem> {
+    cluster.check_active().map_err(Rejected::from)?;
+    cluster.spec.repositories.iter().find(|name| asked.is_none_or(|asked| asked == *name)).cloned().ok_or_else(|| {
+        let (name, which) = (&cluster.spec.name, if asked.is_some() { "that" } else { "any" });
+        Problem::new(Code::Conflict, format!("{name} does not back up to {which} repository; set one with `pgstead cluster update {name} --repository NAME`"))
+    })
+}
+
+/// Names the present moment, so that a restore can go to it.
+#[utoipa::path(post, path = "/v1/clusters/{cluster}/restore-points", tag = "backups", operation_id = "createRestorePoint",
+    params(("cluster" = String, Path, description = "Name or id")), request_body = NewRestorePoint, responses(
+    (status = 200, body = RestorePointView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn mark(
+    State(app): State<App>,
+    Asked(asked): Asked,
+    Body(body): Body<NewRestorePoint>,
+) -> Result<Json<RestorePointView>, Problem> {
+    check_name("restore point", &body.name).map_err(Rejected::from)?;
+    let record = app.record();
+    let cluster = find_cluster(&record, &asked)?;
+    repository_of(cluster, None)?;
+    let position = app.backups()?.create_restore_point(cluster.id, body.name.clone()).await?;
+    Ok(Json(RestorePointView { name: body.name, position: position.to_string() }))
+}
+
+/// Makes a cluster from backups. A target that cannot be reached is refused before anything is made.
+#[utoipa::path(post, path = "/v1/clusters/{cluster}/restore", tag = "backups", operation_id = "restoreCluster",
+    params(("cluster" = String, Path, description = "Name or id, also of a cluster that is gone")), request_body = RestoreBody, responses(
+    (status = 200, body = RestoreView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn restore(
+    State(app): State<App>,
+    Asked(asked): Asked,
+    Body(body): Body<RestoreBody>,
+) -> Result<Json<RestoreView>, Problem> {
+    let target = body.target().map_err(|why| Problem::new(Code::Invalid, why))?;
+    Ok(Json(app.backups()?.restore(&asked, target, body).await?))
+}

@@ -1,0 +1,177 @@
+//! Repositories, backups and restores as programs get them. No view has a key or a credential.
+
+use super::world::cluster_ref;
+use super::{AcceptedView, ClusterRef, World};
+use pgstead_types::backups::Restorable;
+use pgstead_types::record::{ClusterRecord, Record, RepositoryRecord, Restored};
+use pgstead_types::{BackupId, RepositoryId};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RepositoryView {
+    #[schema(value_type = String, format = "uuid")]
+    pub id: RepositoryId,
+    pub name: String,
+    pub url: String,
+    pub endpoint: Option<String>,
+    pub encrypted: bool,
+    /// The clusters that back up to it.
+    pub used_by: Vec<ClusterRef>,
+    /// The clusters that it holds, once for each name that they have had. `null` in lists.
+    pub holds: Option<Vec<ClusterRef>>,
+}
+
+impl RepositoryView {
+    pub(crate) fn new(record: &Record, held: &RepositoryRecord) -> Self {
+        let users = record.clusters.values().filter(|cluster| cluster.spec.repositories.contains(&held.name));
+        Self {
+            id: held.id,
+            name: held.name.clone(),
+            url: held.location.url.clone(),
+            endpoint: held.location.endpoint.clone(),
+            encrypted: held.encrypted,
+            used_by: users.map(cluster_ref).collect(),
+            holds: None,
+        }
+    }
+}
+
+/// Whether a node can use a repository.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReachView {
+    pub node: String,
+    pub failure: Option<String>,
+}
+
+/// Every moment between these two can be restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RangeView {
+    pub from: String,
+    pub until: String,
+}
+
+impl From<Restorable> for RangeView {
+    fn from(range: Restorable) -> Self {
+        Self { from: range.from.to_string(), until: range.until.to_string() }
+    }
+}
+
+/// What one repository holds of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ArchiveView {
+    pub repository: String,
+    /// Why the repository cannot be read now. All else is empty then.
+    pub failure: Option<String>,
+    /// Oldest first.
+    pub restorable: Vec<RangeView>,
+    /// Oldest first.
+    pub backups: Vec<BackupView>,
+    /// Whether WAL is missing within the recovery window.
+    pub has_gap: bool,
+    /// Objects that are known to be damaged.
+    pub damaged: Vec<String>,
+    pub verified_at: Option<String>,
+    /// Of backups and WAL together.
+    pub stored_bytes: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupView {
+    #[schema(value_type = String, format = "uuid")]
+    pub id: BackupId,
+    pub finished_at: String,
+    pub took_ms: u64,
+    /// The member that was read: its name, or its id if it is gone.
+    pub member: String,
+    /// Of the database's files.
+    pub size_bytes: u64,
+    /// What this backup has added to the repository.
+    pub written_bytes: u64,
+    /// Why it cannot be restored.
+    pub flaw: Option<String>,
+}
+
+/// A backup or a verification. One that has failed is answered with a problem.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobView {
+    #[schema(value_type = String, format = "uuid")]
+    pub id: BackupId,
+    /// For people: bytes, rate and time left, or what it waits for.
+    pub progress: String,
+    /// What the repository holds after it; `null` while it runs.
+    pub result: Option<ArchiveView>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RestorePointView {
+    pub name: String,
+    pub position: String,
+}
+
+/// The data that a restored cluster begins with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RestoredView {
+    pub source: ClusterRef,
+    pub repository: String,
+    #[schema(value_type = String, format = "uuid")]
+    pub backup: BackupId,
+    /// The data is as it was then.
+    pub moment: String,
+    /// Replay ends here.
+    pub position: String,
+    pub size_bytes: u64,
+    pub wal_bytes: u64,
+}
+
+impl From<&Restored> for RestoredView {
+    fn from(from: &Restored) -> Self {
+        Self {
+            source: ClusterRef { id: from.cluster, name: from.name.clone() },
+            repository: from.repository.clone(),
+            backup: from.backup,
+            moment: from.moment.to_string(),
+            position: from.stop.lsn.to_string(),
+            size_bytes: from.size.0,
+            wal_bytes: from.wal.0,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RestoreView {
+    pub plan: RestoredView,
+    /// The nodes of the new members. The first one reads the repository.
+    pub nodes: Vec<String>,
+    /// `null` after a dry run.
+    pub accepted: Option<AcceptedView>,
+}
+
+/// How well one repository protects a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProtectionView {
+    pub repository: String,
+    /// The newest range.
+    pub restorable: Option<RangeView>,
+    /// Time since the repository last had all WAL; `null` while no leader reports.
+    pub wal_age_ms: Option<u64>,
+    /// When a drill last succeeded, and how long its restore took.
+    pub proven_at: Option<String>,
+    pub restore_took_ms: Option<u64>,
+}
+
+pub(super) fn protection(world: &World<'_>, cluster: &ClusterRecord) -> Vec<ProtectionView> {
+    let of = |name: &String| {
+        let mut reported = world.observed.into_iter().flat_map(|observed| &observed.archives);
+        let seen = reported.find(|seen| (seen.cluster, &seen.repository) == (cluster.id, name));
+        let proven = world.record.drilled(cluster.id, name).and_then(|drilled| drilled.proven);
+        ProtectionView {
+            repository: name.clone(),
+            restorable: seen.and_then(|seen| seen.restorable).map(RangeView::from),
+            wal_age_ms: seen.map(|seen| seen.wal_age_ms),
+            proven_at: proven.map(|proven| proven.at.to_string()),
+            restore_took_ms: proven.map(|proven| proven.took_ms),
+        }
+    };
+    cluster.spec.repositories.iter().map(of).collect()
+}

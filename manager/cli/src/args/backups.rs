@@ -1,0 +1,256 @@
+//! `pgstead repository`, `pgstead backup` and `pgstead cluster restore`, as they are typed.
+
+use super::WaitArgs;
+use crate::exit::Failure;
+use crate::secret_file;
+use clap::{Args, Subcommand};
+use jiff::civil::{DateTime, Time};
+use jiff::tz::TimeZone;
+use pgstead_api::backups::RestoreBody;
+use pgstead_types::backups::{BackupSchedule, DrillSchedule, Location, Moment, RecoveryKey, RecoveryWindow};
+use pgstead_types::{BackupId, Lsn, WallTime};
+use std::collections::BTreeSet;
+use std::io::BufRead;
+use std::path::PathBuf;
+
+#[derive(Subcommand, Clone, Debug)]
+pub enum RepositoryCommands {
+    /// Add a repository, and create it if the place has none. Run it again to change the credentials
+    #[command(after_help = "Without --recovery-key-file the command shows a new key and asks you to type it back.\n\n\
+        Examples:\n  pgstead repository add near --url /mnt/backups\n  \
+        pgstead repository add far --url s3://backups/prod --credentials-file far.toml --recovery-key-file far.key")]
+    Add {
+        /// The name that clusters use for it
+        name: String,
+        #[command(flatten)]
+        location: LocationArgs,
+    },
+    /// Print a new recovery key, for --recovery-key-file
+    NewKey,
+    /// List repositories
+    List,
+    /// Show a repository and the clusters that it holds
+    Show { name: String },
+    /// Have every host write, read and delete a small object
+    Check { name: String },
+    /// Forget a repository. Its files stay, and only its recovery key opens them again
+    Remove {
+        name: String,
+        /// Do not ask to type the name
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct LocationArgs {
+    /// An absolute path that every host has mounted, or s3://bucket/prefix
+    #[arg(long)]
+    pub url: String,
+    /// The URL of an S3 store other than Amazon's
+    #[arg(long, value_name = "URL")]
+    pub endpoint: Option<String>,
+    /// The region of the bucket [default: us-east-1]
+    #[arg(long)]
+    pub region: Option<String>,
+    /// A file with access_key_id and secret_access_key, or - for standard input
+    #[arg(long, value_name = "FILE")]
+    pub credentials_file: Option<PathBuf>,
+    /// A file with the recovery key, or - for standard input
+    #[arg(long, value_name = "FILE")]
+    pub recovery_key_file: Option<PathBuf>,
+    /// Use no recovery key: anybody who can read the repository can read the data
+    #[arg(long, conflicts_with = "recovery_key_file")]
+    pub no_encryption: bool,
+}
+
+impl LocationArgs {
+    /// Reads the files that the options name.
+    pub fn read(&self, input: &mut dyn BufRead) -> Result<(Location, Option<RecoveryKey>), Failure> {
+        let credentials = self
+            .credentials_file
+            .as_ref()
+            .map(|path| secret_file::read("--credentials-file", path, input))
+            .transpose()?;
+        let location = Location {
+            url: self.url.clone(),
+            endpoint: self.endpoint.clone(),
+            region: self.region.clone(),
+            credentials,
+        };
+        location.place().map_err(Failure::usage)?;
+        Ok((
+            location,
+            self.recovery_key_file
+                .as_ref()
+                .map(|path| secret_file::read("--recovery-key-file", path, input))
+                .transpose()?,
+        ))
+    }
+}
+
+/// The part of `pgstead backup` that asks the API.
+#[derive(Subcommand, Clone, Debug)]
+pub enum BackupCommands {
+    /// Take a backup now. It stores the pages that have changed since the last one
+    Create {
+        #[command(flatten)]
+        of: ArchiveArgs,
+        /// Read from this member [default: a standby]
+        #[arg(long)]
+        member: Option<String>,
+        /// Store every page
+        #[arg(long)]
+        full: bool,
+    },
+    /// List backups and the times that can be restored, also of a cluster that is gone
+    List(ArchiveArgs),
+    /// Read all backups and all WAL, and report what is damaged
+    Verify(ArchiveArgs),
+    /// Name the present moment, for a restore with --named
+    Mark {
+        /// Name or id
+        cluster: String,
+        /// Lower-case letters, digits and hyphens
+        name: String,
+    },
+    /// Restore to a random moment or a target, check every table and b-tree, and delete the copy
+    Drill {
+        #[command(flatten)]
+        of: ArchiveArgs,
+        #[command(flatten)]
+        target: TargetArgs,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct ArchiveArgs {
+    /// Name or id
+    pub cluster: String,
+    /// Only this repository [default: each of the cluster's]
+    #[arg(long)]
+    pub repository: Option<String>,
+}
+
+#[derive(Args, Clone, Debug)]
+#[group(id = "target", multiple = false)]
+pub struct TargetArgs {
+    /// Restore to this time, such as "2026-12-15 14:03:20+01". Without an offset it is local time; without a date it is today
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| moment(text, WallTime::now(), &TimeZone::system()))]
+    pub at: Option<Moment>,
+    /// Restore to this WAL position, such as 16/B374D848
+    #[arg(long, value_name = "LSN")]
+    pub position: Option<Lsn>,
+    /// Restore to just after the commit of this transaction
+    #[arg(long, value_name = "XID")]
+    pub transaction: Option<u64>,
+    /// Restore to just before the commit of this transaction
+    #[arg(long, value_name = "XID")]
+    pub before_transaction: Option<u64>,
+    /// Restore to the newest restore point of this name
+    #[arg(long, value_name = "POINT")]
+    pub named: Option<String>,
+    /// Restore to the end of this backup
+    #[arg(long, value_name = "ID")]
+    pub backup: Option<BackupId>,
+}
+
+impl TargetArgs {
+    /// A request with this target and nothing else.
+    pub fn body(&self) -> RestoreBody {
+        let Self { at, position, transaction, before_transaction, named, backup } = self.clone();
+        RestoreBody {
+            at: at.map(|at| at.to_string()),
+            position,
+            transaction,
+            before_transaction,
+            named,
+            backup,
+            ..RestoreBody::default()
+        }
+    }
+}
+
+/// A local time that a change of the clocks repeats or skips is refused.
+fn moment(text: &str, now: WallTime, zone: &TimeZone) -> Result<Moment, String> {
+    text.parse().or_else(|why: String| {
+        let today = jiff::Timestamp::from_millisecond(now.0).map(|now| zone.to_datetime(now).date());
+        // jiff would ignore an offset or a zone here.
+        let is_plain = text.split_once(':').is_some_and(|(_, rest)| !rest.contains(['+', '-', '[']));
+        let local =
+            text.parse::<DateTime>().or_else(|_| Ok::<_, jiff::Error>(today?.to_datetime(text.parse::<Time>()?)));
+        let time = zone.to_ambiguous_timestamp(local.ok().filter(|_| is_plain).ok_or(why)?).unambiguous();
+        time.map(|time| Moment(time.as_microsecond()))
+            .map_err(|_| "the clocks were changed at that time; add the offset, such as +01".into())
+    })
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct RestoreArgs {
+    /// The cluster that was backed up, by name or id. It may be gone
+    pub source: String,
+    /// The name of the new cluster
+    pub name: String,
+    #[command(flatten)]
+    pub target: TargetArgs,
+    /// Restore to the newest state. This is the default
+    #[arg(long, conflicts_with = "target")]
+    pub latest: bool,
+    /// Restore from this repository [default: one that reaches the target]
+    #[arg(long)]
+    pub repository: Option<String>,
+    /// Members in all: 1 to 7 [default: 1]
+    #[arg(long, value_name = "N")]
+    pub members: Option<u8>,
+    /// Roles other than the owner keep the passwords that they have in the backup
+    #[arg(long)]
+    pub keep_passwords: bool,
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub wait: WaitArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct BackupPolicyArgs {
+    /// Send WAL and backups to these repositories, such as near,far; or none
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub repository: Vec<String>,
+    /// How often backups are taken and which are kept, such as "daily keep 14d, weekly keep 8w" [new clusters: daily keep 14d]
+    #[arg(long, value_name = "SCHEDULE")]
+    pub backups: Option<BackupSchedule>,
+    /// How far back every moment can be restored [new clusters: 7d]
+    #[arg(long, value_name = "TIME")]
+    pub recovery_window: Option<RecoveryWindow>,
+    /// How often a restore is tried, such as weekly [new clusters: off]
+    #[arg(long, value_name = "INTERVAL")]
+    pub drills: Option<DrillSchedule>,
+}
+
+impl BackupPolicyArgs {
+    /// `None` where the option is not given.
+    pub fn repositories(&self) -> Option<BTreeSet<String>> {
+        let names = self.repository.iter().map(|name| name.trim().to_string()).filter(|name| name != "none");
+        (!self.repository.is_empty()).then(|| names.collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_without_offset_is_local_unless_it_came_twice() {
+        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        let now = WallTime::parse("2026-12-15T20:00:00Z").unwrap();
+        for text in ["14:03", "2026-12-15 14:03", "2026-12-15 15:03:00+02"] {
+            assert_eq!(moment(text, now, &zone).unwrap().to_string(), "2026-12-15T13:03:00Z");
+        }
+        for text in ["2026-10-25 02:30", "14:03+05", "2026-12-15", "yesterday"] {
+            assert!(moment(text, now, &zone).unwrap_err().contains("offset"), "{text}");
+        }
+    }
+}

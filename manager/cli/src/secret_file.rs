@@ -1,0 +1,24 @@
+//! Keys and credentials come from files or standard input, never from arguments, which every user of a host can see.
+
+use crate::exit::Failure;
+use crate::spec_file::decode;
+use std::fmt::Display;
+use std::io::{BufRead, Read};
+use std::path::Path;
+use std::str::FromStr;
+
+const BYTES_MAX: u64 = 64 << 10;
+
+/// `input` is what a file named `-` stands for. An error names the option and not the path, which may be the secret itself.
+pub fn read<T: FromStr<Err: Display>>(option: &str, path: &Path, input: &mut dyn BufRead) -> Result<T, Failure> {
+    let bad = |why: &dyn Display| Failure::usage(format!("the file of {option} cannot be used: {why}"));
+    let mut bytes = Vec::new();
+    let read = match path == Path::new("-") {
+        true => input.take(BYTES_MAX + 1).read_to_end(&mut bytes),
+        false => std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes)),
+    };
+    if read.map_err(|error| bad(&error))? as u64 > BYTES_MAX {
+        return Err(bad(&"it is larger than 64 KiB; expected a few lines"));
+    }
+    decode(&bytes).ok_or_else(|| bad(&"it is neither UTF-8 nor UTF-16"))?.parse().map_err(|why| bad(&why))
+}

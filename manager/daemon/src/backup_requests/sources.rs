@@ -1,0 +1,78 @@
+//! Finds a cluster in the repositories. A name means the cluster that has it now; only without one the repositories are asked.
+
+use crate::backups::calls::Nodes;
+use crate::backups::thread::blocking;
+use anyhow::anyhow;
+use pgstead_api::backend::Rejected;
+use pgstead_backups::{Archive, Catalog, Repository};
+use pgstead_types::record::{ClusterRecord, RepositoryRecord};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Together less than the API waits, so that a repository which hangs does not hide the others.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(20);
+const LIST_TIME_MAX: Duration = Duration::from_secs(40);
+
+pub struct Source {
+    pub archive: Archive,
+    pub catalog: Catalog,
+    /// The cluster may have newer commits, which its leader could not send.
+    pub is_behind: bool,
+}
+
+/// By the names of the repositories that hold the cluster or cannot be read. There is at least one.
+pub async fn find(
+    nodes: &Nodes,
+    source: &str,
+    only: Option<&str>,
+) -> Result<Vec<(String, anyhow::Result<Source>)>, Rejected> {
+    let record = nodes.consensus.record();
+    let live = source.parse().ok().and_then(|id| record.clusters.get(&id)).or_else(|| record.cluster_named(source));
+    let own = live.map(|cluster| &cluster.spec.repositories).filter(|names| !names.is_empty());
+    let repositories: Vec<&RepositoryRecord> = match only {
+        Some(name) => vec![record.repository(name)?],
+        None => record.repositories.values().filter(|held| own.is_none_or(|own| own.contains(&held.name))).collect(),
+    };
+    let read =
+        futures::future::join_all(repositories.iter().map(|repository| read(nodes, repository, live, source))).await;
+    let found: Vec<_> =
+        repositories.iter().zip(read).filter_map(|(held, read)| Some((held.name.clone(), read.transpose()?))).collect();
+    let clusters: BTreeSet<_> =
+        found.iter().filter_map(|(_, found)| Some(found.as_ref().ok()?.archive.cluster)).collect();
+    let source: String = source.chars().take(80).collect();
+    let why = match (found.len(), clusters.len()) {
+        (0, _) => format!(
+            "no repository has backups of {source:?}; `pgstead repository show NAME` lists the clusters in one, and an id selects an earlier cluster of the same name"
+        ),
+        (_, 2..) => format!(
+            "several clusters were called {source}; name one by its id, which `pgstead repository show NAME` lists"
+        ),
+        _ => return Ok(found),
+    };
+    Err(Rejected::Conflict { why })
+}
+
+async fn read(
+    nodes: &Nodes,
+    repository: &RepositoryRecord,
+    live: Option<&ClusterRecord>,
+    source: &str,
+) -> anyhow::Result<Option<Source>> {
+    let sender = live.filter(|cluster| cluster.spec.repositories.contains(&repository.name)).map(|cluster| cluster.id);
+    let is_behind = match live.filter(|cluster| cluster.check_active().is_ok()) {
+        Some(cluster) => !nodes.flush(cluster.id, &repository.name, FLUSH_TIME_MAX).await,
+        None => false,
+    };
+    let (repository, asked) =
+        (repository.clone(), live.map_or_else(|| source.to_string(), |cluster| cluster.id.to_string()));
+    let list = blocking(move || {
+        let repository = Repository::open(&repository)?;
+        let archive =
+            sender.map_or_else(|| repository.find(&asked), |cluster| Ok(Some(repository.archive(cluster))))?;
+        archive.map(|archive| Ok(Source { catalog: Catalog::read(&archive)?, archive, is_behind })).transpose()
+    });
+    timeout(LIST_TIME_MAX, list).await.map_err(|_| {
+        anyhow!("the repository was not listed within {LIST_TIME_MAX:?}; `pgstead backup fetch` has no such limit")
+    })?
+}

@@ -1,0 +1,79 @@
+//! Long work that outlives the request for it. Whoever asks again with the same id follows the same job.
+
+use pgstead_backups::Progress;
+use pgstead_types::backups::Done;
+use pgstead_types::{BackupId, Tick};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// An answer waits so long for the end.
+pub const ANSWER_AFTER: Duration = Duration::from_secs(1);
+/// Jobs that run or wait, and results that are kept.
+const JOBS_MAX: usize = 64;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobState<T> {
+    Running(Done),
+    Ended(T),
+    Failed(String),
+}
+
+struct Job<T> {
+    progress: Arc<Progress>,
+    end: watch::Receiver<Option<JobState<T>>>,
+    asked: Tick,
+    /// Dropping it ends the work.
+    _task: JoinSet<()>,
+}
+
+pub struct Jobs<T>(Mutex<BTreeMap<BackupId, Job<T>>>);
+
+impl<T: Clone + Send + Sync + 'static> Jobs<T> {
+    pub fn new() -> Self {
+        Self(Mutex::default())
+    }
+
+    pub async fn follow<F>(&self, id: BackupId, begin: impl FnOnce(Arc<Progress>) -> F) -> JobState<T>
+    where
+        F: Future<Output = anyhow::Result<T>> + Send + 'static,
+    {
+        let (progress, mut end) = {
+            let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            if jobs.len() >= JOBS_MAX && !jobs.contains_key(&id) {
+                let oldest = jobs
+                    .iter()
+                    .filter(|(_, job)| job.end.borrow().is_some())
+                    .min_by_key(|(_, job)| job.asked)
+                    .map(|(id, _)| *id);
+                let Some(oldest) = oldest else {
+                    return JobState::Failed(format!("{JOBS_MAX} jobs are under way; wait for them to end"));
+                };
+                jobs.remove(&oldest);
+            }
+            let job = jobs.entry(id).or_insert_with(|| {
+                let (progress, (ends, end), mut task) = (Arc::default(), watch::channel(None), JoinSet::new());
+                let work = begin(Arc::clone(&progress));
+                task.spawn(async move {
+                    ends.send_replace(Some(
+                        work.await.map_or_else(|why| JobState::Failed(format!("{why:#}")), JobState::Ended),
+                    ));
+                });
+                Job { progress, end, asked: Tick::now(), _task: task }
+            });
+            job.asked = Tick::now();
+            (Arc::clone(&job.progress), job.end.clone())
+        };
+        let _ = tokio::time::timeout(ANSWER_AFTER, end.wait_for(Option::is_some)).await;
+        end.borrow().clone().unwrap_or_else(|| JobState::Running(progress.done()))
+    }
+
+    /// Ends and forgets the jobs that nobody has asked for during that time.
+    pub fn forget_idle(&self, time: Duration) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, job| Tick::now().since(job.asked) < time);
+    }
+}

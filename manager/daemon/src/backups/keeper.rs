@@ -1,0 +1,144 @@
+//! What the tasks share that look after one cluster in one repository, on the leader's node and for one epoch.
+
+use super::calls::Nodes;
+use super::thread::blocking;
+use anyhow::anyhow;
+use pgstead_backups::{Archive, Catalog, Repository};
+use pgstead_replication::Instance;
+use pgstead_types::backups::{Moment, Restorable};
+use pgstead_types::record::{HistoryEntry, RepositoryRecord};
+use pgstead_types::{ClusterId, Lsn, MemberId, Position, Tick, WallTime};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Notify, watch};
+
+/// A sender that gets nothing through for so long is not waited for.
+const STALL_TIME_MAX: Duration = Duration::from_secs(180);
+
+pub struct Keeper {
+    pub nodes: Nodes,
+    pub cluster: ClusterId,
+    pub promotion: HistoryEntry,
+    pub repository: RepositoryRecord,
+    pub instance: Arc<Instance>,
+    pub begun: Tick,
+    pub wal: watch::Sender<WalState>,
+    pub held: watch::Sender<Held>,
+    pub send_now: Notify,
+    pub look_now: Notify,
+    /// Backups, verifications and deletions take turns.
+    pub turn: Mutex<()>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct WalState {
+    /// Slots may let go of the WAL before this.
+    pub sent: Lsn,
+    /// The end of the last WAL that was gone before it could be sent.
+    pub skipped: Lsn,
+    /// The last round that has sent everything, and the last one that has also stored its time.
+    pub complete: Option<Round>,
+    pub stamped: Option<Round>,
+    /// Why the last round has failed, and when it began.
+    pub failure: Option<(Tick, String)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Round {
+    pub begun: Tick,
+    /// The repository has every commit that was acknowledged before this time.
+    pub at: Moment,
+    /// No commit up to `end` is later than this time.
+    pub read_at: Moment,
+    pub end: Position,
+}
+
+/// What the repository held at the last look.
+#[derive(Clone, Debug, Default)]
+pub struct Held {
+    pub restorable: Option<Restorable>,
+    /// The end of the newest backup, if the WAL leads from there to the newest state.
+    pub current: Option<Lsn>,
+    pub gap: Option<(Moment, Moment)>,
+    pub last_backup: Option<Moment>,
+    pub source: Option<MemberId>,
+    pub damage: Option<String>,
+    pub backup_failure: Option<String>,
+    pub upkeep_failure: Option<String>,
+}
+
+impl Keeper {
+    pub fn new(
+        nodes: Nodes,
+        cluster: ClusterId,
+        promotion: HistoryEntry,
+        repository: RepositoryRecord,
+        instance: Arc<Instance>,
+    ) -> Self {
+        let (wal, held, send_now, look_now, turn) = Default::default();
+        Self {
+            nodes,
+            cluster,
+            promotion,
+            repository,
+            instance,
+            begun: Tick::now(),
+            wal,
+            held,
+            send_now,
+            look_now,
+            turn,
+        }
+    }
+
+    pub async fn archive(&self) -> anyhow::Result<Archive> {
+        let repository = self.repository.clone();
+        Ok(blocking(move || Repository::open(&repository)).await?.archive(self.cluster))
+    }
+
+    pub async fn look(&self) -> anyhow::Result<Catalog> {
+        let archive = self.archive().await?;
+        self.note(move || Catalog::read(&archive)).await
+    }
+
+    /// Runs work that ends with a look at the repository, and remembers what it has seen.
+    pub async fn note(
+        &self,
+        work: impl FnOnce() -> pgstead_backups::Result<Catalog> + Send + 'static,
+    ) -> anyhow::Result<Catalog> {
+        let (shared, window) = (self.held.clone(), self.nodes.cluster(self.cluster)?.spec.recovery_window);
+        let remember = move |catalog: &Catalog| {
+            let (newest, damaged) = (catalog.good().next_back(), catalog.damaged());
+            let flawed = catalog
+                .backups
+                .iter()
+                .find_map(|backup| Some(format!("backup {}: {}", backup.manifest.id, backup.flaw.as_ref()?)));
+            let (restorable, current) = (catalog.restorable().pop(), catalog.current().map(|backup| backup.end.lsn));
+            let gap = catalog.gap(window, WallTime::now().into());
+            shared.send_modify(|held| {
+                (held.restorable, held.current, held.gap) = (restorable, current, gap);
+                (held.last_backup, held.source) = newest.map(|backup| (backup.finished, backup.member)).unzip();
+                held.damage = flawed.or(damaged.into_iter().next());
+            });
+        };
+        blocking(move || work().inspect(remember)).await
+    }
+
+    /// Waits until the repository has all WAL that is flushed now, and says so itself.
+    pub async fn flush(&self) -> anyhow::Result<Round> {
+        let (asked, mut wal) = (Tick::now(), self.wal.subscribe());
+        self.send_now.notify_one();
+        loop {
+            match wal.borrow_and_update().clone() {
+                WalState { stamped: Some(round), .. } if round.begun >= asked => return Ok(round),
+                WalState { failure: Some((begun, why)), .. } if begun >= asked => {
+                    return Err(anyhow!("cannot send WAL: {why}"));
+                }
+                _ => {}
+            }
+            tokio::time::timeout(STALL_TIME_MAX, wal.changed())
+                .await
+                .map_err(|_| anyhow!("cannot send WAL: the repository does not answer"))??;
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! All that this node holds in memory about backups. None of it is needed after a restart.
+
+use super::calls::{Copied, Nodes};
+use super::jobs::Jobs;
+use super::keeper::Keeper;
+use super::restoring::Restores;
+use crate::instances::Instances;
+use anyhow::Context;
+use pgstead_api::view::ArchiveView;
+use pgstead_types::ClusterId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// A keeper at work. Dropping it ends its tasks and its jobs.
+pub struct Running {
+    pub keeper: Arc<Keeper>,
+    pub jobs: Jobs<ArchiveView>,
+    pub _tasks: JoinSet<()>,
+}
+
+/// Cheap to clone; all clones are the same.
+#[derive(Clone)]
+pub struct Backups {
+    pub nodes: Nodes,
+    pub restores: Restores,
+    pub(super) instances: Instances,
+    /// By cluster and name of the repository.
+    pub(super) keepers: watch::Sender<BTreeMap<(ClusterId, String), Arc<Running>>>,
+    pub(super) copies: Arc<Jobs<Copied>>,
+}
+
+impl Backups {
+    pub fn new(nodes: Nodes, instances: Instances) -> Self {
+        Self {
+            nodes,
+            restores: Restores::default(),
+            instances,
+            keepers: watch::Sender::default(),
+            copies: Arc::new(Jobs::new()),
+        }
+    }
+
+    pub(super) fn running(&self, cluster: ClusterId, repository: String) -> anyhow::Result<Arc<Running>> {
+        self.keepers.borrow().get(&(cluster, repository)).cloned().context("the leader has not begun to send WAL yet")
+    }
+
+    pub(super) fn keepers(&self) -> Vec<Arc<Keeper>> {
+        self.keepers.borrow().values().map(|running| Arc::clone(&running.keeper)).collect()
+    }
+}

@@ -1,0 +1,129 @@
+//! What people are told about backups: a node's report and findings, and the view of an archive.
+
+use super::keeper::Keeper;
+use super::state::Backups;
+use pgstead_api::view::{ArchiveView, BackupView};
+use pgstead_backups::{Backup, Catalog};
+use pgstead_core::Observed;
+use pgstead_types::backups::{ArchiveSeen, BackupsSeen};
+use pgstead_types::record::Record;
+use pgstead_types::{ClusterId, Finding, Tick, WallTime};
+use std::time::Duration;
+
+/// Several rounds of sending: one slow request is no finding.
+const LATE_AFTER: Duration = Duration::from_secs(15);
+
+pub fn report(backups: &Backups, findings: &mut Vec<Finding>) -> BackupsSeen {
+    let archives = backups.keepers().iter().map(|keeper| of_keeper(keeper, findings)).collect();
+    BackupsSeen { archives, ended: backups.restores.report(findings) }
+}
+
+fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
+    let (wal, held, name) = (keeper.wal.borrow().clone(), keeper.held.borrow().clone(), &keeper.repository.name);
+    let age = Tick::now().since(wal.complete.map_or(keeper.begun, |round| round.begun));
+    let mut tell = |finding: Finding| findings.push(finding.on_cluster(keeper.cluster));
+    if age > LATE_AFTER {
+        let why = wal.failure.as_ref().map_or("it is too slow, or does not answer", |(_, why)| why);
+        let text = format!(
+            "repository {name} lacks the newest WAL: {why}. Members keep that WAL up to slot_wal_budget. Run `pgstead repository check {name}`"
+        );
+        tell(Finding::error("wal_late", text));
+    }
+    let mut restorable = held.restorable;
+    match &mut restorable {
+        Some(range) if held.current.is_some_and(|end| end > wal.skipped) => {
+            range.until = wal.complete.map_or(range.until, |round| round.at.max(range.until))
+        }
+        Some(range) => {
+            let text = format!(
+                "the WAL in repository {name} has a gap after {}. Moments from the gap to the next backup cannot be restored; that backup starts automatically",
+                range.until
+            );
+            tell(Finding::error("wal_gap", text));
+        }
+        None => tell(Finding::warning(
+            "no_backup_yet",
+            format!("no complete backup is known in repository {name}; one starts automatically"),
+        )),
+    }
+    if let Some((from, to)) = held.gap {
+        tell(Finding::warning(
+            "wal_gap",
+            format!("repository {name} lacks the WAL between {from} and {to}; later moments can be restored"),
+        ));
+    }
+    let interval =
+        keeper.nodes.consensus.record().clusters.get(&keeper.cluster).map(|cluster| cluster.spec.backups.interval());
+    if let Some((last, interval)) = held.last_backup.zip(interval)
+        && last.distance(WallTime::now().into()) > 2 * interval
+    {
+        tell(Finding::warning(
+            "backup_late",
+            format!(
+                "the last backup in repository {name} is from {last}; `pgstead backup create` takes one, or says why it cannot"
+            ),
+        ));
+    }
+    if let Some(why) = &held.backup_failure {
+        tell(Finding::error("backup_failed", format!("repository {name}: {why}. It is tried again automatically")));
+    }
+    if let Some(what) = &held.damage {
+        tell(Finding::error(
+            "backup_damaged",
+            format!(
+                "repository {name} is damaged ({what}). Check the store; `pgstead backup list` shows what can be restored"
+            ),
+        ));
+    }
+    if let Some(why) = &held.upkeep_failure {
+        tell(Finding::warning("upkeep_failed", format!("repository {name}: {why}")));
+    }
+    ArchiveSeen {
+        cluster: keeper.cluster,
+        epoch: keeper.promotion.epoch,
+        repository: name.clone(),
+        wal_age_ms: age.as_millis() as u64,
+        restorable,
+        last_backup: held.last_backup,
+    }
+}
+
+/// On the controller: the reports of the present leaders. WAL gets older while a node is silent.
+pub fn reported(record: &Record, observed: &Observed, now: Tick) -> Vec<ArchiveSeen> {
+    let all = observed.nodes.values().flat_map(|node| {
+        let silent_ms = now.since(node.heard).as_millis() as u64;
+        node.report
+            .backups
+            .archives
+            .iter()
+            .map(move |seen| ArchiveSeen { wal_age_ms: seen.wal_age_ms + silent_ms, ..seen.clone() })
+    });
+    all.filter(|seen| record.clusters.get(&seen.cluster).is_some_and(|cluster| cluster.epoch == seen.epoch)).collect()
+}
+
+pub fn archive_view(record: &Record, cluster: ClusterId, repository: &str, catalog: &Catalog) -> ArchiveView {
+    let backup = |Backup { manifest, flaw }: &Backup| {
+        let member = record.clusters.get(&cluster).and_then(|cluster| cluster.members.get(&manifest.member));
+        BackupView {
+            id: manifest.id,
+            finished_at: manifest.finished.to_string(),
+            took_ms: manifest.finished.since(manifest.begun).as_millis() as u64,
+            member: member.map_or_else(|| manifest.member.to_string(), |member| member.name.clone()),
+            size_bytes: manifest.contents.size.0,
+            written_bytes: manifest.contents.written.0,
+            flaw: flaw.clone(),
+        }
+    };
+    let window = record.clusters.get(&cluster).map(|cluster| cluster.spec.recovery_window).unwrap_or_default();
+    ArchiveView {
+        repository: repository.to_string(),
+        failure: None,
+        restorable: catalog.restorable().into_iter().map(Into::into).collect(),
+        backups: catalog.backups.iter().map(backup).collect(),
+        has_gap: (catalog.current().is_none() && catalog.good().next().is_some())
+            || catalog.gap(window, WallTime::now().into()).is_some(),
+        damaged: catalog.damaged(),
+        verified_at: catalog.verified.as_ref().map(|verified| verified.at.to_string()),
+        stored_bytes: catalog.size().0,
+    }
+}

@@ -1,0 +1,99 @@
+//! The leader's part of a backup: it chooses the member to read, waits for the copy and its WAL, and publishes the manifest.
+
+use super::calls::{Call, Copied, CopyAsked};
+use super::jobs::JobState;
+use super::keeper::Keeper;
+use anyhow::{bail, ensure};
+use pgstead_backups::{Catalog, Manifest, Progress, Reuse, publish};
+use pgstead_types::record::{ClusterRecord, MemberRecord};
+use pgstead_types::{BackupId, Lsn, MemberId, Tick, WallTime};
+use std::time::Duration;
+use uuid::Uuid;
+
+/// Longer than the checkpoint at the beginning of a copy may take.
+const STALL_TIME_MAX: Duration = Duration::from_mins(15);
+
+/// The caller has the keeper's turn. Without `only`, a member that fails is followed by the next one.
+pub async fn take(
+    keeper: &Keeper,
+    id: BackupId,
+    only: Option<MemberId>,
+    reuse: Reuse,
+    progress: &Progress,
+) -> anyhow::Result<Catalog> {
+    // Before any checkpoint is written for a repository that takes nothing.
+    keeper.flush().await?;
+    let (cluster, last) = (keeper.nodes.cluster(keeper.cluster)?, keeper.held.borrow().source);
+    let mut sources: Vec<_> =
+        cluster.members.values().filter(|member| only.is_none_or(|only| only == member.id)).collect();
+    // Members differ in their hint bits, so another source than the last one makes a larger increment.
+    sources.sort_by_key(|member| (member.id == keeper.promotion.leader, Some(member.id) != last));
+    let mut failures = Vec::new();
+    for source in sources {
+        match take_from(keeper, &cluster, source, id, reuse, progress).await {
+            Ok(catalog) => {
+                tracing::info!(cluster = %cluster.spec.name, member = %source.name, repository = %keeper.repository.name, backup = %id, "a backup is complete");
+                keeper.held.send_modify(|held| held.backup_failure = None);
+                return Ok(catalog);
+            }
+            Err(error) => {
+                tracing::warn!(cluster = %cluster.spec.name, member = %source.name, "cannot take a backup: {error:#}");
+                failures.push(format!("from {}: {error:#}", source.name));
+            }
+        }
+    }
+    bail!("the backup failed {}", failures.join("; "))
+}
+
+async fn take_from(
+    keeper: &Keeper,
+    cluster: &ClusterRecord,
+    source: &MemberRecord,
+    id: BackupId,
+    reuse: Reuse,
+    progress: &Progress,
+) -> anyhow::Result<Catalog> {
+    let begun = WallTime::now().into();
+    let after =
+        if source.id == keeper.promotion.leader { Lsn(0) } else { keeper.instance.checkpoint_for_backup().await? };
+    let (attempt, repository) = (BackupId::from_uuid(Uuid::now_v7()), keeper.repository.clone());
+    let call =
+        Call::Copy(CopyAsked { id: attempt, cluster: cluster.id, source: source.current(), repository, after, reuse });
+    let mut moved = Tick::now();
+    let Copied { contents, end } = loop {
+        match keeper.nodes.ask(source.node, &call).await? {
+            JobState::Running(done) => {
+                if done.bytes != progress.done().bytes {
+                    moved = Tick::now();
+                }
+                ensure!(
+                    Tick::now().since(moved) < STALL_TIME_MAX,
+                    "the copy stands still; check the disk and the repository on that host"
+                );
+                progress.set(done);
+            }
+            JobState::Ended(copied) => break copied,
+            JobState::Failed(why) => bail!(why),
+        }
+    };
+    // A member with another history has positions that look right and files that are not.
+    let timeline = keeper.promotion.timeline;
+    ensure!(end.timelines == (timeline, timeline), "the member is not on the leader's timeline {timeline}");
+    let round = keeper.flush().await?;
+    ensure!(round.end.lsn >= end.stop, "the leader's WAL ends before the backup does");
+    let manifest = Manifest {
+        id,
+        member: source.id,
+        begun,
+        finished: round.read_at,
+        start: end.start,
+        end: round.end,
+        postgres_major: cluster.postgres_major,
+        spec: serde_json::to_value(&cluster.spec)?,
+        label: end.label,
+        control: end.control,
+        contents,
+    };
+    let archive = keeper.archive().await?;
+    keeper.note(move || publish(&archive, &manifest)).await
+}

@@ -1,0 +1,181 @@
+//! What a spec says of backups: how often they are taken, how many are kept, how far back a restore reaches, and drills.
+
+use crate::{quoted, schedule};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+const DAY: Duration = Duration::from_hours(24);
+const NAMED: [(&str, Duration); 4] = [
+    ("hourly", Duration::from_hours(1)),
+    ("daily", DAY),
+    ("weekly", Duration::from_hours(7 * 24)),
+    ("monthly", Duration::from_hours(30 * 24)),
+];
+/// Each backup begins with a checkpoint on the leader.
+const EVERY_MIN: Duration = Duration::from_mins(5);
+/// Backups that one rule keeps. Every listing reads the manifest of each.
+const KEPT_MAX: u64 = 1000;
+const RULES_MAX: usize = 5;
+
+/// Rules such as `daily keep 14d, weekly keep 8`. There is at least one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BackupSchedule(Vec<BackupRule>);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BackupRule {
+    pub every: Duration,
+    keep: Keep,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Keep {
+    Count(u64),
+    Age(Duration),
+}
+
+/// Every moment of this time before now stays restorable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RecoveryWindow(pub Duration);
+
+/// The time between two restore drills; `None` is `off`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DrillSchedule(pub Option<Duration>);
+
+impl BackupRule {
+    /// How many periods keep a backup. An age is counted in periods too, so a clock that jumps expires one period only.
+    pub fn periods(&self) -> u64 {
+        match self.keep {
+            Keep::Count(count) => count,
+            Keep::Age(age) => age.as_secs().div_ceil(self.every.as_secs()) + 1,
+        }
+    }
+
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        let (every, keep) = text.trim().split_once(" keep ").ok_or("a rule does not say what it keeps")?;
+        let keep = keep.parse().ok().map(Keep::Count).or(time(keep).map(Keep::Age));
+        let rule = Self { every: interval(every)?, keep: keep.ok_or("keep needs a count or a time in m, h, d or w")? };
+        if (1..=KEPT_MAX).contains(&rule.periods()) { Ok(rule) } else { Err("a rule keeps 1 to 1000 backups") }
+    }
+}
+
+impl BackupSchedule {
+    pub fn rules(&self) -> &[BackupRule] {
+        &self.0
+    }
+
+    /// The time between two backups.
+    pub fn interval(&self) -> Duration {
+        self.0.iter().map(|rule| rule.every).min().unwrap_or(DAY)
+    }
+
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        if text.split(',').count() > RULES_MAX {
+            return Err("it has more than 5 rules");
+        }
+        text.split(',').map(BackupRule::parse).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl RecoveryWindow {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        time(text).map(Self).ok_or("it is no time in m, h, d or w")
+    }
+}
+
+impl DrillSchedule {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        (text != "off").then(|| interval(text)).transpose().map(Self)
+    }
+}
+
+fn time(text: &str) -> Option<Duration> {
+    match text.strip_suffix('w') {
+        Some(weeks) if weeks.len() <= 4 => schedule::time(&format!("{weeks}d")).map(|days| days * 7),
+        _ => schedule::time(text),
+    }
+}
+
+fn interval(text: &str) -> Result<Duration, &'static str> {
+    let named = NAMED.iter().find(|(name, _)| *name == text).map(|(_, every)| *every);
+    let every = named.or_else(|| time(text.strip_prefix("every ")?));
+    let every = every.ok_or("how often is hourly, daily, weekly, monthly, or such as every 6h")?;
+    if every < EVERY_MIN { Err("the shortest interval is 5 minutes") } else { Ok(every) }
+}
+
+fn how_often(every: Duration) -> String {
+    let named = NAMED.iter().find(|(_, time)| *time == every);
+    named.map_or_else(|| format!("every {}", schedule::written(every)), |(name, _)| (*name).to_string())
+}
+
+impl Default for BackupSchedule {
+    fn default() -> Self {
+        Self(vec![BackupRule { every: DAY, keep: Keep::Age(14 * DAY) }])
+    }
+}
+
+impl Default for RecoveryWindow {
+    fn default() -> Self {
+        Self(7 * DAY)
+    }
+}
+
+impl fmt::Display for BackupSchedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let rule = |rule: &BackupRule| match rule.keep {
+            Keep::Count(count) => format!("{} keep {count}", how_often(rule.every)),
+            Keep::Age(age) => format!("{} keep {}", how_often(rule.every), schedule::written(age)),
+        };
+        f.write_str(&self.0.iter().map(rule).collect::<Vec<_>>().join(", "))
+    }
+}
+
+impl fmt::Display for RecoveryWindow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&schedule::written(self.0))
+    }
+}
+
+impl fmt::Display for DrillSchedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.map_or_else(|| "off".to_string(), how_often))
+    }
+}
+
+/// The value is stored as people write it, and read in any case and with any spacing.
+macro_rules! as_text {
+    ($name:ident, $expected:literal) => {
+        impl $name {
+            pub fn is_default(&self) -> bool {
+                *self == Self::default()
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = String;
+
+            fn from_str(text: &str) -> Result<Self, String> {
+                let plain = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
+                let shown: String = text.chars().take(80).collect();
+                Self::parse(&plain).map_err(|why| format!("{shown:?} is not valid ({why}); expected {}", $expected))
+            }
+        }
+
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                to.collect_str(self)
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                quoted::read(from, $expected)?.parse().map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+
+as_text!(BackupSchedule, "a schedule such as \"daily keep 14d, weekly keep 8w\"");
+as_text!(RecoveryWindow, "a time such as \"7d\"");
+as_text!(DrillSchedule, "\"off\", or an interval such as \"weekly\"");

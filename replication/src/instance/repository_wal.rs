@@ -1,0 +1,81 @@
+//! WAL for repositories: the slots that keep it until it is sent, how far it is flushed, and restore points in it.
+
+use super::probe::timeline_of_file;
+use super::sql::Sql;
+use super::{Instance, InstanceError, on_disk, timelines};
+use pgstead_types::backups::SLOT_PREFIX;
+use pgstead_types::{Bytes, Lsn, RepositoryId, Timeline};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+pub struct WalOnDisk {
+    pub folder: PathBuf,
+    pub segment_size: Bytes,
+    /// Where the oldest segment begins.
+    pub oldest: Lsn,
+}
+
+fn slot_name(repository: RepositoryId) -> String {
+    format!("{SLOT_PREFIX}{}", repository.simple())
+}
+
+impl Instance {
+    pub async fn wal_on_disk(&self) -> Result<WalOnDisk, InstanceError> {
+        let (control, folder) = (self.control_data().await?, self.config().pg_wal());
+        on_disk("read", &folder.clone(), move || {
+            let oldest =
+                timelines::oldest_segment(&folder, control.segment_bytes)?.ok_or(std::io::ErrorKind::NotFound)?;
+            Ok(WalOnDisk { folder, segment_size: Bytes(control.segment_bytes), oldest })
+        })
+        .await
+    }
+
+    /// An error unless this is the primary of `timeline`.
+    pub async fn flushed_as_primary(&self, timeline: Timeline) -> Result<Lsn, InstanceError> {
+        let text = "SELECT pg_walfile_name(pg_current_wal_insert_lsn()) || ' ' || pg_current_wal_flush_lsn() WHERE NOT pg_is_in_recovery()";
+        let answer = self.ask_soon("ask how far the WAL is flushed", text).await?.pop().flatten().unwrap_or_default();
+        let answer = answer.split_once(' ').filter(|(file, _)| timeline_of_file(file) == Some(timeline));
+        answer.and_then(|(_, flushed)| flushed.parse().ok()).ok_or(InstanceError::NotAPrimary)
+    }
+
+    /// Makes the repository's slot, again if it was lost to the budget, and lets go of the WAL before `sent`.
+    pub async fn ensure_repository_slot(&self, repository: RepositoryId, sent: Lsn) -> Result<(), InstanceError> {
+        let name = slot_name(repository);
+        let slot = format!("FROM pg_replication_slots WHERE slot_name = '{name}'");
+        let text = format!(
+            "SELECT pg_drop_replication_slot(slot_name) {slot} AND (wal_status = 'lost' OR restart_lsn IS NULL); \
+             SELECT pg_create_physical_replication_slot('{name}', true) WHERE NOT EXISTS (SELECT {slot}); \
+             SELECT pg_replication_slot_advance(slot_name, '{sent}') {slot} \
+             AND restart_lsn < least('{sent}', CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() END)"
+        );
+        self.ask_soon("keep WAL for a repository", &text).await.map(drop)
+    }
+
+    /// Drops the slots of all other repositories. Postgres is asked only if there is one.
+    pub async fn drop_repository_slots(&self, kept: &BTreeSet<RepositoryId>) -> Result<(), InstanceError> {
+        let folder = self.config().data_dir.join("pg_replslot");
+        let found =
+            on_disk("read", &folder.clone(), move || std::fs::read_dir(folder)?.collect::<Result<Vec<_>, _>>()).await?;
+        let found: BTreeSet<RepositoryId> = found
+            .iter()
+            .filter_map(|slot| slot.file_name().to_str()?.strip_prefix(SLOT_PREFIX)?.parse().ok())
+            .collect();
+        for repository in found.difference(kept) {
+            self.ask_soon(
+                "drop a repository's slot",
+                &format!("SELECT pg_drop_replication_slot('{}')", slot_name(*repository)),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// On the leader. Returns where the point ends; it is flushed then.
+    pub async fn create_restore_point(&self, name: &str) -> Result<Lsn, InstanceError> {
+        let doing = "create a restore point";
+        // A commit is flushed only if its transaction has an id.
+        let text = format!("SELECT pg_create_restore_point('{}'), pg_current_xact_id()", name.replace('\'', "''"));
+        let answer = Sql::connect(&self.config()).await?.value(doing, &text).await?.unwrap_or_default();
+        answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })
+    }
+}

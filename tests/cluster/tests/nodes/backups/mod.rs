@@ -1,0 +1,94 @@
+//! Backups and restores of real clusters, by the commands that people type.
+
+mod disaster;
+mod outages;
+mod restores;
+
+use crate::support::{Bed, LATER, LONG_LEASE};
+use anyhow::{Context, ensure};
+use pgstead_cluster_tests::{Setup, run_postgres};
+use std::path::PathBuf;
+
+impl Bed {
+    /// A node for each member of `app`, which has the table `t` and a backup in the folder `near`.
+    async fn with_backups(nodes: usize, config: &str, options: &str) -> anyhow::Result<Self> {
+        let bed =
+            Self::start_with(Setup { nodes, config: format!("{config}\n{LONG_LEASE}"), ..Setup::default() }).await?;
+        std::fs::write(bed.folder().join("key"), bed.typed("repository new-key").await?)?;
+        bed.typed("repository add near --url @/near --recovery-key-file @/key").await?;
+        bed.typed(&format!("cluster create app --members {nodes} --repository near {options}")).await?;
+        bed.sql("app", "create table if not exists t (id int primary key)").await?;
+        bed.wait_protected("app").await?;
+        Ok(bed)
+    }
+
+    /// `@` stands for the testbed's folder. The error has all that the command has said.
+    async fn typed(&self, line: &str) -> anyhow::Result<String> {
+        let line = line.replace('@', &self.folder().display().to_string());
+        self.pgstead(&line.split_whitespace().collect::<Vec<_>>()).await?.output().context(line)
+    }
+
+    async fn refuses(&self, line: &str, why: &str) -> anyhow::Result<()> {
+        let said = self.typed(line).await.map_err(|error| error.root_cause().to_string());
+        ensure!(said.as_ref().is_err_and(|text| text.contains(why)), "{line}: expected {why:?}, found {said:?}");
+        Ok(())
+    }
+
+    /// The last value. The statements may run twice.
+    async fn sql(&self, cluster: &str, text: &str) -> anyhow::Result<String> {
+        let messages =
+            self.read_write(cluster).await?.in_a_session(async |client| client.simple_query(text).await).await?;
+        let value = |message: &_| {
+            if let tokio_postgres::SimpleQueryMessage::Row(row) = message {
+                row.get(0).map(str::to_string)
+            } else {
+                None
+            }
+        };
+        Ok(messages.iter().rev().find_map(value).unwrap_or_default())
+    }
+
+    /// On the member of `app` on that node, by its socket.
+    async fn as_superuser(&self, node: usize, text: &str) -> anyhow::Result<String> {
+        let socket = self.node(node).data_dir().join("run").join(self.member_on("app", node).await?.id.short());
+        let to = format!(
+            "host={} port={} dbname=app user=postgres",
+            socket.display(),
+            self.client()?.cluster("app").await?.ports.postgres
+        );
+        Ok(run_postgres("psql", &["-XAtq", "-c", text, &to]).await?.trim().to_string())
+    }
+
+    /// Commits a row in `app`; a time just after that.
+    async fn insert(&self, id: u32) -> anyhow::Result<String> {
+        self.sql("app", &format!("insert into t values ({id}) on conflict do nothing")).await?;
+        self.sql("app", "select replace(now()::text, ' ', 'T')").await
+    }
+
+    async fn has_rows(&self, cluster: &str, expected: &str) -> anyhow::Result<()> {
+        let found = self.sql(cluster, "select string_agg(id::text, ' ' order by id) from t").await?;
+        ensure!(found == expected, "{cluster} has the rows {found:?}, expected {expected:?}");
+        Ok(())
+    }
+
+    async fn restores(&self, target: &str, expected: &str) -> anyhow::Result<()> {
+        self.typed(&format!("cluster restore app copy {target}")).await?;
+        self.has_rows("copy", expected).await.context(target.to_string())?;
+        self.typed("cluster delete copy --now --yes").await.map(drop)
+    }
+
+    /// Waits until every repository can restore the present moment. Nothing is asked to be sent for that.
+    async fn wait_protected(&self, cluster: &str) -> anyhow::Result<()> {
+        let (client, now) = (self.client()?, pgstead_types::WallTime::now());
+        let reaches = async || {
+            let all = client.cluster(cluster).await.map_err(|error| error.to_string())?.backups;
+            let ends = all.iter().map(|one| pgstead_types::WallTime::parse(&one.restorable.as_ref()?.until).ok());
+            if ends.min().flatten() > Some(now) { Ok(()) } else { Err(format!("{all:?}")) }
+        };
+        self.wait_for(&format!("{cluster} is restorable up to {now}"), LATER, reaches).await
+    }
+}
+
+fn in_checkout(path: &str) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}

@@ -1,0 +1,101 @@
+//! A repository that is away while the cluster writes and fails over.
+
+use crate::support::{Bed, LATER};
+use anyhow::ensure;
+use std::fs::rename;
+
+const SLOTS: &str = "from pg_replication_slots where slot_name like 'pgstead_repository_%'";
+
+impl Bed {
+    async fn wait_true(&self, node: usize, query: &str) -> anyhow::Result<()> {
+        let is_true = async || match self.as_superuser(node, query).await {
+            Ok(answer) if answer == "t" => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        self.wait_for(&format!("node {node}: {query}"), LATER, is_true).await
+    }
+
+    /// Fills segments, and has every member remove all WAL that no slot keeps.
+    async fn recycle_wal(&self, segments: usize) -> anyhow::Result<()> {
+        let leader = self.leader_node("app").await?;
+        for _ in 0..segments {
+            self.as_superuser(leader, "select pg_switch_wal(); checkpoint").await?;
+        }
+        let end = self.as_superuser(leader, "select checkpoint_lsn from pg_control_checkpoint()").await?;
+        for standby in self.others(leader) {
+            self.wait_true(standby, &format!("select pg_last_wal_replay_lsn() > '{end}'")).await?;
+            // The slots for other members would keep it too, for a minute.
+            let others = "from pg_replication_slots where slot_name not like 'pgstead%'";
+            self.wait_true(standby, &format!("select count(pg_replication_slot_advance(slot_name, pg_last_wal_replay_lsn())) >= 0 {others}; checkpoint")).await?;
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_leader_sends_the_wal_that_one_of_two_repositories_has_missed() -> anyhow::Result<()> {
+    let mut bed = Bed::with_backups(3, "", "--set wal_keep_size=0").await?;
+    bed.typed("repository add far --url @/far --no-encryption").await?;
+    bed.typed("cluster update app --repository near,far").await?;
+    bed.wait_protected("app").await?;
+    for node in 1..=3 {
+        bed.wait_true(node, &format!("select count(*) = 2 {SLOTS}")).await?;
+    }
+    let (far, away) = (bed.folder().join("far"), bed.folder().join("away"));
+    rename(&far, &away)?;
+    let during = bed.insert(1).await?;
+    bed.recycle_wal(2).await?;
+    // The repository that is there lets go of its WAL on every member.
+    for node in 1..=3 {
+        bed.wait_true(node, &format!("select max(restart_lsn) - min(restart_lsn) > 16e6 {SLOTS}")).await?;
+    }
+    bed.recycle_wal(1).await?;
+    bed.refuses("repository check far", "3 of 3 hosts").await?;
+    bed.refuses("cluster restore app copy --latest", "--repository near").await?;
+
+    let leader = bed.leader_node("app").await?;
+    bed.kill_node(leader)?;
+    bed.leader_leaves("app", leader).await?;
+    bed.insert(2).await?;
+    put_back(&away, &far)?;
+    bed.wait_protected("app").await?;
+    bed.restores(&format!("--repository far --at {during}"), "1").await?;
+    bed.restores("--repository far", "1 2").await?;
+
+    bed.typed("cluster update app --repository none --no-wait").await?;
+    for node in bed.others(leader) {
+        bed.wait_true(node, &format!("select count(*) = 0 {SLOTS}")).await?;
+    }
+    Ok(())
+}
+
+/// A write that was under way when the folder went may have made another one.
+fn put_back(away: &std::path::Path, place: &std::path::Path) -> std::io::Result<()> {
+    if place.exists() {
+        std::fs::remove_dir_all(place)?;
+    }
+    rename(away, place)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn beyond_the_budget_wal_is_given_up_and_a_new_backup_follows() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(1, "", "--set wal_keep_size=0 --set max_slot_wal_keep_size=16MB").await?;
+    let before = bed.insert(1).await?;
+    bed.insert(2).await?;
+    bed.wait_protected("app").await?;
+    let (near, away) = (bed.folder().join("near"), bed.folder().join("away"));
+    rename(&near, &away)?;
+    let lost = bed.insert(3).await?;
+    bed.recycle_wal(4).await?;
+    ensure!(bed.finding("app", "wal_late").await?.contains("is mounted"));
+    put_back(&away, &near)?;
+    bed.wait_protected("app").await?;
+    bed.refuses(&format!("cluster restore app copy --at {lost}"), ", or from").await?;
+    bed.restores(&format!("--at {before}"), "1").await?;
+    bed.finding("app", "wal_gap").await?;
+    bed.refuses("backup verify app", "missing or damaged").await?;
+    // A deletion sends the last commits first.
+    bed.insert(4).await?;
+    bed.typed("cluster delete app --now --yes").await?;
+    bed.restores("", "1 2 3 4").await
+}

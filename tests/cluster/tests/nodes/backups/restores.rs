@@ -1,0 +1,132 @@
+//! Every kind of target, a rollback in place, and drills.
+
+use crate::faults::newer_postgres;
+use crate::support::{Bed, LATER};
+use anyhow::{Context, ensure};
+use pgstead_cluster_tests::check;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_table_comes_back_at_every_kind_of_target_and_in_place() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(1, "", "").await?;
+    let first = bed.insert(1).await?;
+    bed.insert(2).await?;
+    bed.typed("backup mark app two-rows").await?;
+    // Replay meets settings that a standby would stop at, and a transaction that needs one of them.
+    bed.typed("cluster update app --set max_connections=150 --set max_prepared_transactions=2 --restart now").await?;
+    bed.sql("app", "begin; insert into t values (3); prepare transaction 'p'").await?;
+    bed.sql("app", "commit prepared 'p'").await?;
+    let position = bed.sql("app", "select pg_current_wal_flush_lsn()").await?;
+    let last = bed.insert(4).await?;
+    let xid = bed.sql("app", "drop table t; select pg_current_xact_id()").await?;
+
+    for time in ["2020-01-01T00:00:00Z", "2999-01-01T00:00:00Z"] {
+        bed.refuses(&format!("cluster restore app copy --at {time}"), "choose a time from").await?;
+    }
+    bed.as_superuser(1, "create database doomed").await?;
+    let next: u64 = bed.sql("app", "select pg_current_xact_id()").await?.parse::<u64>()? + 1;
+    bed.as_superuser(1, "drop database doomed").await?;
+    let mut said = String::new();
+    // Autovacuum may have taken some ids in between.
+    for xid in next..bed.sql("app", "select pg_current_xact_id()").await?.parse()? {
+        said += &format!(
+            "{:?}",
+            bed.typed(&format!("cluster restore app copy --dry-run --before-transaction {xid}")).await
+        );
+    }
+    ensure!(said.contains("drops a database"), "{said}");
+    bed.refuses("cluster restore app app", "exists already").await?;
+    bed.refuses("cluster update app --repository far", "no repository \"far\"").await?;
+    bed.refuses("repository remove near --yes", "app backs up to near").await?;
+    bed.typed("cluster restore app copy --dry-run").await?;
+    ensure!(bed.client()?.clusters().await?.len() == 1, "a refusal or a dry run has made a cluster");
+
+    bed.restores(&format!("--at {first}"), "1").await?;
+    bed.restores("--named two-rows", "1 2").await?;
+    bed.restores(&format!("--position {position}"), "1 2 3").await?;
+    bed.restores(&format!("--before-transaction {xid}"), "1 2 3 4").await?;
+
+    let strings = bed.connection("app").await?.read_write;
+    bed.typed(&format!("cluster rollback app --at {last} --yes")).await?;
+    ensure!(bed.connection("app").await?.read_write == strings, "the connection string has changed");
+    bed.client()?.cluster("app-kept").await?;
+    bed.insert(5).await?;
+    // The cluster in its place has backups of its own.
+    bed.wait_protected("app").await?;
+    bed.restores("--latest", "1 2 3 4 5").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_a_standby_under_load_passes_a_drill_on_a_newer_postgres() -> anyhow::Result<()> {
+    let bed =
+        Bed::with_backups(2, &format!("postgres_bin = [{:?}]", newer_postgres()?), "--set shared_buffers=1MB").await?;
+    let (client, writers) = (bed.client()?, bed.writers().await?);
+    let leader = bed.wait_healthy("app", LATER).await?.leader.context("it has a leader")?;
+    bed.typed("backup create app").await?;
+    let backup = client.backups("app", None).await?.remove(0).backups.pop().context("there is a backup")?;
+    ensure!(
+        backup.member != leader.name && backup.written_bytes < backup.size_bytes / 20,
+        "no increment of a standby: {backup:?}"
+    );
+    bed.lead_from(bed.standbys("app").await?[0]).await?;
+    writers.all_write_again(pgstead_types::Tick::now(), LATER).await?;
+    let written = writers.stop().await;
+
+    bed.typed("cluster update app --drills weekly").await?;
+    let drilled = async || {
+        let view = client.cluster("app").await.map_err(|error| error.to_string())?;
+        let is_over =
+            view.backups[0].proven_at.is_some() || view.findings.iter().any(|finding| finding.code == "drill_failed");
+        if is_over && client.clusters().await.is_ok_and(|all| all.len() == 1) {
+            Ok(view)
+        } else {
+            Err(format!("{:?}", view.findings))
+        }
+    };
+    let view = bed.wait_for("a drill is over, and its cluster is gone", LATER, drilled).await?;
+    ensure!(view.backups[0].proven_at.is_some(), "{:?}", view.findings);
+
+    bed.wait_protected("app").await?;
+    bed.typed("cluster restore app copy --members 2").await?;
+    ensure!(bed.wait_healthy("copy", LATER).await?.backups.is_empty(), "the copy sends to its source's repository");
+    let copy = bed.read_write("copy").await?;
+    let checked = check(&copy, &written.acknowledged).await?;
+    ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "rows are lost: {:?}", checked.lost);
+    ensure!(
+        copy.with_password(&bed.connection("app").await?.password).connect().await.is_err(),
+        "the source's password opens the copy"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drill_finds_a_broken_index_and_a_damaged_pack_fails_a_restore_until_the_next_backup() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(1, "", "").await?;
+    bed.insert(1).await?;
+    bed.typed("backup drill app").await?;
+    // All checksums stay right, and the index is in the wrong order.
+    bed.sql("app", "create table words as select chr(code) as word from generate_series(65, 122) code; create index by_word on words (word)").await?;
+    bed.as_superuser(1, "update pg_index set indoption = '1' where indexrelid = 'by_word'::regclass").await?;
+    bed.refuses(&format!("backup drill app --at {}", bed.insert(2).await?), "by_word").await?;
+    bed.finding("app", "drill_failed").await?;
+
+    let client = bed.client()?;
+    for pack in
+        std::fs::read_dir(bed.folder().join(format!("near/clusters/{}/packs", client.cluster("app").await?.id)))?
+    {
+        let path = pack?.path();
+        let mut bytes = std::fs::read(&path)?;
+        bytes[20] ^= 1;
+        std::fs::write(path, bytes)?;
+    }
+    bed.refuses(&format!("cluster rollback app --yes --at {}", bed.insert(3).await?), "is damaged").await?;
+    bed.has_rows("app", "1 2 3").await?;
+    bed.refuses("backup verify app", "missing or damaged").await?;
+    bed.finding("app", "backup_damaged").await?;
+    bed.wait_protected("app").await?;
+    bed.restores("", "1 2 3").await?;
+    let alone = async || match client.clusters().await {
+        Ok(all) if all.len() == 1 => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    bed.wait_for("the clusters of the drills and of the failed restore are gone", LATER, alone).await
+}
