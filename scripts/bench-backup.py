@@ -138,8 +138,8 @@ def slowdown(server, backup):
     """In percent, while full backups run one after the other."""
     load = f'pgbench -n -c 4 -T 10 "{server}"'
     beside = f"({load}; touch over) & while [ ! -e over ]; do {backup} >/dev/null || exit; done; rm over"
-    sql(server, "CHECKPOINT")
-    alone, during = (float(run(command).split("tps = ")[1].split()[0]) for command in (load, beside))
+    checkpoint = f'psql -Xq "{server}" -c CHECKPOINT; '
+    alone, during = (float(run(checkpoint + command).split("tps = ")[1].split()[0]) for command in (load, beside))
     return 100 * (1 - during / alone)
 
 

@@ -7,6 +7,7 @@
 mod base;
 mod catalog;
 mod error;
+mod pace;
 mod plan;
 mod repository;
 mod restore;

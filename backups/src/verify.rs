@@ -4,9 +4,10 @@ use crate::base::manifest::Slice;
 use crate::base::pack::Batch;
 use crate::catalog::{Catalog, Noted};
 use crate::error::{Result, if_intact};
+use crate::pace::Pace;
 use crate::repository::{Archive, json};
 use crate::wal::piece::Piece;
-use crate::work::{Progress, each, give_way};
+use crate::work::{Progress, each};
 use pgstead_types::Bytes;
 use pgstead_types::backups::Moment;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,8 +40,9 @@ pub fn verify(archive: &Archive, now: Moment, progress: &Progress) -> Result<Cat
     let of_batch = |batch: &Batch<()>| batch.whole.to - batch.whole.from;
     let of_piece = |piece: &Piece| catalog.objects[&piece.name()];
     progress.begin(Bytes(batches.iter().map(of_batch).chain(pieces.iter().map(of_piece)).sum()));
+    let pace = Pace::new();
     let judge = |name: String, size: u64, read: Result<()>| {
-        give_way();
+        pace.give_way(progress);
         progress.add(size)?;
         Ok(if_intact(read)?.is_none().then_some(name))
     };

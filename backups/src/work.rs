@@ -4,7 +4,9 @@ use crate::error::{Error, Result};
 use pgstead_types::backups::Done;
 use pgstead_types::{Bytes, Tick};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// With fewer, processors idle while the store answers. Each holds up to 50 MB.
 const THREADS_MIN: usize = 4;
@@ -16,7 +18,8 @@ pub struct Progress {
     done: AtomicU64,
     total: AtomicU64,
     begun_ms: AtomicU64,
-    stopped: AtomicBool,
+    stopped: Mutex<bool>,
+    on_stop: Condvar,
 }
 
 impl Progress {
@@ -34,7 +37,17 @@ impl Progress {
 
     /// The work ends with [`Error::Stopped`] at its next step.
     pub fn stop(&self) {
-        self.stopped.store(true, Relaxed);
+        *self.stopped() = true;
+        self.on_stop.notify_all();
+    }
+
+    fn stopped(&self) -> MutexGuard<'_, bool> {
+        self.stopped.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends early when the work is stopped.
+    pub(crate) fn pause(&self, time: Duration) {
+        drop(self.on_stop.wait_timeout_while(self.stopped(), time, |stopped| !*stopped));
     }
 
     pub(crate) fn begin(&self, total: Bytes) {
@@ -47,7 +60,7 @@ impl Progress {
     }
 
     pub(crate) fn check(&self) -> Result<()> {
-        if self.stopped.load(Relaxed) { Err(Error::Stopped) } else { Ok(()) }
+        if *self.stopped() { Err(Error::Stopped) } else { Ok(()) }
     }
 }
 
@@ -71,10 +84,4 @@ pub(crate) fn share<'a, I: Sync, T: Send>(
 /// The results come in no particular order.
 pub(crate) fn each<'a, I: Sync, T: Send>(items: &'a [I], work: impl Fn(&'a I) -> Result<T> + Sync) -> Result<Vec<T>> {
     Ok(share(items, |queue| queue.map(&work).collect::<Result<Vec<T>>>())?.into_iter().flatten().collect())
-}
-
-/// Postgres gets the processors before this thread. On Linux a nice value belongs to one thread.
-pub(crate) fn give_way() {
-    // Refused only where the thread is nicer already.
-    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10);
 }

@@ -6,9 +6,10 @@ use super::pack::{PackId, Packer, Packs};
 use super::pages::{PAGE, is_intact};
 use crate::catalog::Catalog;
 use crate::error::{Error, Result, if_intact};
+use crate::pace::Pace;
 use crate::repository::{Archive, json};
 use crate::work::{self, Progress};
-use pgstead_types::{Bytes, Tick};
+use pgstead_types::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,8 +23,9 @@ const SLICE: usize = 32 * EXTENT;
 const PACK_SIZE: Bytes = Bytes(16 << 20);
 /// An extent with more is stored whole again: a restore reads each layer.
 const LAYERS_MAX: usize = 9;
-/// A page that Postgres is writing can be read half old and half new. No write takes this long.
-const TORN_TIME_MAX: Duration = Duration::from_secs(1);
+/// A page that Postgres is writing can be read half old and half new. It is read again so often, with this pause.
+const TORN_READS_MAX: usize = 300;
+const TORN_PAUSE: Duration = Duration::from_millis(10);
 
 /// What a backup may take over from earlier ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -87,10 +89,10 @@ pub fn copy(archive: &Archive, root: &Path, reuse: Reuse, progress: &Progress) -
         .files
         .iter()
         .flat_map(|(path, size)| (0..size.0.max(1)).step_by(SLICE).map(move |offset| (path.clone(), offset)));
+    let pace = &Pace::new();
     let copied = work::share(&parts.collect::<Vec<_>>(), |queue| {
-        work::give_way();
         let (packer, seed) = (Packer::new(archive), archive.repository.key.hash_seed());
-        Copier { archive, root, earlier: &earlier, progress, packer, seed }.run(queue)
+        Copier { archive, root, earlier: &earlier, progress, pace, packer, seed }.run(queue)
     })?;
 
     let (mut index, mut packer) = (Index { folders: found.folders, slices: Vec::new() }, Packer::new(archive));
@@ -114,6 +116,7 @@ struct Copier<'a> {
     root: &'a Path,
     earlier: &'a Earlier,
     progress: &'a Progress,
+    pace: &'a Pace,
     packer: Packer<'a>,
     seed: u64,
 }
@@ -167,7 +170,7 @@ impl Copier<'_> {
                 let mut hash = self.hash(page);
                 if known.get(hashes.len()..hashes.len() + hash.len()) != Some(&hash) {
                     changed |= 1 << number;
-                    if source.ensure_intact(page, at + (number * PAGE) as u64)? {
+                    if source.ensure_intact(page, at + (number * PAGE) as u64, self.progress)? {
                         hash = self.hash(page);
                     }
                 }
@@ -176,6 +179,7 @@ impl Copier<'_> {
             let layers = before.and_then(|slice| slice.extents.get(extents.len()));
             extents.push(self.store(data, changed, layers.map_or(&[], Vec::as_slice)));
             self.progress.add(data.len() as u64)?;
+            self.pace.give_way(self.progress);
         }
         let hashes = match before.map(|slice| &slice.hashes) {
             _ if length <= EXTENT => Hashes::Inline(hashes),
@@ -235,17 +239,16 @@ impl Source<'_> {
     }
 
     /// Reads a page again until its checksum is right. Whether that was needed.
-    fn ensure_intact(&self, page: &mut [u8], offset: u64) -> Result<bool> {
+    fn ensure_intact(&self, page: &mut [u8], offset: u64, progress: &Progress) -> Result<bool> {
         let Some(block) = self.first_block.map(|first| first + offset / PAGE as u64) else { return Ok(false) };
-        let mut torn_since = None;
-        while !is_intact(page, block) {
-            let now = Tick::now();
-            if now.since(*torn_since.get_or_insert(now)) > TORN_TIME_MAX {
-                return Err(Error::Corrupt { path: self.path.to_string(), block });
+        for again in 0..TORN_READS_MAX {
+            if is_intact(page, block) {
+                return Ok(again > 0);
             }
-            std::thread::yield_now();
+            progress.pause(TORN_PAUSE);
+            progress.check()?;
             self.read(page, offset)?;
         }
-        Ok(torn_since.is_some())
+        Err(Error::Corrupt { path: self.path.to_string(), block })
     }
 }
