@@ -484,3 +484,11 @@ async fn a_password_is_changed_or_taken_over_and_printed_by_the_connection() {
     let unknown = all.run("cluster connection app --role reporter").await;
     assert!(unknown.result.unwrap_err().message.contains("--role reporter --rotate"));
 }
+
+#[tokio::test]
+async fn no_repository_is_asked_for_before_its_recovery_key_is_typed_back() {
+    let (deployment, add) = (deployment().await, "repository add near --url /mnt/backups");
+    assert!(deployment.run(add).await.result.unwrap_err().message.contains("new-key"));
+    let another = deployment.run("repository new-key").await.out;
+    assert!(deployment.type_in(add, Some(&another)).await.result.unwrap_err().message.contains("not the key"));
+}

@@ -52,12 +52,11 @@ async fn main() -> anyhow::Result<()> {
     bed.wait_healthy("app", PATIENCE).await?;
     writers.all_write_again(Tick::now(), PATIENCE).await?;
     println!("members restarted one by one: {} ms", writers.longest_gap(begun).length.as_millis());
-    for (connections, what) in [("150", "raised"), ("90", "lowered")] {
+    for set in ["shared_buffers=200MB", "max_connections=150", "max_connections=90"] {
         let begun = Tick::now();
-        let set = format!("max_connections={connections}");
-        bed.pgstead(&["cluster", "update", "app", "--set", &set, "--restart", "now"]).await?.output()?;
+        bed.pgstead(&["cluster", "update", "app", "--set", set, "--restart", "now"]).await?.output()?;
         writers.all_write_again(Tick::now(), PATIENCE).await?;
-        println!("max_connections {what}, with restarts: {} ms", writers.longest_gap(begun).length.as_millis());
+        println!("{set}, with restarts: {} ms", writers.longest_gap(begun).length.as_millis());
     }
 
     let written = writers.stop().await;

@@ -74,6 +74,13 @@ async fn exit_codes_json_and_the_story_of_a_failover_are_as_documented() -> anyh
 
     let before = bed.client()?.events(None, Some("app"), std::time::Duration::ZERO).await?;
     bed.crash_leader("app").await?;
+    // The controller knows it; the node that is asked for events may hear of it a moment later.
+    let client = bed.client()?;
+    let heard = async || match client.events(before.next_after, Some("app"), std::time::Duration::ZERO).await {
+        Ok(news) if news.events.iter().any(|event| event.kind == "leader_confirmed") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    bed.wait_for("the events have the new leader", LATER, heard).await?;
     let after = before.next_after.context("something has happened before")?.to_string();
     let said = bed.pgstead(&["events", "--cluster", "app", "--after", &after, "--output", "json"]).await?.output()?;
     let events: serde_json::Value = serde_json::from_str(&said)?;

@@ -65,12 +65,7 @@ async fn a_fork_of_a_snapshot_is_as_the_source_was() -> anyhow::Result<()> {
     let standby = bed.standbys("app").await?.first().copied().context("a standby")?;
     let member = bed.member_on("app", standby).await?.name;
     // Also of a standby; it has what it has replayed.
-    let replayed = session(&bed.read_only("app").await?).await?;
-    bed.wait_for("the standby has the row", SOON, async || {
-        let found = replayed.query_one("SELECT count(*) FROM kept", &[]).await.map_err(|error| error.to_string())?;
-        if found.get::<_, i64>(0) == 1 { Ok(()) } else { Err("not yet".to_string()) }
-    })
-    .await?;
+    bed.standby_has_one_row("kept").await?;
     bed.pgstead(&["snapshot", "create", "app", "--member", &member, "--keep", "1h"]).await?.output()?;
     owner.batch_execute("DELETE FROM kept").await?;
     let client = bed.client()?;

@@ -78,6 +78,11 @@ async fn a_member_moves_and_a_move_can_be_taken_back() -> anyhow::Result<()> {
     let writers = bed.writers().await?;
     // Its node does nothing: the new member cannot come to be, and the old one goes on.
     bed.kill_node(free)?;
+    let missed = async || match bed.client().map_err(|error| error.to_string())?.node(&bed.node(free).name).await {
+        Ok(node) if node.observed.as_ref().is_none_or(|seen| !seen.reachable) => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    bed.wait_for("the free node is missed", SOON, missed).await?;
     let there = bed.pgstead(&["member", "move", &moves.name, "--no-wait"]).await?;
     ensure!(!there.succeeded(), "no node can take it: {there:?}");
     bed.start_daemon(free)?;
@@ -214,12 +219,7 @@ async fn what_a_lost_leader_alone_had_acknowledged_is_found_on_its_volume() -> a
     target
         .in_a_session(async |client| client.batch_execute("CREATE TABLE IF NOT EXISTS kept AS SELECT 1 AS id").await)
         .await?;
-    let standbys = bed.read_only("app").await?;
-    bed.wait_for("the standby has the row", SOON, async || match count(&standbys).await? {
-        1 => Ok(()),
-        other => Err(format!("{other} rows")),
-    })
-    .await?;
+    bed.standby_has_one_row("kept").await?;
     let leader = bed.leader_node("app").await?;
     let standby = *bed.standbys("app").await?.first().context("a standby")?;
     let lost = bed.member_on("app", leader).await?;

@@ -25,6 +25,17 @@ async fn login(bed: &Bed, role: &str, database: &str) -> anyhow::Result<Target> 
     Ok(Target::of(&connection, &connection.read_write)?)
 }
 
+/// Runs a command that changes the owner's password. The node that is asked for the strings may hear of it a moment later.
+async fn change_password(bed: &Bed, how: &str, input: &str) -> anyhow::Result<()> {
+    let before = bed.connection("app").await?.password;
+    bed.pgstead_with(&["cluster", "password", "app", how], input).await?.output()?;
+    let changed = async || match bed.connection("app").await {
+        Ok(now) if now.password != before => Ok(()),
+        _ => Err("not yet".to_string()),
+    };
+    bed.wait_for("the strings have another password", SOON, changed).await
+}
+
 async fn who(target: &Target) -> anyhow::Result<String> {
     Ok(session(target).await?.query_one("SELECT current_user || '@' || current_database()", &[]).await?.get(0))
 }
@@ -92,7 +103,7 @@ async fn passwords_change_are_taken_over_and_outlive_a_rollback() -> anyhow::Res
     let leaked = bed.read_write("app").await?;
     session(&leaked).await?.batch_execute("CREATE TABLE kept AS SELECT 1 AS id").await?;
     let id = snapshot(&bed, "app").await?;
-    bed.pgstead(&["cluster", "password", "app", "--rotate"]).await?.output()?;
+    change_password(&bed, "--rotate", "").await?;
     refuses(&leaked, "28P01").await?;
     let rotated = bed.read_write("app").await?;
     // By SQL it stays on this side of the connection.
@@ -108,12 +119,12 @@ async fn passwords_change_are_taken_over_and_outlive_a_rollback() -> anyhow::Res
     bed.pgstead(&["cluster", "rollback", "app", "--to", &id, "--yes"]).await?.output()?;
     refuses(&leaked, "28P01").await?;
     refuses(&rotated, "28P01").await?;
-    bed.pgstead_with(&take_over, &typed("by hand")).await?.output()?;
+    change_password(&bed, "--take-over", &typed("by hand")).await?;
     let connection = bed.connection("app").await?;
     ensure!(connection.password == "by hand", "the command printed another password");
     ensure!(who(&bed.read_write("app").await?).await? == "app@app");
 
-    bed.pgstead(&["cluster", "password", "app", "--rotate"]).await?.output()?;
+    change_password(&bed, "--rotate", "").await?;
     let after = bed.read_write("app").await?;
     bed.pgstead(&["cluster", "rollback", "app", "--undo", "--yes"]).await?.output()?;
     let in_effect = async || after.connect().await.map(drop).map_err(|error| error.to_string());

@@ -129,6 +129,12 @@ impl Bed {
         Ok(view)
     }
 
+    /// Waits for it. The read-only string leads to the leader while no standby takes clients, and that must not count.
+    pub async fn standby_has_one_row(&self, table: &str) -> anyhow::Result<()> {
+        let query = format!("SELECT 1 FROM {table} WHERE pg_is_in_recovery()");
+        self.read_only("app").await?.in_a_session(async |client| client.query_one(&query, &[]).await.map(drop)).await
+    }
+
     /// Nodes other than `number`.
     pub fn others(&self, number: usize) -> Vec<usize> {
         self.nodes().iter().map(|node| node.number).filter(|other| *other != number).collect()

@@ -1,5 +1,6 @@
 //! Backups and restores of real clusters, by the commands that people type.
 
+mod crashes;
 mod disaster;
 mod outages;
 mod restores;

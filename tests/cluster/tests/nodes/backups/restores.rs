@@ -108,6 +108,11 @@ async fn a_drill_finds_a_broken_index_and_a_damaged_pack_fails_a_restore_until_t
     bed.as_superuser(1, "update pg_index set indoption = '1' where indexrelid = 'by_word'::regclass").await?;
     bed.refuses(&format!("backup drill app --at {}", bed.insert(2).await?), "by_word").await?;
     bed.finding("app", "drill_failed").await?;
+    let metrics = crate::https::send(&bed, 1, None, "GET /metrics HTTP/1.1", b"").await?.text;
+    for name in ["drill_failed", "proven_timestamp_seconds", "restorable_until_timestamp_seconds"] {
+        let line = format!("pgstead_backup_{name}{{cluster=\"app\",repository=\"near\"}} ");
+        ensure!(metrics.split_once(&line).is_some_and(|(_, value)| !value.starts_with('0')), "{name}: {metrics}");
+    }
 
     let client = bed.client()?;
     for pack in

@@ -1,0 +1,61 @@
+//! Processes die in the middle of backups and restores.
+
+use crate::support::{Bed, LATER};
+use anyhow::{Context, ensure};
+use pgstead_api::backups::{RestoreBody, TakeBackup};
+use pgstead_cluster_tests::check;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaders_die_during_backups_and_a_daemon_during_the_restore_and_no_row_is_lost() -> anyhow::Result<()> {
+    let mut bed = Bed::with_backups(3, "", "").await?;
+    let (client, writers) = (bed.client()?, bed.writers().await?);
+    let packs = bed.folder().join(format!("near/clusters/{}/packs", client.cluster("app").await?.id));
+    let count = || std::fs::read_dir(&packs).map_or(0, Iterator::count);
+    let mut times = Vec::new();
+    for row in 1..=2 {
+        bed.wait_healthy("app", LATER).await?;
+        times.push(bed.insert(row).await?);
+        let (before, full) = (count(), TakeBackup { full: true, ..TakeBackup::default() });
+        let crash = async {
+            bed.wait_for("the backup has begun", LATER, async || {
+                if count() > before { Ok(()) } else { Err("no new pack".into()) }
+            })
+            .await?;
+            bed.crash_leader("app").await
+        };
+        // The backup may succeed or fail. If it is listed, it must restore.
+        let backups = async {
+            let mut id = None;
+            while count() <= before {
+                id = client.take_backup("app", &TakeBackup { id, ..full.clone() }).await.ok().map(|job| job.id);
+            }
+            anyhow::Ok(())
+        };
+        tokio::try_join!(backups, crash)?;
+    }
+    writers.all_write_again(pgstead_types::Tick::now(), LATER).await?;
+    let written = writers.stop().await;
+    bed.wait_protected("app").await?;
+    let archive = client.backups("app", None).await?.remove(0);
+    ensure!(archive.restorable.len() == 1, "the WAL has a gap: {archive:?}");
+    let newest = archive.backups.iter().rfind(|backup| backup.flaw.is_none()).context("there is a backup")?;
+    bed.typed(&format!("backup drill app --backup {}", newest.id)).await?;
+    bed.restores(&format!("--at {}", times[0]), "1").await?;
+
+    let begun = client.restore("app", &RestoreBody { name: Some("copy".into()), ..RestoreBody::default() }).await?;
+    let node = bed.nodes().iter().find(|node| node.name == begun.nodes[0]).context("it is one of ours")?.number;
+    let has_begun = async || {
+        let view = client.cluster("copy").await.map_err(|error| error.to_string())?;
+        let is_at_work = view.findings.iter().any(|finding| finding.code == "restoring");
+        if is_at_work || !view.history.is_empty() { Ok(()) } else { Err(view.why) }
+    };
+    bed.wait_for("the restore has begun", LATER, has_begun).await?;
+    bed.kill_daemon(node)?;
+    bed.start_daemon(node)?;
+    bed.wait_healthy("copy", LATER).await?;
+    let copy = async || bed.read_write("copy").await.map_err(|error| error.to_string());
+    let checked =
+        check(&bed.wait_for("the restarted node knows the copy", LATER, copy).await?, &written.acknowledged).await?;
+    ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "rows are lost: {:?}", checked.lost);
+    Ok(())
+}
