@@ -10,6 +10,9 @@ use pgstead_types::spec::{CONSUMER_ROLE, ClusterSpec};
 use pgstead_types::{ClusterId, MemberId, Secret};
 use std::collections::BTreeMap;
 
+/// For the leader to report a new password. It tries again after 5 s where its first attempt has failed.
+const SETTLE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+
 impl NodeBackend {
     pub(crate) async fn asked_of_leader(
         &self,
@@ -167,7 +170,16 @@ impl NodeBackend {
             return Ok(true);
         }
         // At once where it can be; else the leader's node finds that the role waits for it.
-        Ok(self.ask_leader(&held, ObjectsAsked::GivePassword { role, password }).await.is_ok())
+        let given = self.ask_leader(&held, ObjectsAsked::GivePassword { role: role.clone(), password }).await.is_ok();
+        if role == CONSUMER_ROLE || !held.is_confirmed() {
+            return Ok(given);
+        }
+        // While the role waits, the leader overwrites whatever password it has, also one that is set by SQL after this answer.
+        let mut record = self.consensus.watch_record();
+        let settled = record.wait_until(|record| {
+            record.clusters.get(&cluster).is_some_and(|now| !now.secrets.roles.waiting.contains(&role))
+        });
+        Ok(matches!(tokio::time::timeout(SETTLE_PATIENCE, settled).await, Ok(Ok(_))) || given)
     }
 
     async fn check_role(&self, held: &ClusterRecord, role: &str) -> Result<(), Rejected> {

@@ -103,7 +103,10 @@ async fn passwords_change_are_taken_over_and_outlive_a_rollback() -> anyhow::Res
     let leaked = bed.read_write("app").await?;
     session(&leaked).await?.batch_execute("CREATE TABLE kept AS SELECT 1 AS id").await?;
     let id = snapshot(&bed, "app").await?;
+    let revision = bed.client()?.cluster("app").await?.revision;
     change_password(&bed, "--rotate", "").await?;
+    // One change records the password. The second says that the leader has set it, and will not set it again.
+    ensure!(bed.client()?.cluster("app").await?.revision >= revision + 2, "the command has ended before the rotation");
     refuses(&leaked, "28P01").await?;
     let rotated = bed.read_write("app").await?;
     // By SQL it stays on this side of the connection.
