@@ -5,6 +5,7 @@ use crate::cancels::waits_for;
 use crate::postgres::Postgres;
 use crate::raw::{Message, Raw};
 use crate::world::{World, code, eventually, soon};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio_postgres::Client;
 
 const WRITE: &str = "insert into t values (1)";
@@ -15,6 +16,15 @@ struct Unacknowledged {
     world: World,
     _postgres: Postgres,
     observer: Client,
+}
+
+/// A backend that stands still until this is dropped.
+struct Paused(Pid);
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        let _ = kill_process(self.0, Signal::CONT);
+    }
 }
 
 impl Unacknowledged {
@@ -45,42 +55,44 @@ impl Unacknowledged {
         Self { world, _postgres: postgres, observer }
     }
 
-    /// What a client hears whose statement is cancelled while it waits. Its session must be over then.
-    async fn cancelled(&self, setup: &[&str], statement: &str) -> Result<(), tokio_postgres::Error> {
-        let (client, _task) = self.world.connect(&self.world.read_write()).await.unwrap();
-        for sql in setup {
-            client.simple_query(sql).await.unwrap();
-        }
-        let token = client.cancel_token();
-        let run = async {
-            match statement.strip_prefix("prepared ") {
-                Some(sql) => client.execute(sql, &[]).await.map(drop),
-                None => client.simple_query(statement).await.map(drop),
-            }
-        };
-        let cancel = async {
-            waits_for(&self.observer, "SyncRep").await;
-            token.cancel_query(self.world.tls()).await.unwrap();
-        };
-        let (result, ()) = soon("the wait is cancelled", async { tokio::join!(run, cancel) }).await;
-        assert!(client.is_closed() || soon("the session ends", client.simple_query("select 1")).await.is_err());
-        result
-    }
-
-    /// What a session that says these messages hears after its wait was cancelled.
-    async fn cancelled_raw(&self, mut raw: Raw, messages: &[(u8, Vec<u8>)]) -> Vec<Message> {
+    /// What a session that says these messages hears after its wait was cancelled. It must be over then.
+    async fn cancelled(&self, mut raw: Raw, messages: &[(u8, Vec<u8>)]) -> Vec<Message> {
         let messages: Vec<(u8, &[u8])> = messages.iter().map(|(kind, body)| (*kind, body.as_slice())).collect();
         raw.say(&messages).await;
-        waits_for(&self.observer, "SyncRep").await;
+        let paused = self.pause_waiting_backend().await;
         raw.cancel().await;
-        raw.hear_until_ready().await
+        drop(paused);
+        let heard = raw.hear_until_ready().await;
+        assert_eq!(raw.hear().await, None, "the session goes on after {heard:?}");
+        heard
+    }
+
+    /// Postgres may signal a backend twice for one cancel: as a process, and as a process group. A backend that runs in
+    /// between cancels its wait and then its statement, so there is no success to withhold. A paused one gets both signals as one.
+    async fn pause_waiting_backend(&self) -> Paused {
+        waits_for(&self.observer, "SyncRep").await;
+        let sql = "select pid from pg_stat_activity where wait_event = 'SyncRep'";
+        let pid: i32 = self.observer.query_one(sql, &[]).await.unwrap().get(0);
+        let paused = Paused(Pid::from_raw(pid).unwrap());
+        kill_process(paused.0, Signal::STOP).unwrap();
+        let is_paused = async || std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(") T ");
+        eventually("the backend is paused", is_paused).await;
+        paused
     }
 
     /// A session to which Postgres tells no warnings, after these statements.
     async fn quiet(&self, setup: &[&str]) -> Raw {
+        self.session(&[&[QUIET], setup].concat()).await
+    }
+
+    async fn session(&self, setup: &[&str]) -> Raw {
         let mut raw = Raw::connect(&self.world, &self.world.read_write()).await;
-        for sql in [&[QUIET], setup].concat() {
-            assert_eq!(raw.query(sql).await.last().unwrap().kind, b'Z', "{sql}");
+        for sql in setup {
+            let heard = raw.query(sql).await;
+            assert!(
+                heard.last().unwrap().kind == b'Z' && heard.iter().all(|message| message.kind != b'E'),
+                "{sql}: {heard:?}"
+            );
         }
         raw
     }
@@ -108,10 +120,27 @@ async fn a_commit_whose_wait_was_cancelled_is_never_a_success() {
         (written, "rollback; select write(); select 1"),
         (block, "rollback; begin; insert into t values (1); commit"),
     ] {
-        let result = unacknowledged.cancelled(setup, statement).await;
-        let error = result.err().unwrap_or_else(|| panic!("{setup:?}, {statement}: reported as a success"));
-        assert_eq!(code(&error), "08007", "{setup:?}, {statement}: {error:?}");
+        let request = match statement.strip_prefix("prepared ") {
+            Some(sql) => [execute(sql), vec![(b'S', Vec::new())]].concat(),
+            None => vec![(b'Q', format!("{statement}\0").into_bytes())],
+        };
+        let heard = unacknowledged.cancelled(unacknowledged.session(setup).await, &request).await;
+        assert!(heard.last().is_some_and(|last| last.is_error("08007")), "{setup:?}, {statement}: {heard:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_procedure_that_is_cancelled_again_after_its_commit_ends_in_an_error() {
+    let unacknowledged = Unacknowledged::new().await;
+    let mut raw = unacknowledged.quiet(&[]).await;
+    raw.say(&[(b'Q', b"do $$ begin perform write(); commit; perform pg_sleep(600); end $$\0")]).await;
+    let paused = unacknowledged.pause_waiting_backend().await;
+    raw.cancel().await;
+    drop(paused);
+    waits_for(&unacknowledged.observer, "PgSleep").await;
+    raw.cancel().await;
+    let heard = raw.hear_until_ready().await;
+    assert!(heard[0].is_error("57014") && heard.iter().all(|message| message.kind != b'C'), "{heard:?}");
 }
 
 /// Parse, Bind and Execute of a statement, without a Sync.
@@ -132,7 +161,7 @@ async fn no_pipeline_call_or_copy_hides_a_cancelled_wait() {
     {
         let raw = unacknowledged.quiet(setup).await;
         let pipeline: Vec<_> = statements.iter().flat_map(|sql| execute(sql)).chain(sync()).collect();
-        check(&statements.join(", "), unacknowledged.cancelled_raw(raw, &pipeline).await);
+        check(&statements.join(", "), unacknowledged.cancelled(raw, &pipeline).await);
     }
 
     // Commits what was flushed but never synced.
@@ -141,12 +170,12 @@ async fn no_pipeline_call_or_copy_hides_a_cancelled_wait() {
         raw.say(&[(kind, &body)]).await;
     }
     while raw.hear().await.expect("the session goes on").kind != b'C' {}
-    check("an empty query", unacknowledged.cancelled_raw(raw, &[(b'Q', vec![0])]).await);
+    check("an empty query", unacknowledged.cancelled(raw, &[(b'Q', vec![0])]).await);
 
     let mut raw = unacknowledged.quiet(&[]).await;
     raw.say(&[(b'Q', b"copy t from stdin\0")]).await;
     assert_eq!(raw.hear().await.unwrap().kind, b'G');
-    check("a copy", unacknowledged.cancelled_raw(raw, &[(b'd', b"1\n".to_vec()), (b'c', Vec::new())]).await);
+    check("a copy", unacknowledged.cancelled(raw, &[(b'd', b"1\n".to_vec()), (b'c', Vec::new())]).await);
 
     let mut raw = unacknowledged.quiet(&[]).await;
     let answer = raw.query("select 'write'::regproc::oid::int").await;
@@ -154,7 +183,7 @@ async fn no_pipeline_call_or_copy_hides_a_cancelled_wait() {
     // One column, with its length before it.
     let function: u32 = std::str::from_utf8(&row.body[6..]).unwrap().parse().unwrap();
     let call = [&function.to_be_bytes()[..], &[0; 6]].concat();
-    check("a function call", unacknowledged.cancelled_raw(raw, &[(b'F', call)]).await);
+    check("a function call", unacknowledged.cancelled(raw, &[(b'F', call)]).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
