@@ -51,7 +51,7 @@ impl Catalog {
         }
         // In the reverse order of writing: whatever a listed object needs was there before it.
         let mut objects = Listing::new();
-        for folder in ["verified", "backups", "packs", "alive", "wal", "chain"] {
+        for folder in ["verified", "backups", "drafts", "packs", "alive", "wal", "chain"] {
             objects.append(&mut archive.list(folder)?);
         }
         let within = |folder: &'static str| objects.keys().filter(move |name| name.starts_with(folder));
@@ -133,6 +133,19 @@ impl Catalog {
         let found =
             self.verified.iter().flat_map(|verified| &verified.names).filter(|name| self.objects.contains_key(*name));
         found.chain(&self.unreadable).cloned().collect()
+    }
+
+    /// How the names of the next backup's drafts begin. Drafts from before the last backup are litter.
+    pub(crate) fn draft_prefix(&self) -> String {
+        format!("drafts/{}-", self.backups.last().map_or_else(|| "first".into(), |last| last.manifest.id.to_string()))
+    }
+
+    /// The names of the next backup's drafts, each with its pack.
+    pub(crate) fn drafts(&self) -> impl Iterator<Item = (&String, PackId)> {
+        let prefix = self.draft_prefix();
+        self.objects
+            .keys()
+            .filter_map(move |name| Some((name, PackId(u64::from_str_radix(name.strip_prefix(&prefix)?, 16).ok()?))))
     }
 
     pub(crate) fn pieces(&self) -> impl Iterator<Item = Piece> {

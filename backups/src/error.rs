@@ -7,7 +7,9 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("cannot {doing} {name} in the repository: {why}")]
+    #[error(
+        "cannot {doing} {name} in the repository: {why}; check that the store is reachable, has room, and allows this"
+    )]
     Store { doing: &'static str, name: String, why: String },
     #[error("{name} is missing in the repository; `pgstead backup verify` shows what can still be restored")]
     Missing { name: String },
@@ -25,9 +27,11 @@ pub enum Error {
         error: io::Error,
     },
     #[error(
-        "block {block} of {path} has a wrong checksum, so this member's data is damaged; replace the member with `pgstead member move`"
+        "block {block} of {path} has a wrong checksum, so this member's data is damaged; replace the member with `pgstead member move`, after a switchover if it is the leader"
     )]
     Corrupt { path: String, block: u64 },
+    #[error("another restore is writing into {folder}; wait for it to end")]
+    InUse { folder: PathBuf },
     /// The text says why, and what to do.
     #[error("{0}")]
     Refused(String),
@@ -38,7 +42,7 @@ pub enum Error {
 impl Error {
     /// Whether the same call may succeed later without anybody's decision.
     pub fn may_pass(&self) -> bool {
-        matches!(self, Self::Store { .. } | Self::NotTheOne | Self::Stopped)
+        matches!(self, Self::Store { .. } | Self::NotTheOne | Self::Stopped | Self::InUse { .. })
     }
 
     pub(crate) fn file(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {

@@ -12,7 +12,7 @@ const WORK_TIME: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Shares of the host's processors: others count as idle below the first, and a backup always gets the second.
 const IDLE_BELOW: f64 = 0.25;
-const SHARE_MIN: f64 = 0.07;
+const SHARE_MIN: f64 = 0.05;
 
 /// Processor time so far, in seconds.
 #[derive(Clone, Copy)]
@@ -77,6 +77,6 @@ mod tests {
     #[test]
     fn an_idle_host_is_used_whole_and_a_busy_one_a_little() {
         let pause_ms = |others, own| (calc_pause(others, own, WORK_TIME).as_secs_f64() * 1e3).round() as u64;
-        assert_eq!([pause_ms(0.1, 0.9), pause_ms(0.3, 0.3), pause_ms(0.3, 0.6), pause_ms(0.9, 0.7)], [0, 0, 50, 900]);
+        assert_eq!([pause_ms(0.1, 0.9), pause_ms(0.3, 0.3), pause_ms(0.3, 0.6), pause_ms(0.9, 0.7)], [0, 0, 50, 1300]);
     }
 }

@@ -57,6 +57,7 @@ fn known(version: u64) -> Result<()> {
 pub struct Repository {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) key: Key,
+    pub(crate) is_append_only: bool,
     id: RepositoryId,
 }
 
@@ -80,7 +81,7 @@ impl Repository {
                     .into(),
             ));
         }
-        try_out(&store)?;
+        try_out(&store)?.check(location)?;
         let secret = random::<32>();
         let format = Format {
             format: "pgstead-backup".into(),
@@ -112,7 +113,12 @@ impl Repository {
 
     pub fn open(record: &RepositoryRecord) -> Result<Self> {
         let key = BASE64_STANDARD.decode(record.key.expose()).map_err(|_| Error::NotTheOne)?;
-        let repository = Self { store: Arc::new(Objects::open(&record.location)?), key: Key::new(&key), id: record.id };
+        let repository = Self {
+            store: Arc::new(Objects::open(&record.location)?),
+            key: Key::new(&key),
+            id: record.id,
+            is_append_only: record.location.append_only,
+        };
         repository.format().map(|_| repository)
     }
 
@@ -125,10 +131,11 @@ impl Repository {
         known(self.format()?.writes.into())
     }
 
-    /// Writes, reads, lists and deletes a small object.
-    pub fn check(&self) -> Result<()> {
-        self.check_writable()?;
-        try_out(&*self.store)
+    /// Writes, reads, lists and deletes a small object. An append-only repository must refuse the deletion.
+    pub fn check(record: &RepositoryRecord) -> Result<()> {
+        let repository = Self::open(record)?;
+        repository.check_writable()?;
+        try_out(&*repository.store)?.check(&record.location)
     }
 
     /// Every cluster, once for each name that it has had.
@@ -163,14 +170,39 @@ impl Repository {
     }
 }
 
-fn try_out(store: &dyn Store) -> Result<()> {
+/// What became of an attempt to delete an object.
+enum Deletion {
+    Done,
+    Refused(Error),
+}
+
+impl Deletion {
+    fn check(self, location: &Location) -> Result<()> {
+        match (self, location.append_only) {
+            (Self::Done, false) | (Self::Refused(_), true) => Ok(()),
+            (Self::Done, true) => Err(Error::Refused(
+                "the hosts can delete objects there; use a bucket and an access key without s3:DeleteObject, or leave out --append-only"
+                    .into(),
+            )),
+            (Self::Refused(error), false) => Err(Error::Refused(format!(
+                "{error}. If the hosts are not meant to delete, add the repository with --append-only"
+            ))),
+        }
+    }
+}
+
+fn try_out(store: &dyn Store) -> Result<Deletion> {
     let name = format!("probes/{}", Uuid::now_v7());
     store.create(&name, b"first".to_vec())?;
     let keeps = store.create(&name, b"second".to_vec())? == Created::Before && store.read(&name, None)? == b"first";
     let lists = store.list("probes", "")?.contains_key(&name);
-    store.delete(&name)?;
+    let deletion = match store.delete(&name) {
+        Ok(()) => Deletion::Done,
+        // A store that is down refuses nothing.
+        Err(error) => store.read(&name, None).map(|_| Deletion::Refused(error))?,
+    };
     match (keeps, lists) {
-        (true, true) => Ok(()),
+        (true, true) => Ok(deletion),
         (false, _) => Err(Error::Refused(
             "the store overwrites objects; expected one with conditional writes (If-None-Match)".into(),
         )),
@@ -259,6 +291,12 @@ impl Archive {
     }
 
     pub(crate) fn delete(&self, name: &str) -> Result<()> {
+        if self.repository.is_append_only {
+            return Err(Error::Refused(format!(
+                "{} is unusable, and the repository is append-only; delete that object with an access key that can",
+                self.path(name)
+            )));
+        }
         self.repository.store.delete(&self.path(name))
     }
 }

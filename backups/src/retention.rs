@@ -7,8 +7,8 @@ use crate::error::{Error, Result};
 use crate::repository::{Archive, json};
 use crate::wal::piece::{Alive, Piece};
 use crate::work::{Progress, each};
-use pgstead_types::BackupId;
 use pgstead_types::backups::{BackupSchedule, Moment, RecoveryWindow};
+use pgstead_types::{BackupId, Bytes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use uuid::Uuid;
@@ -66,10 +66,15 @@ fn calc_unneeded(
         needed.extend(catalog.wal_for(backup, backup.end.lsn).iter().flatten().map(|span| span.piece.name()));
     }
     needed.extend(catalog.alive().map(|alive| alive.name()));
+    // A backup may be under way, or about to resume.
+    needed.extend(catalog.drafts().flat_map(|(name, pack)| [name.clone(), pack.name()]));
     let used = used_pieces(catalog);
     let expires = |name: &&String| match Piece::parse(name) {
         Some(piece) => Some(piece.to) <= wal_begin || merged_into(&used, &piece).is_some(),
-        None => name.starts_with("backups/") || name.starts_with("packs/") || Alive::parse(name).is_some(),
+        None => {
+            ["backups/", "packs/", "drafts/"].iter().any(|folder| name.starts_with(folder))
+                || Alive::parse(name).is_some()
+        }
     };
     catalog.objects.keys().filter(|name| !needed.contains(*name)).filter(expires).cloned().collect()
 }
@@ -84,6 +89,13 @@ fn merged_into<'a>(used: &'a BTreeMap<u64, Piece>, piece: &Piece) -> Option<&'a 
     (larger != piece && larger.timeline == piece.timeline && piece.to <= larger.to).then_some(larger)
 }
 
+/// The sizes of the objects that were deleted, and of those that wait for it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Expired {
+    pub deleted: Bytes,
+    pub listed: Bytes,
+}
+
 /// Does what is due of both phases.
 pub fn expire(
     archive: &Archive,
@@ -91,7 +103,7 @@ pub fn expire(
     window: RecoveryWindow,
     now: Moment,
     progress: &Progress,
-) -> Result<()> {
+) -> Result<Expired> {
     let catalog = Catalog::read(archive)?;
     if let Some(name) = catalog.unreadable.first() {
         return Err(Error::Refused(format!(
@@ -114,6 +126,10 @@ pub fn expire(
     merged.dedup();
     each(&merged, |piece| piece.read(archive).map(drop))?;
 
+    let size = |name: &String| catalog.objects[name];
+    let deleted = Bytes(due.iter().copied().filter(|name| !spared.contains(*name)).map(size).sum());
+    let listed = Bytes(unneeded.iter().map(size).sum::<u64>() - deleted.0);
+
     // Manifests go first and lists last, so an interruption leaves only litter that is still listed.
     let (manifests, others) =
         due.into_iter().filter(|name| !spared.contains(*name)).partition(|name| name.starts_with("backups/"));
@@ -122,8 +138,8 @@ pub fn expire(
     }
     let is_listed = |name: &String| catalog.going.values().any(|list| list.at <= now && list.names.contains(name));
     let names: BTreeSet<String> = unneeded.iter().filter(|name| !is_listed(name)).cloned().collect();
-    if names.is_empty() {
-        return Ok(());
+    if !names.is_empty() {
+        archive.put(&format!("going/{}", Uuid::now_v7()), &json(&Noted { at: now, names }))?;
     }
-    archive.put(&format!("going/{}", Uuid::now_v7()), &json(&Noted { at: now, names }))
+    Ok(Expired { deleted, listed })
 }

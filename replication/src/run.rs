@@ -36,6 +36,8 @@ pub enum RunError {
 #[derive(Debug)]
 pub struct Output {
     pub stdout: String,
+    /// Only its end, where it is long.
+    pub stderr: String,
 }
 
 /// A program about to be run.
@@ -127,7 +129,7 @@ impl<'a> Run<'a> {
             Ok(Ok((stdout, status))) => {
                 group.disarm();
                 if status.success() {
-                    return Ok(Output { stdout });
+                    return Ok(Output { stderr: said, stdout });
                 }
                 Err(RunError::Failed { program, args, status, stderr: said.trim().to_string(), elapsed })
             }

@@ -1,6 +1,7 @@
 //! The files of a data folder that belong into a backup (Postgres manual, "Backing Up the Data Directory").
 
 use crate::error::{Error, Result};
+use crate::wal::touched::Relation;
 use pgstead_types::Bytes;
 use rustix::fs::OFlags;
 use std::collections::BTreeSet;
@@ -13,7 +14,7 @@ use std::path::Path;
 const EMPTIED: [&str; 7] =
     ["pg_replslot", "pg_dynshmem", "pg_notify", "pg_serial", "pg_snapshots", "pg_stat_tmp", "pg_subtrans"];
 /// These belong to one running server or an earlier copy, or the restore makes them.
-const LEFT_OUT: [&str; 10] = [
+const LEFT_OUT: [&str; 12] = [
     "pg_wal",
     "global/pg_control",
     "postmaster.pid",
@@ -24,6 +25,8 @@ const LEFT_OUT: [&str; 10] = [
     "backup_label.old",
     "backup_manifest",
     "tablespace_map",
+    "pgstead.restoring",
+    "pgstead.restoring.new",
 ];
 /// Of one file of a relation.
 const BLOCKS_PER_FILE: u64 = 131_072;
@@ -55,6 +58,13 @@ pub fn first_block(path: &str) -> Option<u64> {
     relation(path)
         .filter(|(_, fork, _)| ["", "vm", "init"].contains(fork))
         .map(|(.., number)| u64::from(number) * BLOCKS_PER_FILE)
+}
+
+/// `None` for all but a main fork. The WAL does not name every change of the free space map and the visibility map.
+pub fn logged_relation(path: &str) -> Option<Relation> {
+    let (folder, file) = relation(path).filter(|(_, fork, _)| fork.is_empty())?.0.rsplit_once('/')?;
+    let database = if folder == "global" { 0 } else { folder.strip_prefix("base/")?.parse().ok()? };
+    Some(Relation { database, file: file.parse().ok()? })
 }
 
 fn is_temporary(folder: &str, name: &str) -> bool {

@@ -49,6 +49,15 @@ pub struct Contents {
     pub size: Bytes,
     /// What this backup has added to the repository.
     pub written: Bytes,
+    /// The part of the files that was taken over without being read.
+    #[serde(default)]
+    pub spared: Bytes,
+    /// The backups since the last one that has read every page, with this one.
+    #[serde(default)]
+    pub(crate) sparing: u32,
+    /// A page that has changed although the WAL does not name it. Later backups inherit this, and read every page.
+    #[serde(default)]
+    pub unlogged_change: Option<String>,
 }
 
 impl Contents {
@@ -102,4 +111,14 @@ impl Slice {
 /// Every page of an extent of so many bytes.
 pub fn all_pages(bytes: usize) -> u128 {
     u128::MAX.unbounded_shr(128 - bytes.min(EXTENT).div_ceil(PAGE) as u32)
+}
+
+/// The ranges of page numbers whose bits are set.
+pub fn page_runs(mut pages: u128) -> impl Iterator<Item = std::ops::Range<usize>> {
+    std::iter::from_fn(move || {
+        let first = pages.trailing_zeros();
+        let end = first + pages.checked_shr(first)?.trailing_ones();
+        pages &= u128::MAX.unbounded_shl(end);
+        Some(first as usize..end as usize)
+    })
 }

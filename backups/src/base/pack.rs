@@ -70,6 +70,10 @@ impl<T> Batch<T> {
         batches
     }
 
+    pub fn first(&self) -> Frame {
+        self.frames[0].0
+    }
+
     pub fn read(&self, archive: &Archive, mut take: impl FnMut(&T, &[u8]) -> Result<()>) -> Result<()> {
         let Frame { pack, from, to } = self.whole;
         let mut bytes = archive.get_sealed(&pack.name(), Some(from..to))?;

@@ -1,5 +1,7 @@
 //! The checksum of a data page, as Postgres defines it in `storage/checksum_impl.h`.
 
+use pgstead_types::Lsn;
+
 pub const PAGE: usize = 8192;
 
 /// The page is read as rows of 32 words. Each column has a sum, and these are the sums' first values.
@@ -29,4 +31,9 @@ pub fn checksum(page: &[u8], block: u64) -> u16 {
 /// A page that was never used is all zeros. A short one is being appended, and replay writes it.
 pub fn is_intact(page: &[u8], block: u64) -> bool {
     page.len() < PAGE || checksum(page, block).to_le_bytes() == page[8..10] || page == [0; PAGE]
+}
+
+/// The end of the last WAL record that has changed the page. Its upper half is stored first.
+pub fn last_change(page: &[u8]) -> Lsn {
+    Lsn(page.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes).rotate_left(32)))
 }

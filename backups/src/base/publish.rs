@@ -29,7 +29,9 @@ pub fn publish(archive: &Archive, manifest: &Manifest) -> Result<Catalog> {
     }
     catalog.backup(manifest.id)?;
     let drafts: Vec<String> = archive.list("drafts")?.into_keys().collect();
-    if let Err(error) = each(&drafts, |draft| archive.delete(draft)) {
+    if !archive.repository.is_append_only
+        && let Err(error) = each(&drafts, |draft| archive.delete(draft))
+    {
         tracing::warn!(cluster = %archive.cluster, %error, "cannot delete the drafts of a backup");
     }
     Ok(catalog)

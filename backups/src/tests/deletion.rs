@@ -9,6 +9,7 @@ const DAY_S: i64 = 24 * HOUR_S;
 
 fn tidy(world: &World, schedule: &str, window: &str) -> Result<()> {
     expire(&world.archive, &schedule.parse().unwrap(), window.parse().unwrap(), world.now, &Progress::default())
+        .map(drop)
 }
 
 fn daily_backups(days: usize) -> World {

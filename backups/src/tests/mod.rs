@@ -1,9 +1,11 @@
 //! The engine against a store that fails and lies, with WAL and pages that the tests write. `tests/cluster` has the real Postgres.
 
+mod changes;
 mod copies;
 mod deletion;
 mod faults;
 mod format;
 mod memory;
+mod resuming;
 mod targets;
 mod world;

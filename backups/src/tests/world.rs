@@ -55,6 +55,8 @@ pub struct World {
     pub archive: Archive,
     pub chain: Chain,
     pub now: Moment,
+    /// The test writes a record for each change. Otherwise backups meet WAL that they do not understand, and read every page.
+    pub logs_changes: bool,
     /// From position 0 on, along the chain.
     wal: Vec<u8>,
     /// What each backup must restore as `TABLE`.
@@ -72,7 +74,16 @@ impl World {
         repository.store = store.clone();
         let chain = Chain { timeline: Timeline(1), forks: Vec::new(), segment_size: Bytes(SEGMENT as u64) };
         let (archive, now) = (repository.archive(ClusterId::from_u128(1)), "2026-01-01T00:00:00Z".parse().unwrap());
-        let mut world = Self { data: folder(), store, archive, chain, now, wal: Vec::new(), tables: BTreeMap::new() };
+        let mut world = Self {
+            data: folder(),
+            store,
+            archive,
+            chain,
+            now,
+            wal: Vec::new(),
+            logs_changes: false,
+            tables: BTreeMap::new(),
+        };
         world.write("PG_VERSION", b"15\n");
         world.write("global/pg_control", b"control");
         world.write(TABLE, &table(3, 0));
@@ -102,17 +113,20 @@ impl World {
     /// A second passes before it.
     pub fn commit(&mut self, xid: u32) -> Lsn {
         let stamp = self.pass(1).0 - POSTGRES_EPOCH_US;
-        self.record(1, xid, &[&[255, 8][..], &stamp.to_le_bytes()].concat())
+        self.record((1, 0), xid, &[&[255, 8][..], &stamp.to_le_bytes()].concat())
     }
 
     pub fn change(&mut self, bytes: usize) -> Lsn {
-        self.record(10, 0, &vec![self.chain.timeline.0 as u8; bytes])
+        if self.logs_changes {
+            return self.record((0, 0x20), 0, &[&[254][..], &(bytes as u32).to_le_bytes(), &vec![0; bytes]].concat());
+        }
+        self.record((10, 0), 0, &vec![self.chain.timeline.0 as u8; bytes])
     }
 
-    fn record(&mut self, manager: u8, xid: u32, body: &[u8]) -> Lsn {
+    pub fn record(&mut self, (manager, info): (u8, u8), xid: u32, body: &[u8]) -> Lsn {
         let begin = self.end();
         let header =
-            [&(24 + body.len() as u32).to_le_bytes()[..], &xid.to_le_bytes(), &[0; 9], &[manager, 0, 0]].concat();
+            [&(24 + body.len() as u32).to_le_bytes()[..], &xid.to_le_bytes(), &[0; 8], &[info, manager, 0, 0]].concat();
         let record = [&header[..], &crc32c::crc32c_append(crc32c::crc32c(body), &header).to_le_bytes(), body].concat();
         let mut rest = &record[..];
         while !rest.is_empty() {
@@ -168,7 +182,10 @@ impl World {
     pub fn copy(&mut self) -> Result<Manifest> {
         let (id, start) = (BackupId::from_u128(self.tables.len() as u128), self.end());
         self.tables.insert(id, fs::read(self.path(TABLE)).unwrap());
-        let contents = copy(&self.archive, self.data.path(), Reuse::UnchangedPages, &Progress::default())?;
+        if self.logs_changes {
+            self.send()?;
+        }
+        let contents = copy(&self.archive, self.data.path(), start, Reuse::UnchangedPages, &Progress::default())?;
         self.change(100);
         Ok(Manifest {
             id,
@@ -199,8 +216,13 @@ impl World {
 
     /// Whatever is restored without an error has the backup's table, and the WAL up to the stop and no further.
     pub fn restore(&self, target: &Target) -> Result<(Lsn, TempDir)> {
-        let (Plan { backup, stop, .. }, into) = (self.plan(target)?, folder());
-        let restored = restore(&self.archive, backup.id, stop, into.path(), &Progress::default());
+        let into = folder();
+        Ok((self.restore_into(target, &into, &Progress::default())?, into))
+    }
+
+    pub fn restore_into(&self, target: &Target, into: &TempDir, progress: &Progress) -> Result<Lsn> {
+        let Plan { backup, stop, .. } = self.plan(target)?;
+        let restored = restore(&self.archive, backup.id, stop, into.path(), progress);
         assert_eq!(
             into.path().join("global/pg_control").exists(),
             restored.is_ok(),
@@ -212,7 +234,11 @@ impl World {
             let name = self.segment_path(part.start, stop.lsn);
             assert!(fs::read(into.path().join(&name)).unwrap() == self.segment(part.start, stop.lsn), "{name} differs");
         }
-        Ok((stop.lsn, into))
+        assert!(
+            !into.path().join(self.segment_path(self.chain.segment(stop.lsn).end, Lsn(u64::MAX))).exists(),
+            "there is later WAL"
+        );
+        Ok(stop.lsn)
     }
 
     pub fn stop(&self, target: Target) -> Lsn {

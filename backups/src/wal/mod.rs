@@ -5,3 +5,4 @@ pub mod merge;
 pub mod piece;
 pub mod records;
 pub mod sender;
+pub mod touched;

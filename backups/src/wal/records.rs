@@ -37,6 +37,8 @@ pub enum Kind {
     DropDatabase {
         xid: u32,
     },
+    /// A database is made of its template's files, as they are at that moment.
+    CopyDatabase,
     Other,
 }
 
@@ -44,7 +46,7 @@ impl Record {
     pub fn time(&self) -> Option<Moment> {
         match self.kind {
             Kind::Commit { at, .. } | Kind::Point { at, .. } => Some(at),
-            Kind::DropDatabase { .. } | Kind::Other => None,
+            Kind::DropDatabase { .. } | Kind::CopyDatabase | Kind::Other => None,
         }
     }
 }
@@ -75,6 +77,11 @@ impl<'a> Records<'a> {
     /// `from` is the end of a record or the beginning of a segment.
     pub fn new(bytes: &'a [u8], from: Lsn, segment_size: Bytes) -> Self {
         Self { bytes, from: from.0, at: from.0, segment: segment_size.0, record: Vec::new(), end: None }
+    }
+
+    /// The bytes of the last record. Empty for the rest of one that began before `from`.
+    pub fn last_bytes(&self) -> &[u8] {
+        &self.record
     }
 
     fn take(&mut self, count: u64) -> Result<&'a [u8], End> {
@@ -128,6 +135,7 @@ impl<'a> Records<'a> {
                 return Err(End::Invalid);
             }
             self.fill(rest)?;
+            self.record.clear();
             return self.align(8).map(|()| Kind::Other);
         }
         // Records begin at multiples of 8, so the length is never split between pages.
@@ -153,6 +161,7 @@ impl<'a> Records<'a> {
                 let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
                 Kind::Point { at: time(0)?, name: String::from_utf8_lossy(name).into_owned() }
             }
+            (4, 0x00) => Kind::CopyDatabase,
             (4, 0x20) => Kind::DropDatabase { xid: u32::from_le_bytes(field(header, 4)?) },
             (1, info) => match info & 0x70 {
                 0x00 => Kind::Commit { at: time(0)?, xid: Some(u32::from_le_bytes(field(header, 4)?)) },

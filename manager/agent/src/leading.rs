@@ -24,6 +24,8 @@ pub(crate) fn next(scene: &Scene<'_>) -> Next {
             )));
         }
         DataSeen::Absent => return make(scene),
+        // A restore goes on where it was interrupted.
+        DataSeen::Partial if scene.cluster.restoring().is_some() => return make(scene),
         DataSeen::Partial => return Next::act(Action::DiscardPartial),
         DataSeen::Lost { .. } => return decide::lost(scene),
         DataSeen::Foreign { .. } => return Next::wait(),

@@ -53,6 +53,9 @@ pub struct AddRepository {
     /// As `pgstead repository new-key` prints it, or `none` for a repository without encryption. It is not stored.
     #[schema(value_type = String)]
     pub recovery_key: Secret,
+    /// The access key cannot delete, so the hosts leave retention to `pgstead backup expire`.
+    #[serde(default)]
+    pub append_only: bool,
 }
 
 /// A backup to be taken.
@@ -116,6 +119,8 @@ pub struct RestoreBody {
     pub keep_passwords: bool,
     /// For `in_place`: the name under which the present cluster is kept; a free one if absent.
     pub keep_as: Option<String>,
+    /// For `drill`: one query of up to 64 KiB, run as the cluster's owner. It must return a row, and every value must be true.
+    pub sql: Option<String>,
     /// Only this repository is searched.
     pub repository: Option<String>,
     /// Target: a time with an offset, such as `2026-12-15 14:03:20+01`.

@@ -260,6 +260,7 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
         name: name.to_string(),
         members,
         repositories: BTreeSet::new(),
+        build_from: None,
         sync_replicas: source.sync_replicas.filter(|_| members == source.members),
         zones_min: source.zones_min.filter(|zones| *zones <= members),
         snapshots: SnapshotSchedule::Off,

@@ -3,12 +3,12 @@
 mod address;
 mod backend;
 mod backup_requests;
+mod backup_tools;
 mod backups;
 mod certificates;
 mod command;
 mod config;
 mod controller;
-mod fetch_backup;
 mod files;
 mod forking;
 mod founding;
@@ -114,7 +114,9 @@ enum BackupCommand {
     #[command(flatten)]
     Operator(pgstead_cli::BackupCommands),
     /// Write a backup and its WAL into a folder that plain Postgres starts from. It needs no deployment
-    Fetch(fetch_backup::FetchArgs),
+    Fetch(backup_tools::fetch::FetchArgs),
+    /// Apply retention to an append-only repository, with an access key that can delete. It needs no deployment
+    Expire(backup_tools::expire::ExpireArgs),
 }
 
 #[derive(Args)]
@@ -159,7 +161,8 @@ fn main() -> ExitCode {
         Top::Operator(command) => return pgstead_cli::run(&command, &cli.global),
         Top::Node(NodeCommand::Operator(command)) => return pgstead_cli::run_node(&command, &cli.global),
         Top::Backup(BackupCommand::Operator(command)) => return pgstead_cli::run_backup(&command, &cli.global),
-        Top::Backup(BackupCommand::Fetch(args)) => fetch_backup::run(&args),
+        Top::Backup(BackupCommand::Fetch(args)) => backup_tools::fetch::run(&args),
+        Top::Backup(BackupCommand::Expire(args)) => backup_tools::expire::run(&args),
         Top::Init(args) => init(&args),
         Top::Pool(command) => make_pool::run(command),
         Top::Node(NodeCommand::Run(args)) => run_node(&args),

@@ -184,7 +184,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         leases: leases.clone(),
         asks,
         session,
-        restores: backups.restores.clone(),
+        backups: backups.clone(),
     };
     tokio::spawn(storage.clone().run(stop.clone()));
     let members = tokio::spawn(supervise(Arc::new(context), reports.clone(), stop.clone()));

@@ -197,6 +197,9 @@ pub struct ClusterSpec {
     /// How often a restore is tried: `off`, or such as `weekly`.
     #[serde(default, skip_serializing_if = "DrillSchedule::is_default")]
     pub drills: DrillSchedule,
+    /// The repository that new standbys get their data from. Without one they copy the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build_from: Option<String>,
     /// After how long a member whose node is lost is replaced by a new one on another node: `10m`, or `off`.
     #[serde(default, skip_serializing_if = "ReplaceAfter::is_default")]
     pub replace_after: ReplaceAfter,
@@ -308,6 +311,7 @@ impl ClusterSpec {
             backups: BackupSchedule::default(),
             recovery_window: RecoveryWindow::default(),
             drills: DrillSchedule::default(),
+            build_from: None,
             replace_after: ReplaceAfter::default(),
             regions: BTreeSet::new(),
             zones_min: None,
@@ -332,8 +336,9 @@ impl ClusterSpec {
             return "no backups (no repository)".to_string();
         }
         let names = self.repositories.iter().cloned().collect::<Vec<_>>().join(" and ");
+        let built = self.build_from.as_ref().map(|name| format!(", new standbys from {name}")).unwrap_or_default();
         format!(
-            "backups to {names} ({}), recovery window {}, drills {}",
+            "backups to {names} ({}), recovery window {}, drills {}{built}",
             self.backups, self.recovery_window, self.drills
         )
     }
@@ -424,6 +429,11 @@ impl ClusterSpec {
         if self.repositories.len() > REPOSITORIES_MAX {
             let why = format!("there are too many; expected at most {REPOSITORIES_MAX}");
             return Err(SpecError::OutOfBounds { key: "repositories", why });
+        }
+        if self.build_from.as_ref().is_some_and(|name| !self.repositories.contains(name)) {
+            let why = "the cluster does not back up there; name one of its repositories, or give --build-from none"
+                .to_string();
+            return Err(SpecError::OutOfBounds { key: "build_from", why });
         }
         self.repositories.iter().try_for_each(|name| check_name("repository name", name))?;
         check_objects(&self.roles, &self.databases)?;

@@ -14,6 +14,8 @@ const REPLAY_TIME_MAX: Duration = Duration::from_secs(60);
 pub struct BackupSession<'a> {
     instance: &'a Instance,
     sql: Sql,
+    /// Every change before this position is in the files.
+    pub start: Lsn,
 }
 
 /// What makes the copied files a backup.
@@ -50,8 +52,10 @@ impl Instance {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        sql.values_within("begin a backup", "SELECT pg_backup_start('pgstead', true)", BEGIN_TIME_MAX).await?;
-        Ok(BackupSession { instance: self, sql })
+        let (doing, text) = ("begin a backup", "SELECT pg_backup_start('pgstead', true)");
+        let answer = sql.values_within(doing, text, BEGIN_TIME_MAX).await?.pop().flatten().unwrap_or_default();
+        let start = answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })?;
+        Ok(BackupSession { instance: self, sql, start })
     }
 }
 

@@ -21,6 +21,10 @@ impl InstanceConfig {
     pub(super) fn marker(&self) -> std::path::PathBuf {
         self.beside_data("partial")
     }
+    /// Names the incarnation whose restore has written the unfinished data. Without it that data is good for nothing.
+    pub(super) fn restore_note(&self) -> std::path::PathBuf {
+        self.beside_data("restore")
+    }
     fn identity_file(&self) -> std::path::PathBuf {
         self.beside_data("identity")
     }
@@ -182,6 +186,10 @@ impl Instance {
         self.must_be_down().await?;
         self.end_strays().await?;
         on_disk("discard", &config.data_dir.clone(), move || {
+            // First: no restore may go on in a folder that is half removed.
+            if files::remove(&config.restore_note())? {
+                files::sync_parent(&config.data_dir)?;
+            }
             match fs::remove_dir_all(&config.data_dir) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}

@@ -4,7 +4,8 @@
 use super::applied::Shape;
 use super::control::ControlData;
 use super::{Instance, InstanceError, on_disk, own_words, timelines};
-use crate::run::{Run, RunError};
+use crate::files::{self, Survives};
+use crate::run::{Output, Run, RunError};
 use pgstead_types::Position;
 use pgstead_types::report::{ClientAccess, DataSeen};
 use std::sync::PoisonError;
@@ -13,14 +14,14 @@ use std::time::Duration;
 /// Replay takes as long as the WAL is large; the caller ends it by dropping the future.
 const ALONE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
 
-/// One statement per line. Sums and b-trees alone can look right in a restore that stopped too early; the heap does not.
-const CHECKS: &str = "DROP EXTENSION IF EXISTS amcheck CASCADE\n\
-    CREATE EXTENSION amcheck SCHEMA pg_catalog\n\
-    DO $$ DECLARE fault record; BEGIN FOR fault IN WITH heaps AS MATERIALIZED (SELECT c.oid FROM pg_class c JOIN pg_am a ON a.oid = relam \
-    WHERE amname = 'heap' AND relkind IN ('r', 'm', 't') AND relpersistence = 'p') SELECT oid::regclass AS name, blkno, msg \
-    FROM heaps, verify_heapam(oid, on_error_stop => true) LOOP RAISE 'table %, block %: %', fault.name, fault.blkno, fault.msg; END LOOP; END $$\n\
-    SELECT count(bt_index_check(c.oid)) FROM pg_class c JOIN pg_am a ON a.oid = relam JOIN pg_index ON indexrelid = c.oid \
-    WHERE amname = 'btree' AND relkind = 'i' AND relpersistence = 'p' AND indisvalid AND indisready\n";
+const PREPARED: &str = "max_prepared_transactions";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Replayed {
+    Whole,
+    /// The source has raised `max_prepared_transactions` after the backup. The next replay gets that value.
+    InPart,
+}
 
 impl Instance {
     /// Makes an empty data folder that is marked as unfinished, for the caller to fill.
@@ -32,73 +33,89 @@ impl Instance {
         self.end_strays().await?;
         self.mark_partial("restore").await?;
         self.empty_data_folder().await?;
-        self.link_new_log().await
+        self.link_new_log().await?;
+        let config = self.config();
+        on_disk("write", &config.restore_note(), move || {
+            files::replace_json(&config.restore_note(), &config.incarnation, config.owner(), Survives::PowerLoss)
+        })
+        .await
+    }
+
+    /// Whether the folder is as an interrupted restore of this incarnation has left it. A replay that is still running there is ended.
+    pub async fn take_over_restore(&self) -> Result<bool, InstanceError> {
+        let config = self.config();
+        if !config.marker().exists() {
+            return Ok(false);
+        }
+        self.end_strays().await?;
+        self.must_be_down().await?;
+        // After a reboot, its process number may be another program's.
+        let lock = config.data_dir.join("postmaster.pid");
+        files::remove(&lock).map_err(InstanceError::file("remove", &lock))?;
+        Ok(files::read_json(&config.restore_note()).is_ok_and(|noted| noted == Some(config.incarnation)))
+    }
+
+    /// All files are restored, and replay has not ended. Postgres removes the signal before it begins a new timeline.
+    pub fn awaits_replay(&self) -> bool {
+        ["global/pg_control", "recovery.signal"].iter().all(|name| self.config().data_dir.join(name).exists())
     }
 
     /// Replays all WAL in the folder. Postgres takes any unreadable record for the end, so the end must be exactly `stop`.
-    pub async fn replay_restored(&self, stop: Position) -> Result<(), InstanceError> {
+    pub async fn replay_restored(&self, stop: Position) -> Result<Replayed, InstanceError> {
         let config = self.config();
         let mut floors = ControlData::read(&config).await?.floors;
-        loop {
-            self.applied.lock().unwrap_or_else(PoisonError::into_inner).floors.clone_from(&floors);
-            self.write_shape(Shape::at_start(ClientAccess::Holding), true).await?;
-            let timeline = format!("recovery_target_timeline={}", stop.timeline);
-            let settings = [
-                &timeline,
-                "restore_command=exit 1",
-                "hot_standby=off",
-                "recovery_init_sync_method=syncfs",
-                "recovery_min_apply_delay=0",
-            ];
-            let Err(error) = self.run_alone("replay the WAL", "template1", &settings, "").await else { break };
-            // The source may have raised max_prepared_transactions after the backup. Replay has put that into the control file.
+        {
+            let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+            // An earlier replay may have found that more are needed.
+            if let Some((own, found)) = floors.get_mut(PREPARED).zip(applied.floors.get(PREPARED)) {
+                *own = (*own).max(*found);
+            }
+            applied.floors.clone_from(&floors);
+        }
+        self.write_shape(Shape::at_start(ClientAccess::Holding), true).await?;
+        let timeline = format!("recovery_target_timeline={}", stop.timeline);
+        let settings = [
+            &timeline,
+            "restore_command=exit 1",
+            "hot_standby=off",
+            "recovery_init_sync_method=syncfs",
+            "recovery_min_apply_delay=0",
+        ];
+        if let Err(error) = self.run_alone("replay the WAL", "template1", &settings, "").await {
             let now = ControlData::read(&config).await?.floors;
-            if now.get("max_prepared_transactions") <= floors.get("max_prepared_transactions") {
+            if now.get(PREPARED) <= floors.get(PREPARED) {
                 return Err(error);
             }
-            floors = now;
+            self.applied.lock().unwrap_or_else(PoisonError::into_inner).floors = now;
+            return Ok(Replayed::InPart);
         }
         let pg_wal = config.pg_wal();
         let fork =
             on_disk("read", &pg_wal.clone(), move || timelines::read_fork(&pg_wal, stop.timeline.next())).await?;
         match fork.filter(|fork| fork.parent == stop.timeline).map(|fork| fork.at).unwrap_or_default() {
-            found if found == stop.lsn => Ok(()),
+            found if found == stop.lsn => Ok(Replayed::Whole),
             found => Err(InstanceError::RestoredElsewhere { found, expected: stop.lsn }),
         }
     }
 
-    /// Reads every table and b-tree of every database with amcheck. This changes the data, which is only good for deleting then.
-    pub async fn check_restored(&self) -> Result<(), InstanceError> {
-        let list = "SELECT json_agg(datname) AS names FROM pg_database WHERE datallowconn AND datconnlimit <> -2\n";
-        let doing = "list the databases";
-        let answer = self.run_alone(doing, "template1", &[], list).await?;
-        let names = answer.split_once("names = \"").and_then(|(_, rest)| rest.split_once("\"\t"));
-        let names: Option<Vec<String>> = names.and_then(|(json, _)| serde_json::from_str(json).ok());
-        for database in names.ok_or(InstanceError::SqlAnswer { doing, answer })? {
-            // Only a prepared transaction can hold a lock here, and nobody would end it.
-            self.run_alone(
-                &format!("check database {database}"),
-                &database,
-                &["lock_timeout=10s", "fsync=off"],
-                CHECKS,
-            )
-            .await?;
-        }
-        Ok(())
-    }
-
-    /// From here on it is this member's data.
+    /// From here on it is this member's data. A standby replays the restored WAL when it starts.
     pub async fn complete_restore(&self) -> Result<(), InstanceError> {
+        let config = self.config();
+        on_disk("complete", &config.data_dir.clone(), move || {
+            files::remove(&config.restore_note())?;
+            files::remove(&config.data_dir.join("recovery.signal"))
+        })
+        .await?;
         self.mark_complete().await.map(drop)
     }
 
-    async fn run_alone(
+    pub(super) async fn run_alone(
         &self,
         doing: &str,
         database: &str,
         settings: &[&str],
         statements: &str,
-    ) -> Result<String, InstanceError> {
+    ) -> Result<Output, InstanceError> {
         let config = self.config();
         let (data_dir, conf) =
             (config.data_dir.to_string_lossy(), format!("config_file={}", self.conf_path().display()));
@@ -115,7 +132,7 @@ impl Instance {
             Err(RunError::Failed { stderr, .. }) => {
                 Err(InstanceError::Alone { doing: doing.to_string(), why: own_words(&stderr) })
             }
-            ended => Ok(ended?.stdout),
+            ended => Ok(ended?),
         }
     }
 }

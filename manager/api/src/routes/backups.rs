@@ -1,7 +1,7 @@
 //! `/v1/clusters/{cluster}/backups`, `restore-points` and `restore`.
 
 use crate::backend::Rejected;
-use crate::backups::{JobAsked, NewRestorePoint, RestoreBody, TakeBackup, VerifyBackups};
+use crate::backups::{JobAsked, NewRestorePoint, RestoreBody, RestorePurpose, TakeBackup, VerifyBackups};
 use crate::extract::{Asked, Body, OptionalBody, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
 use crate::router::App;
@@ -15,6 +15,9 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
+
+/// The record holds a drill's query.
+const SQL_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new()
@@ -132,6 +135,13 @@ async fn restore(
     Asked(asked): Asked,
     Body(body): Body<RestoreBody>,
 ) -> Result<Json<RestoreView>, Problem> {
+    let is_query = |sql: &String| !sql.trim().is_empty() && sql.len() <= SQL_BYTES_MAX && !sql.contains('\0');
+    if body.sql.as_ref().is_some_and(|sql| body.purpose != RestorePurpose::Drill || !is_query(sql)) {
+        return Err(Problem::new(
+            Code::Invalid,
+            "the SQL cannot be used; expected one query of up to 64 KiB, and only for a drill",
+        ));
+    }
     let target = body.target().map_err(|why| Problem::new(Code::Invalid, why))?;
     Ok(Json(app.backups()?.restore(&asked, target, body).await?))
 }

@@ -217,6 +217,9 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub drills: Option<DrillSchedule>,
+    /// The repository that new standbys get their data from, or `none`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build_from: Option<String>,
     /// `off`, or such as `10m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -283,6 +286,7 @@ impl SpecChange {
         spec.backups = self.backups.clone().unwrap_or(spec.backups);
         spec.recovery_window = self.recovery_window.unwrap_or(spec.recovery_window);
         spec.drills = self.drills.unwrap_or(spec.drills);
+        spec.build_from = self.build_from.clone().or(spec.build_from).filter(|name| name != "none");
         spec.replace_after = self.replace_after.unwrap_or(spec.replace_after);
         spec.regions = self.regions.clone().unwrap_or(spec.regions);
         spec.zones_min = self.zones_min.or(spec.zones_min);

@@ -45,7 +45,13 @@ async fn add(State(app): State<App>, Body(body): Body<AddRepository>) -> Result<
     let credentials = body.access_key_id.zip(body.secret_access_key);
     let credentials =
         credentials.map(|(access_key_id, secret_access_key)| Credentials { access_key_id, secret_access_key });
-    let location = Location { url: body.url, endpoint: body.endpoint, region: body.region, credentials };
+    let location = Location {
+        url: body.url,
+        endpoint: body.endpoint,
+        region: body.region,
+        credentials,
+        append_only: body.append_only,
+    };
     location.place().map_err(invalid)?;
     let key =
         Some(body.recovery_key.expose()).filter(|key| *key != "none").map(str::parse).transpose().map_err(invalid)?;

@@ -72,6 +72,7 @@ fn the_described_spec_has_the_fields_of_the_real_one() {
         backups: "weekly keep 4".parse().unwrap(),
         recovery_window: "1d".parse().unwrap(),
         drills: "weekly".parse().unwrap(),
+        build_from: Some("near".into()),
         storage_class: Some("nvme".into()),
         placement_weights: "idle=1".parse().unwrap(),
         roles: serde_json::from_str(r#"{"reporter":{}}"#).unwrap(),

@@ -16,6 +16,8 @@ pub struct RepositoryView {
     pub url: String,
     pub endpoint: Option<String>,
     pub encrypted: bool,
+    /// The hosts cannot delete from it.
+    pub append_only: bool,
     /// The clusters that back up to it.
     pub used_by: Vec<ClusterRef>,
     /// The clusters that it holds, once for each name that they have had. `null` in lists.
@@ -31,6 +33,7 @@ impl RepositoryView {
             url: held.location.url.clone(),
             endpoint: held.location.endpoint.clone(),
             encrypted: held.encrypted,
+            append_only: held.location.append_only,
             used_by: users.map(cluster_ref).collect(),
             holds: None,
         }
@@ -86,6 +89,8 @@ pub struct BackupView {
     pub member: String,
     /// Of the database's files.
     pub size_bytes: u64,
+    /// The part of those files that was read.
+    pub read_bytes: u64,
     /// What this backup has added to the repository.
     pub written_bytes: u64,
     /// Why it cannot be restored.
@@ -158,6 +163,8 @@ pub struct ProtectionView {
     /// When a drill last succeeded, and how long its restore took.
     pub proven_at: Option<String>,
     pub restore_took_ms: Option<u64>,
+    /// The hosts cannot delete from the repository.
+    pub append_only: bool,
 }
 
 pub(super) fn protection(world: &World<'_>, cluster: &ClusterRecord) -> Vec<ProtectionView> {
@@ -171,6 +178,7 @@ pub(super) fn protection(world: &World<'_>, cluster: &ClusterRecord) -> Vec<Prot
             wal_age_ms: seen.map(|seen| seen.wal_age_ms),
             proven_at: proven.map(|proven| proven.at.to_string()),
             restore_took_ms: proven.map(|proven| proven.took_ms),
+            append_only: world.record.repository(name).is_ok_and(|held| held.location.append_only),
         }
     };
     cluster.spec.repositories.iter().map(of).collect()

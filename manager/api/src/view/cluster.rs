@@ -301,6 +301,8 @@ pub struct SpecSchema {
     /// How often a restore is tried: `off`, `daily`, `weekly`, `monthly`, or such as `every 3d`.
     #[schema(required = false, default = "off")]
     drills: String,
+    /// The repository that new standbys get their data from. Without one they copy the leader.
+    build_from: Option<String>,
     /// After how long a member whose node is lost is replaced by a new one on another node: such as `10m`, in seconds (`s`, 10 at
     /// least), minutes, hours or days, or `off`.
     #[schema(required = false, default = "10m", value_type = String)]

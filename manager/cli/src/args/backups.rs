@@ -24,6 +24,9 @@ pub enum RepositoryCommands {
         name: String,
         #[command(flatten)]
         location: LocationArgs,
+        /// The access key cannot delete. Run `pgstead backup expire` elsewhere, with a key that can
+        #[arg(long)]
+        append_only: bool,
     },
     /// Print a new recovery key, for --recovery-key-file
     NewKey,
@@ -31,7 +34,7 @@ pub enum RepositoryCommands {
     List,
     /// Show a repository and the clusters that it holds
     Show { name: String },
-    /// Have every host write, read and delete a small object
+    /// Have every host write, read and delete a small object. An append-only repository must refuse the deletion
     Check { name: String },
     /// Forget a repository. Its files stay, and only its recovery key opens them again
     Remove {
@@ -76,6 +79,7 @@ impl LocationArgs {
             url: self.url.clone(),
             endpoint: self.endpoint.clone(),
             region: self.region.clone(),
+            append_only: false,
             credentials,
         };
         location.place().map_err(Failure::usage)?;
@@ -92,14 +96,14 @@ impl LocationArgs {
 /// The part of `pgstead backup` that asks the API.
 #[derive(Subcommand, Clone, Debug)]
 pub enum BackupCommands {
-    /// Take a backup now. It stores the pages that have changed since the last one
+    /// Take a backup now. It reads and stores the pages that have changed since the last one
     Create {
         #[command(flatten)]
         of: ArchiveArgs,
         /// Read from this member [default: a standby]
         #[arg(long)]
         member: Option<String>,
-        /// Store every page
+        /// Read and store every page
         #[arg(long)]
         full: bool,
     },
@@ -120,6 +124,9 @@ pub enum BackupCommands {
         of: ArchiveArgs,
         #[command(flatten)]
         target: TargetArgs,
+        /// A file with one SELECT, run as the cluster's owner. It must return a row, and every value must be true
+        #[arg(long, value_name = "FILE")]
+        sql: Option<PathBuf>,
         #[command(flatten)]
         wait: WaitArgs,
     },
@@ -228,6 +235,9 @@ pub struct BackupPolicyArgs {
     /// How often a restore is tried, such as weekly [new clusters: off]
     #[arg(long, value_name = "INTERVAL")]
     pub drills: Option<DrillSchedule>,
+    /// New standbys get their data from this repository instead of the leader; or none
+    #[arg(long, value_name = "REPOSITORY")]
+    pub build_from: Option<String>,
 }
 
 impl BackupPolicyArgs {

@@ -309,7 +309,7 @@ pub struct RollbackArgs {
     .args(["members", "sync_replicas", "durability", "slot_wal_budget", "cascade", "logical_replication", "volume_size",
         "volume_limit", "volume_growth", "wal_volume_size", "snapshots", "replace_after", "regions", "any_region", "zones_min", "storage_class",
         "placement_weights", "read_iops", "write_iops", "read_rate", "write_rate", "set", "unset", "memory", "maintenance_window", "file",
-        "repository", "backups", "recovery_window", "drills"]))]
+        "repository", "backups", "recovery_window", "drills", "build_from"]))]
 pub struct UpdateArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]

@@ -4,7 +4,7 @@ use super::restore;
 use crate::args::BackupCommands;
 use crate::exit::{Exit, Failure};
 use crate::screen::Screen;
-use crate::{render, wait};
+use crate::{render, secret_file, wait};
 use pgstead_api::backups::{RestoreBody, RestorePurpose, TakeBackup, VerifyBackups};
 use pgstead_api::client::Client;
 use pgstead_api::view::ArchiveView;
@@ -52,9 +52,12 @@ pub async fn run(command: &BackupCommands, client: &Client, screen: &mut Screen<
             .show(&client.create_restore_point(cluster, name).await?, |point, _| {
                 format!("restore point {name} is at {}; restore to it with --named {name}", point.position)
             }),
-        BackupCommands::Drill { of, target, wait } => {
+        BackupCommands::Drill { of, target, sql, wait } => {
+            let sql: Option<String> =
+                sql.as_ref().map(|path| secret_file::read("--sql", path, screen.input)).transpose()?;
             let drill = async |repository: Option<String>, screen: &mut Screen<'_>| {
-                let body = RestoreBody { purpose: RestorePurpose::Drill, repository, ..target.body() };
+                let body =
+                    RestoreBody { purpose: RestorePurpose::Drill, repository, sql: sql.clone(), ..target.body() };
                 let done =
                     "the drill has passed: replay reached the planned position, and all tables and b-trees are intact";
                 restore::run(&of.cluster, &body, *wait, done, client, screen).await

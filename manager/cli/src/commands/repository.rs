@@ -16,7 +16,7 @@ const KEEP_IT: &str =
 
 pub async fn run(command: &RepositoryCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
-        RepositoryCommands::Add { name, location: args } => {
+        RepositoryCommands::Add { name, location: args, append_only } => {
             let (location, key) = args.read(screen.input)?;
             let recovery_key = match key {
                 Some(key) => key.written(),
@@ -29,6 +29,7 @@ pub async fn run(command: &RepositoryCommands, client: &Client, screen: &mut Scr
             client
                 .add_repository(&AddRepository {
                     name: name.clone(),
+                    append_only: *append_only,
                     url,
                     endpoint,
                     region,

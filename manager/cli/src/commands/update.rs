@@ -18,7 +18,8 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
     let changes_backups = change.repositories.is_some()
         || change.backups.is_some()
         || change.recovery_window.is_some()
-        || change.drills.is_some();
+        || change.drills.is_some()
+        || change.build_from.is_some();
     let says = |spec: &ClusterSpec| {
         let budget = match args.slot_wal_budget {
             Some(_) => format!(", slot_wal_budget {}", spec.slot_wal_budget),
@@ -117,6 +118,7 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         backups: args.backup.backups.clone().or(file.backups),
         recovery_window: args.backup.recovery_window.or(file.recovery_window),
         drills: args.backup.drills.or(file.drills),
+        build_from: args.backup.build_from.clone().or(file.build_from),
         roles: file.roles,
         databases: file.databases,
         settings,

@@ -10,10 +10,17 @@ pub fn repositories(all: &[RepositoryView], width: u16) -> String {
     }
     let row = |one: &RepositoryView| {
         let users: Vec<&str> = one.used_by.iter().map(|cluster| cluster.name.as_str()).collect();
-        let encrypted = if one.encrypted { "yes" } else { "no" };
-        vec![one.name.clone(), one.url.clone(), or_dash(one.endpoint.clone()), encrypted.into(), users.join(", ")]
+        let [encrypted, append_only] = [one.encrypted, one.append_only].map(|is| if is { "yes" } else { "no" });
+        vec![
+            one.name.clone(),
+            one.url.clone(),
+            or_dash(one.endpoint.clone()),
+            encrypted.into(),
+            append_only.into(),
+            users.join(", "),
+        ]
     };
-    table(&["name", "url", "endpoint", "encrypted", "used by"], all.iter().map(row).collect(), width)
+    table(&["name", "url", "endpoint", "encrypted", "append-only", "used by"], all.iter().map(row).collect(), width)
 }
 
 pub fn repository(view: &RepositoryView, width: u16) -> String {
@@ -26,9 +33,7 @@ pub fn repository(view: &RepositoryView, width: u16) -> String {
 }
 
 pub fn reach(all: &[ReachView], width: u16) -> String {
-    let row = |one: &ReachView| {
-        vec![one.node.clone(), one.failure.clone().unwrap_or_else(|| "writes, reads and deletes".into())]
-    };
+    let row = |one: &ReachView| vec![one.node.clone(), one.failure.clone().unwrap_or_else(|| "ok".into())];
     table(&["node", "result"], all.iter().map(row).collect(), width)
 }
 
@@ -54,10 +59,21 @@ fn archive(view: &ArchiveView, width: u16) -> String {
     );
     let row = |one: &BackupView| {
         let (size, written) = (Bytes(one.size_bytes).to_string(), Bytes(one.written_bytes).to_string());
-        vec![one.id.to_string(), one.finished_at.clone(), age(one.took_ms), size, written]
+        vec![
+            one.id.to_string(),
+            one.finished_at.clone(),
+            age(one.took_ms),
+            size,
+            Bytes(one.read_bytes).to_string(),
+            written,
+        ]
     };
     let rows = view.backups.iter().filter(|one| one.flaw.is_none()).map(row).collect();
-    format!("{}\n\n{}", pairs(facts, width), table(&["backup", "finished", "took", "size", "written"], rows, width))
+    format!(
+        "{}\n\n{}",
+        pairs(facts, width),
+        table(&["backup", "finished", "took", "size", "read", "written"], rows, width)
+    )
 }
 
 pub fn restore(view: &RestoreView, width: u16) -> String {
@@ -81,5 +97,6 @@ pub fn protection(view: &ProtectionView) -> String {
         Some((at, took)) => format!("proven at {at}, restored in {}", age(took)),
         None => "not proven by a drill".to_string(),
     };
-    format!("{}: {range}; {proven}", view.repository)
+    let deletion = if view.append_only { "append-only" } else { "every host can delete it" };
+    format!("{}: {range}; {proven}; {deletion}", view.repository)
 }

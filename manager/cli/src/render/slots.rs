@@ -2,17 +2,20 @@
 
 use super::{or_dash, size, table, words};
 use pgstead_api::view::{SlotView, SlotsView};
+use pgstead_types::backups::SLOT_PREFIX;
 
 /// In one line: how much a slot may keep, and how many there are.
 pub fn summary(view: &SlotsView) -> String {
     let members = view.slots.iter().filter(|slot| slot.member.is_some()).count();
-    let others = (view.total as usize).saturating_sub(members);
+    let repositories = view.slots.iter().filter(|slot| slot.name.starts_with(SLOT_PREFIX)).count();
+    let others = (view.total as usize).saturating_sub(members + repositories);
+    let repositories = if repositories == 0 { String::new() } else { format!("{repositories} of repositories, ") };
     let how = if view.automatic { " (automatic)" } else { "" };
     let budget = match view.budget_bytes {
         Some(_) => format!("each may keep {} of log{how}", size(view.budget_bytes)),
         None => "each may keep any amount of log".to_string(),
     };
-    format!("{members} of members, {others} of users; {budget}")
+    format!("{members} of members, {repositories}{others} of users; {budget}")
 }
 
 pub fn slots(view: &SlotsView, width: u16) -> String {
@@ -29,6 +32,7 @@ fn row(slot: &SlotView) -> Vec<String> {
     let of = match (&slot.member, &slot.database) {
         (Some(member), _) => member.clone(),
         (None, Some(database)) => format!("database {database}"),
+        (None, None) if slot.name.starts_with(SLOT_PREFIX) => "a repository".to_string(),
         (None, None) => "-".to_string(),
     };
     let kind = match &slot.plugin {

@@ -227,6 +227,7 @@ fn of_backups() -> [Command; 4] {
         keeps_passwords: false,
         verifiers: None,
         drill: true,
+        sql: None,
     };
     let end = Command::EndRestore {
         at,

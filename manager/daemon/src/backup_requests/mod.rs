@@ -58,7 +58,12 @@ impl BackupService for NodeBackend {
             if is_new {
                 Repository::ensure(&location, key.as_ref())?;
             }
-            Repository::unlock(&name, &location, key.as_ref())
+            let repository = Repository::unlock(&name, &location, key.as_ref())?;
+            // Others may be read-only, for restores alone.
+            if location.append_only {
+                Repository::check(&repository)?;
+            }
+            Ok(repository)
         };
         let repository = blocking(unlock).await.map_err(refused)?;
         let reachable = record.nodes.values().filter(|node| facts.is_reachable(node.id)).collect();

@@ -53,6 +53,7 @@ impl NodeBackend {
             keeps_passwords: asked.keep_passwords || replaced.is_some(),
             verifiers: None,
             drill: asked.purpose == RestorePurpose::Drill,
+            sql: asked.sql,
         };
         self.check_room(&record, &new, &restored)?;
         let mut takes_place = None;
@@ -122,11 +123,14 @@ impl NodeBackend {
         let best =
             plans.into_iter().max_by_key(|(_, _, plan)| (plan.last_timeline, plan.stop, std::cmp::Reverse(plan.wal)));
         match best {
-Some((name, _, plan)) if needs_all && !(has_all && refusals.is_empty()) => refusals.push(format!(
-"repository {name} gives the state of {}, and the leader or another repository may have newer commits; to do without them, give --repository {name}", plan.moment)),
-Some(best) => return Ok(best),
-None => {}
-}
+            Some((name, _, plan)) if needs_all && !(has_all && refusals.is_empty()) => refusals.push(format!(
+                "repository {name} gives the state of {}, and the leader or another repository may have \
+                 newer commits; to do without them, give --repository {name}",
+                plan.moment
+            )),
+            Some(best) => return Ok(best),
+            None => {}
+        }
         Err(super::refused(refusals.join("; ")))
     }
 

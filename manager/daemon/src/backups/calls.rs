@@ -1,9 +1,10 @@
 //! What nodes ask each other about backups. A node asks itself the same way.
 
+use super::jobs::JobState;
 use crate::peers::{Lane, PeerAddress, Peers};
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use pgstead_api::backups::JobAsked;
-use pgstead_backups::{Contents, Reuse};
+use pgstead_backups::{Contents, Progress, Reuse};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::instance::BackupEnd;
 use pgstead_types::record::{ClusterRecord, RepositoryRecord};
@@ -69,6 +70,22 @@ impl Nodes {
         let answer = self.peers.post_json(&to, Lane::Api, PATH, serde_json::to_vec(call)?, ANSWER_TIME_MAX).await?;
         ensure!(answer.status().is_success(), "{}", String::from_utf8_lossy(answer.body()));
         Ok(serde_json::from_slice(answer.body())?)
+    }
+
+    /// Asks again until the job that the call begins has ended.
+    pub async fn follow<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        call: &Call,
+        progress: &Progress,
+    ) -> anyhow::Result<T> {
+        loop {
+            match self.ask(node, call).await? {
+                JobState::Running(done) => progress.set(done),
+                JobState::Ended(result) => return Ok(result),
+                JobState::Failed(why) => bail!(why),
+            }
+        }
     }
 
     /// Whether the repository has all that the cluster has committed by now.

@@ -63,6 +63,7 @@ pub struct Held {
     pub last_backup: Option<Moment>,
     pub source: Option<MemberId>,
     pub damage: Option<String>,
+    pub unlogged_change: Option<String>,
     pub backup_failure: Option<String>,
     pub upkeep_failure: Option<String>,
 }
@@ -118,6 +119,7 @@ impl Keeper {
             shared.send_modify(|held| {
                 (held.restorable, held.current, held.gap) = (restorable, current, gap);
                 (held.last_backup, held.source) = newest.map(|backup| (backup.finished, backup.member)).unzip();
+                held.unlogged_change = newest.and_then(|backup| backup.contents.unlogged_change.clone());
                 held.damage = flawed.or(damaged.into_iter().next());
             });
         };

@@ -1,11 +1,12 @@
 //! What a node does for backups. A leader's node has a `Keeper` for each repository of the cluster: it sends WAL (`sending`), has
 //! backups taken (`taking`) and expires them (`upkeep`). Every member keeps WAL for the repositories (`slots`).
 
+mod building;
 pub mod calls;
 mod copying;
 pub mod jobs;
 mod keeper;
-pub mod restoring;
+mod restoring;
 mod sending;
 mod serving;
 mod slots;

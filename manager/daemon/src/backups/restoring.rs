@@ -2,10 +2,12 @@
 //! their end and wait for the controller to delete the cluster.
 
 use super::thread::stoppable;
-use pgstead_backups::{Progress, Repository};
+use anyhow::Context;
+use pgstead_backups::{Progress, Repository, Unfinished, can_replay_again, restore};
 use pgstead_replication::Instance;
+use pgstead_replication::instance::Replayed;
 use pgstead_types::backups::RestoreEnd;
-use pgstead_types::record::{RepositoryRecord, Restored};
+use pgstead_types::record::{ClusterRecord, RepositoryRecord, Restored};
 use pgstead_types::{ClusterId, Finding, Tick};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,32 +59,35 @@ impl Restores {
     pub async fn run(
         &self,
         instance: &Instance,
-        cluster: ClusterId,
+        cluster: &ClusterRecord,
         from: &Restored,
         repository: RepositoryRecord,
     ) -> anyhow::Result<()> {
-        let (shown, begun, mut took_ms) = (Shown(self, cluster), Tick::now(), 0);
-        instance.begin_restore().await?;
+        let (shown, begun, mut took_ms) = (Shown(self, cluster.id), Tick::now(), 0);
+        ensure_folder(instance, from, &repository).await?;
         let restore = async {
-            let (progress, data_dir) = (Arc::default(), instance.config().data_dir.clone());
-            shown.set(Stage::Fetching(Arc::clone(&progress)));
-            let Restored { cluster: source, backup, stop, .. } = *from;
-            stoppable(&progress, move |progress| {
-                pgstead_backups::restore(
-                    &Repository::open(&repository)?.archive(source),
-                    backup,
-                    stop,
-                    &data_dir,
-                    progress,
-                )
-            })
-            .await?;
-            shown.set(Stage::Doing(format!("replaying {} of WAL", from.wal)));
-            instance.replay_restored(stop).await?;
+            loop {
+                if !instance.awaits_replay() {
+                    fetch(instance, from, &repository, &shown).await?;
+                }
+                shown.set(Stage::Doing(format!("replaying {} of WAL", from.wal)));
+                if instance.replay_restored(from.stop).await? == Replayed::Whole {
+                    break;
+                }
+                ensure_folder(instance, from, &repository).await?;
+            }
+            let databases = instance.restored_databases().await?;
+            for database in &databases {
+                ensure_sorted(instance, database, &shown).await?;
+            }
             took_ms = Tick::now().since(begun).as_millis() as u64;
-            if from.drill {
-                shown.set(Stage::Doing("checking tables and indexes".into()));
-                instance.check_restored().await?;
+            if let Some(query) = &from.sql {
+                shown.set(Stage::Doing("running the drill's query".into()));
+                instance.ask_restored(&cluster.spec.database, &cluster.spec.owner, query).await?;
+            }
+            for database in databases.iter().filter(|_| from.drill) {
+                shown.set(Stage::Doing(format!("checking the tables and indexes of {database:?}")));
+                instance.check_restored(database).await?;
             }
             anyhow::Ok(())
         };
@@ -96,4 +101,54 @@ impl Restores {
         shown.set(Stage::Ended(RestoreEnd { took_ms, failure }));
         std::future::pending().await
     }
+}
+
+/// Keeps what an earlier attempt has left if the restore can go on with it, and begins an empty folder otherwise.
+async fn ensure_folder(instance: &Instance, from: &Restored, repository: &RepositoryRecord) -> anyhow::Result<()> {
+    let resumes = match instance.take_over_restore().await? {
+        true if instance.awaits_replay() => {
+            let (Restored { cluster, backup, stop, .. }, repository) = (from.clone(), repository.clone());
+            stoppable(&Arc::default(), move |progress| {
+                can_replay_again(&Repository::open(&repository)?.archive(cluster), backup, stop, progress)
+            })
+            .await?
+        }
+        true => Unfinished::find(&instance.config().data_dir).is_some(),
+        false => false,
+    };
+    if resumes {
+        tracing::info!(member = %instance.config().incarnation.member, "the restore resumes");
+        return Ok(());
+    }
+    instance.discard_partial().await?;
+    Ok(instance.begin_restore().await?)
+}
+
+async fn fetch(
+    instance: &Instance,
+    from: &Restored,
+    repository: &RepositoryRecord,
+    shown: &Shown<'_>,
+) -> anyhow::Result<()> {
+    let Restored { cluster, backup, stop, .. } = *from;
+    let (progress, repository, data_dir) = (Arc::default(), repository.clone(), instance.config().data_dir.clone());
+    shown.set(Stage::Fetching(Arc::clone(&progress)));
+    stoppable(&progress, move |progress| {
+        restore(&Repository::open(&repository)?.archive(cluster), backup, stop, &data_dir, progress)
+    })
+    .await
+}
+
+/// Rebuilds the indexes that were sorted by another version of glibc or ICU.
+async fn ensure_sorted(instance: &Instance, database: &str, shown: &Shown<'_>) -> anyhow::Result<()> {
+    let collations = instance.outdated_collations(database).await?;
+    if collations.is_empty() {
+        return Ok(());
+    }
+    tracing::warn!(cluster = %shown.1, ?database, ?collations, "indexes on text are rebuilt: this host has other versions of collations");
+    shown.set(Stage::Doing(format!("rebuilding the indexes on text of {database:?} for this host's collations")));
+    instance.rebuild_text_indexes(database).await.context(
+        "this host has another glibc or ICU than the source; restore on a host with the same, or use `pgstead backup fetch`. \
+         A lock timeout means a prepared transaction, which another target may avoid",
+    )
 }

@@ -19,11 +19,13 @@ use std::sync::Arc;
 pub async fn serve(backups: &Backups, call: Call) -> anyhow::Result<Vec<u8>> {
     Ok(match call {
         Call::Find(repository) => to_vec(&blocking(move || Repository::open(&repository).map(drop)).await?),
-        Call::Check(repository) => to_vec(&blocking(move || Repository::open(&repository)?.check()).await?),
+        Call::Check(repository) => to_vec(&blocking(move || Repository::check(&repository)).await?),
         Call::Copy(asked) => to_vec(
             &backups
                 .copies
-                .follow(asked.id, |progress| copying::copy(backups.instances.clone(), asked, progress))
+                .follow(asked.id, |progress| {
+                    copying::copy(backups.nodes.clone(), backups.instances.clone(), asked, progress)
+                })
                 .await,
         ),
         Call::Sent(cluster) => {

@@ -2,7 +2,8 @@
 
 use super::calls::Call;
 use super::state::Backups;
-use pgstead_types::{ClusterId, Lsn, MemberId, RepositoryId};
+use pgstead_replication::InstanceError;
+use pgstead_types::{ClusterId, Finding, Lsn, MemberId, RepositoryId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -21,7 +22,14 @@ pub async fn run(backups: Backups, cluster: ClusterId, member: MemberId, reposit
             }
             anyhow::Ok(())
         };
-        match tend.await {
+        let tended = tend.await;
+        let finding =
+            tended.as_ref().err().and_then(refusal).map(|finding| finding.on_cluster(cluster).on_member(member));
+        backups.slot_findings.send_modify(|all| {
+            all.remove(&member);
+            all.extend(finding.map(|finding| (member, finding)));
+        });
+        match tended {
             Ok(()) if repositories.is_empty() => return,
             Ok(()) => {}
             Err(error) => tracing::debug!(%cluster, %member, "cannot tend the slots of repositories: {error:#}"),
@@ -31,4 +39,12 @@ pub async fn run(backups: Backups, cluster: ClusterId, member: MemberId, reposit
             sent = backups.nodes.ask_leader(cluster, &Call::Sent(cluster)).await.unwrap_or_default();
         }
     }
+}
+
+/// A Postgres that is down or slow has findings of its own.
+fn refusal(error: &anyhow::Error) -> Option<Finding> {
+    const LIMIT_EXCEEDED: &str = "53400";
+    let InstanceError::Sql { error, .. } = error.downcast_ref()? else { return None };
+    let text = "all replication slots of this member are in use, so it keeps no WAL for a repository, and the backups may get a gap. Drop a slot that is not needed";
+    (error.code()?.code() == LIMIT_EXCEEDED).then(|| Finding::warning("repository_slot_missing", text))
 }

@@ -1,5 +1,6 @@
 //! All that this node holds in memory about backups. None of it is needed after a restart.
 
+use super::building::Builds;
 use super::calls::{Copied, Nodes};
 use super::jobs::Jobs;
 use super::keeper::Keeper;
@@ -7,7 +8,7 @@ use super::restoring::Restores;
 use crate::instances::Instances;
 use anyhow::Context;
 use pgstead_api::view::ArchiveView;
-use pgstead_types::ClusterId;
+use pgstead_types::{ClusterId, Finding, MemberId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -25,6 +26,9 @@ pub struct Running {
 pub struct Backups {
     pub nodes: Nodes,
     pub restores: Restores,
+    pub builds: Builds,
+    /// Of the members that cannot keep WAL for a repository.
+    pub(super) slot_findings: watch::Sender<BTreeMap<MemberId, Finding>>,
     pub(super) instances: Instances,
     /// By cluster and name of the repository.
     pub(super) keepers: watch::Sender<BTreeMap<(ClusterId, String), Arc<Running>>>,
@@ -36,6 +40,8 @@ impl Backups {
         Self {
             nodes,
             restores: Restores::default(),
+            builds: Builds::default(),
+            slot_findings: watch::Sender::default(),
             instances,
             keepers: watch::Sender::default(),
             copies: Arc::new(Jobs::new()),

@@ -15,6 +15,7 @@ const LATE_AFTER: Duration = Duration::from_secs(15);
 
 pub fn report(backups: &Backups, findings: &mut Vec<Finding>) -> BackupsSeen {
     let archives = backups.keepers().iter().map(|keeper| of_keeper(keeper, findings)).collect();
+    findings.extend(backups.slot_findings.borrow().values().cloned());
     BackupsSeen { archives, ended: backups.restores.report(findings) }
 }
 
@@ -75,6 +76,12 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
             ),
         ));
     }
+    if let Some(page) = &held.unlogged_change {
+        let text = format!(
+            "{page} has changed without a WAL record that names it. Earlier backups in repository {name} may lack such changes; new ones read every page. Check earlier ones with `pgstead backup drill --backup`"
+        );
+        tell(Finding::warning("unlogged_change", text));
+    }
     if let Some(why) = &held.upkeep_failure {
         tell(Finding::warning("upkeep_failed", format!("repository {name}: {why}")));
     }
@@ -110,6 +117,7 @@ pub fn archive_view(record: &Record, cluster: ClusterId, repository: &str, catal
             took_ms: manifest.finished.since(manifest.begun).as_millis() as u64,
             member: member.map_or_else(|| manifest.member.to_string(), |member| member.name.clone()),
             size_bytes: manifest.contents.size.0,
+            read_bytes: manifest.contents.size.0.saturating_sub(manifest.contents.spared.0),
             written_bytes: manifest.contents.written.0,
             flaw: flaw.clone(),
         }

@@ -28,6 +28,7 @@ pub async fn supervise(backups: Backups, mut stop: watch::Receiver<bool>) {
         };
         let members: Vec<_> = record.clusters_on(backups.nodes.consensus.node()).filter(serves).collect();
         slots = ensure_slot_tasks(&backups, &record, &members, slots);
+        backups.slot_findings.send_modify(|all| all.retain(|id, _| members.iter().any(|(_, member)| member.id == *id)));
         ensure_keepers(&backups, &record, &members);
         backups.copies.forget_idle(ORPHANED_AFTER);
         tokio::select! {

@@ -1,12 +1,12 @@
 //! The leader's part of a backup: it chooses the member to read, waits for the copy and its WAL, and publishes the manifest.
 
 use super::calls::{Call, Copied, CopyAsked};
-use super::jobs::JobState;
 use super::keeper::Keeper;
+use super::thread::unless_stalled;
 use anyhow::{bail, ensure};
 use pgstead_backups::{Catalog, Manifest, Progress, Reuse, publish};
 use pgstead_types::record::{ClusterRecord, MemberRecord};
-use pgstead_types::{BackupId, Lsn, MemberId, Tick, WallTime};
+use pgstead_types::{BackupId, Lsn, MemberId, WallTime};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -26,7 +26,7 @@ pub async fn take(
     let (cluster, last) = (keeper.nodes.cluster(keeper.cluster)?, keeper.held.borrow().source);
     let mut sources: Vec<_> =
         cluster.members.values().filter(|member| only.is_none_or(|only| only == member.id)).collect();
-    // Members differ in their hint bits, so another source than the last one makes a larger increment.
+    // Members differ in their hint bits, so a backup that reads every page stores least from the same source.
     sources.sort_by_key(|member| (member.id == keeper.promotion.leader, Some(member.id) != last));
     let mut failures = Vec::new();
     for source in sources {
@@ -59,23 +59,8 @@ async fn take_from(
     let (attempt, repository) = (BackupId::from_uuid(Uuid::now_v7()), keeper.repository.clone());
     let call =
         Call::Copy(CopyAsked { id: attempt, cluster: cluster.id, source: source.current(), repository, after, reuse });
-    let mut moved = Tick::now();
-    let Copied { contents, end } = loop {
-        match keeper.nodes.ask(source.node, &call).await? {
-            JobState::Running(done) => {
-                if done.bytes != progress.done().bytes {
-                    moved = Tick::now();
-                }
-                ensure!(
-                    Tick::now().since(moved) < STALL_TIME_MAX,
-                    "the copy stands still; check the disk and the repository on that host"
-                );
-                progress.set(done);
-            }
-            JobState::Ended(copied) => break copied,
-            JobState::Failed(why) => bail!(why),
-        }
-    };
+    let copy = keeper.nodes.follow(source.node, &call, progress);
+    let Copied { contents, end } = unless_stalled(progress, STALL_TIME_MAX, copy).await?;
     // A member with another history has positions that look right and files that are not.
     let timeline = keeper.promotion.timeline;
     ensure!(end.timelines == (timeline, timeline), "the member is not on the leader's timeline {timeline}");

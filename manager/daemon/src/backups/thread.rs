@@ -2,6 +2,7 @@
 
 use pgstead_backups::Progress;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> pgstead_backups::Result<T> + Send + 'static,
@@ -24,4 +25,42 @@ pub async fn stoppable<T: Send + 'static>(
     }
     let (_stops, shared) = (Stops(progress), Arc::clone(progress));
     blocking(move || work(&shared)).await
+}
+
+/// Gives the work up when its progress is the same at two looks.
+pub async fn unless_stalled<T>(
+    progress: &Progress,
+    look_every: Duration,
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let mut work = std::pin::pin!(work);
+    loop {
+        let before = progress.done().bytes;
+        if let Ok(result) = tokio::time::timeout(look_every, &mut work).await {
+            return result;
+        }
+        anyhow::ensure!(
+            progress.done().bytes != before,
+            "the copy stands still; check the disk and the repository on that host"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_types::Bytes;
+    use pgstead_types::backups::Done;
+    use std::task::Poll;
+
+    #[tokio::test]
+    async fn work_is_given_up_only_when_it_no_longer_moves() {
+        let progress = Progress::default();
+        let work = std::future::poll_fn(|_| {
+            progress.set(Done { bytes: Bytes((progress.done().bytes.0 + 1).min(20)), ..Done::default() });
+            Poll::<anyhow::Result<()>>::Pending
+        });
+        assert!(unless_stalled(&progress, Duration::from_millis(1), work).await.is_err());
+        assert_eq!(progress.done().bytes, Bytes(20));
+    }
 }

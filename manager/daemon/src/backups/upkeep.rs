@@ -15,8 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_hours(1);
 const VERIFY_EVERY: Duration = Duration::from_hours(30 * 24);
 /// After the first failure; it doubles with each further one.
 const RETRY: Duration = Duration::from_secs(5);
-/// Retention would list the packs of an interrupted backup as litter, so it lets that many attempts go first. Then it runs all the
-/// same: the store may be full.
+/// A backup that has failed is more urgent than retention, so that many attempts go first. Then retention runs: the store may be full.
 const ATTEMPTS_FIRST: u32 = 5;
 
 pub async fn run(keeper: Arc<Keeper>) {
@@ -89,8 +88,9 @@ async fn tidy(keeper: &Keeper) -> anyhow::Result<()> {
         .values()
         .filter_map(|other| other.restoring())
         .any(|from| from.cluster == cluster.id && from.repository == keeper.repository.name);
+    let may_delete = !is_read && !keeper.repository.location.append_only;
     let catalog = stoppable(&Arc::default(), move |progress| {
-        if !is_read {
+        if may_delete {
             expire(&archive, &cluster.spec.backups, cluster.spec.recovery_window, now, progress)?;
         }
         let catalog = Catalog::read(&archive)?;

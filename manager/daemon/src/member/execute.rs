@@ -42,7 +42,7 @@ pub enum ExecuteError {
     Volume(#[from] VolumeError),
     #[error("{0}")]
     VolumeRefused(pgstead_volumes::Refusal),
-    #[error("the restore begins again: {0:#}")]
+    #[error("the restore is interrupted, and resumes: {0:#}")]
     Restore(anyhow::Error),
     #[error(
         "there is no snapshot {0} on this node any more, of which the cluster was to be made; delete the cluster, and fork again"
@@ -313,7 +313,7 @@ impl Executor<'_> {
 
     async fn restore(&self, from: &Restored) -> anyhow::Result<()> {
         let repository = self.context.consensus.record().repository(&from.repository)?.clone();
-        self.context.restores.run(self.instance, self.cluster.id, from, repository).await
+        self.context.backups.restores.run(self.instance, self.cluster, from, repository).await
     }
 
     async fn adopt_data(&self) -> Result<(), ExecuteError> {
@@ -426,6 +426,9 @@ impl Executor<'_> {
             std::fs::rename(&data_dir, &previous).map_err(set_aside)?;
         }
         let progress = |percent: u8| self.reports.progress(self.member, percent);
+        let backups = &self.context.backups;
+        backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
+        // This does nothing where the data is complete.
         self.instance.copy_from(&source, &progress).await?;
         Ok(())
     }

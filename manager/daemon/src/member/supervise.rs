@@ -7,7 +7,7 @@ use super::observe::Observer;
 use super::slots::SlotWatch;
 use super::starting::SettingsWatch;
 use super::{MemberTask, moved, setup};
-use crate::backups::restoring::Restores;
+use crate::backups::Backups;
 use crate::config::NodeConfig;
 use crate::files::Layout;
 use crate::instances::Instances;
@@ -56,7 +56,7 @@ pub struct NodeContext {
     pub peers: Peers,
     pub leases: Leases,
     pub asks: Asks,
-    pub restores: Restores,
+    pub backups: Backups,
 }
 
 /// Runs until `stop`. Guards and Postgres go on without it.

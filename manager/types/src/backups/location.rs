@@ -15,6 +15,9 @@ pub struct Location {
     pub endpoint: Option<String>,
     pub region: Option<String>,
     pub credentials: Option<Credentials>,
+    /// The credentials cannot delete. Retention runs elsewhere, with others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub append_only: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -44,6 +44,9 @@ pub struct Restored {
     pub verifiers: Option<BTreeMap<String, Secret>>,
     /// The data is checked and deleted; it never serves.
     pub drill: bool,
+    /// A user's query that the drill runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sql: Option<String>,
 }
 
 impl Restored {

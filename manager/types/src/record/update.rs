@@ -44,10 +44,11 @@ impl ClusterRecord {
         kept.backups.clone_from(&self.spec.backups);
         kept.recovery_window = self.spec.recovery_window;
         kept.drills = self.spec.drills;
+        kept.build_from.clone_from(&self.spec.build_from);
         if kept != self.spec {
             return Err(conflict(
                 "only members, sync_replicas, durability, slot_wal_budget, cascade, logical_replication, volume_size, \
-                 volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, recovery_window, drills, replace_after, regions, zones_min, storage_class, placement_weights and io_limits of a running cluster can change; settings change apart from these, and everything else stays as it was made",
+                 volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, recovery_window, drills, build_from, replace_after, regions, zones_min, storage_class, placement_weights and io_limits of a running cluster can change; settings change apart from these, and everything else stays as it was made",
             ));
         }
         if *spec == self.spec {

@@ -1,5 +1,6 @@
 //! Processes die in the middle of backups and restores.
 
+use super::s3::{refuse_reads, start_s3};
 use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
 use pgstead_api::backups::{RestoreBody, TakeBackup};
@@ -58,4 +59,51 @@ async fn leaders_die_during_backups_and_a_daemon_during_the_restore_and_no_row_i
         check(&bed.wait_for("the restarted node knows the copy", LATER, copy).await?, &written.acknowledged).await?;
     ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "rows are lost: {:?}", checked.lost);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_resumes_after_a_failure_of_the_store_and_the_death_of_its_host() -> anyhow::Result<()> {
+    let mut bed = Bed::with_backups(1, "", "").await?;
+    let (mut s3, bucket) = start_s3()?;
+    std::fs::write(bed.folder().join("s3"), "access_key_id = test\nsecret_access_key = secret\n")?;
+    bed.typed(&format!("repository add far {bucket}")).await?;
+    bed.typed("cluster update app --repository far").await?;
+    bed.insert(1).await?;
+    bed.wait_protected("app").await?;
+
+    refuse_reads(&mut s3, r"/wal/\S+ whole")?;
+    bed.typed("cluster restore app copy --repository far --no-wait").await?;
+    let is_stuck = async || bed.has_logged(1, "and resumes: cannot read clusters/").map_err(|why| why.to_string());
+    bed.wait_for("all pages are restored, and the WAL is tried again", LATER, is_stuck).await?;
+    bed.kill_node(1)?;
+
+    // A restore that began anew would never end. Only the index is smaller than 300 kB.
+    refuse_reads(&mut s3, r"/packs/\S+ bytes=\d+-([3-9]|\d\d)\d{5}")?;
+    bed.start_daemon(1)?;
+    bed.wait_healthy("copy", LATER).await?;
+    bed.has_rows("copy", "1").await?;
+    s3.wait()?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_replay_does_not_copy_later_rows_of_a_template() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(1, "", "").await?;
+    bed.as_superuser(1, "create database model").await?;
+    bed.as_superuser_in(1, ("app", "model"), "create table t as select 1 as id").await?;
+    bed.take_backup().await?;
+    bed.as_superuser(1, "create database early template model strategy file_copy").await?;
+    bed.as_superuser_in(1, ("app", "model"), "insert into t values (2)").await?;
+    // Replay writes the template's pages to disk for this copy. Then it ends at the prepared transaction, for which it has no room.
+    bed.as_superuser(1, "create database late template model strategy file_copy").await?;
+    bed.typed("cluster update app --set max_prepared_transactions=2 --restart now").await?;
+    bed.as_superuser(1, "begin; insert into t values (3); prepare transaction 'p'").await?;
+    bed.as_superuser(1, "commit prepared 'p'").await?;
+    // Without the source, the copy has the settings of the backup.
+    bed.wait_protected("app").await?;
+    bed.typed("cluster delete app --now --yes").await?;
+    bed.typed("cluster restore app copy").await?;
+    let rows = bed.as_superuser_in(1, ("copy", "early"), "table t").await?;
+    ensure!(rows == "1", "{rows}");
+    bed.has_rows("copy", "3").await
 }

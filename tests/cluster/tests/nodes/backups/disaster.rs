@@ -1,10 +1,10 @@
 //! Every host is lost. What is left is a repository and its recovery key.
 
 use super::in_checkout;
+use super::s3::start_s3;
 use crate::support::Bed;
-use anyhow::{Context, ensure};
-use pgstead_cluster_tests::{postgres_user, run, run_postgres, spawn_piped};
-use std::io::{BufRead, BufReader};
+use anyhow::ensure;
+use pgstead_cluster_tests::{postgres_user, run, run_postgres};
 use std::path::Path;
 
 /// Starts a plain Postgres on a folder of the testbed, which ends it if this does not.
@@ -24,15 +24,7 @@ async fn rows_in(bed: &Bed, name: &str) -> anyhow::Result<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_deployment_a_fetch_and_the_script_each_restore_a_lost_one() -> anyhow::Result<()> {
     let python = in_checkout("target/python/bin/python");
-    let server = in_checkout("tests/cluster/s3.py").display().to_string();
-    let mut s3 = spawn_piped(&python, &[&server]).context("run scripts/setup.sh test")?;
-    let port = BufReader::new(s3.stdout.take().context("it is piped")?)
-        .lines()
-        .next()
-        .context("the S3 server has ended")??;
-    let bucket = format!(
-        "--url s3://backups/prod --endpoint http://127.0.0.1:{port} --credentials-file @/s3 --recovery-key-file @/key"
-    );
+    let (mut s3, bucket) = start_s3()?;
     let credentials = "access_key_id = \"test\"\nsecret_access_key = \"very-secret\"\n";
 
     let mut bed = Bed::with_backups(1, "", "").await?;

@@ -1,12 +1,18 @@
 //! Backups and restores of real clusters, by the commands that people type.
 
+mod building;
+mod checks;
 mod crashes;
 mod disaster;
+mod histories;
 mod outages;
+mod protected;
 mod restores;
+mod s3;
 
 use crate::support::{Bed, LATER, LONG_LEASE};
 use anyhow::{Context, ensure};
+use pgstead_api::view::{ArchiveView, BackupView};
 use pgstead_cluster_tests::{Setup, run_postgres};
 use std::path::PathBuf;
 
@@ -51,13 +57,32 @@ impl Bed {
 
     /// On the member of `app` on that node, by its socket.
     async fn as_superuser(&self, node: usize, text: &str) -> anyhow::Result<String> {
-        let socket = self.node(node).data_dir().join("run").join(self.member_on("app", node).await?.id.short());
+        self.as_superuser_in(node, ("app", "app"), text).await
+    }
+
+    async fn as_superuser_in(
+        &self,
+        node: usize,
+        (cluster, database): (&str, &str),
+        text: &str,
+    ) -> anyhow::Result<String> {
+        let socket = self.node(node).data_dir().join("run").join(self.member_on(cluster, node).await?.id.short());
         let to = format!(
-            "host={} port={} dbname=app user=postgres",
+            "host={} port={} dbname={database} user=postgres",
             socket.display(),
-            self.client()?.cluster("app").await?.ports.postgres
+            self.client()?.cluster(cluster).await?.ports.postgres
         );
         Ok(run_postgres("psql", &["-XAtq", "-c", text, &to]).await?.trim().to_string())
+    }
+
+    async fn take_backup(&self) -> anyhow::Result<BackupView> {
+        let taken: Vec<ArchiveView> = serde_json::from_str(&self.typed("backup create app --output json").await?)?;
+        taken.into_iter().flat_map(|archive| archive.backups).next().context("the backup is not shown")
+    }
+
+    fn has_logged(&self, node: usize, text: &str) -> anyhow::Result<()> {
+        ensure!(std::fs::read_to_string(self.node(node).log())?.contains(text), "node {node} has not logged {text:?}");
+        Ok(())
     }
 
     /// Commits a row in `app`; a time just after that.

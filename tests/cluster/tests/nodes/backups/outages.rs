@@ -99,3 +99,24 @@ async fn beyond_the_budget_wal_is_given_up_and_a_new_backup_follows() -> anyhow:
     bed.typed("cluster delete app --now --yes").await?;
     bed.restores("", "1 2 3 4").await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_a_free_slot_says_so() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(1, "", "").await?;
+    let fill = "select count(pg_create_physical_replication_slot('s' || n)) >= 0 \
+        from generate_series((select count(*) + 1 from pg_replication_slots), current_setting('max_replication_slots')::int) n";
+    bed.wait_true(1, fill).await?;
+    bed.typed("repository add far --url @/far --no-encryption").await?;
+    bed.typed("cluster update app --repository near,far").await?;
+    bed.finding("app", "repository_slot_missing").await?;
+    bed.as_superuser(
+        1,
+        "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name like 's%'",
+    )
+    .await?;
+    let is_mended = async || match bed.typed("cluster show app").await {
+        Ok(shown) if shown.contains("2 of repositories, 0 of users") && !shown.contains("are in use") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    bed.wait_for("both repositories have a slot", LATER, is_mended).await
+}

@@ -1,13 +1,13 @@
 //! `pgstead backup fetch`: a restore into a plain data folder, without a deployment. It writes nothing to the repository.
 
 use anyhow::{Context, ensure};
-use pgstead_backups::{Catalog, Progress, Repository, plan, restore};
+use pgstead_backups::{Catalog, Plan, Progress, Unfinished, plan, restore};
 use pgstead_cli::{LocationArgs, TargetArgs};
 use pgstead_types::Bytes;
 use pgstead_types::backups::Target;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const TELL_EVERY: Duration = Duration::from_secs(5);
 pub struct FetchArgs {
     /// Name or id
     cluster: String,
-    /// An empty folder, or one to be created. The files get its owner
+    /// An empty folder, one to be created, or that of an interrupted fetch. The files get its owner
     #[arg(long, value_name = "DIR")]
     into: PathBuf,
     #[command(flatten)]
@@ -30,21 +30,15 @@ pub struct FetchArgs {
 
 pub fn run(args: &FetchArgs) -> anyhow::Result<()> {
     let (into, shown) = (&args.into, args.into.display());
-    let (location, key) = args.location.read(&mut std::io::stdin().lock())?;
-    let repository = Repository::open(&Repository::unlock("", &location, key.as_ref())?)?;
-    let Some(archive) = repository.find(&args.cluster)? else {
-        let names: Vec<String> = repository.clusters()?.into_iter().map(|(_, name)| name).collect();
-        anyhow::bail!("the repository has no cluster {:?}; it has {names:?}", args.cluster);
-    };
+    let archive = super::archive::open(&args.location, &args.cluster)?;
     let target = args.target.body().target().map_err(anyhow::Error::msg)?.unwrap_or(Target::Latest);
     let plan = plan(&archive, &Catalog::read(&archive)?, &target)?;
 
-    fs::create_dir_all(into).with_context(|| format!("cannot create {shown}"))?;
-    ensure!(fs::read_dir(into)?.next().is_none(), "{shown} is not empty; choose an empty folder");
-    let (disk, needed) = (rustix::fs::statvfs(into)?, Bytes(plan.backup.contents.size.0 + plan.wal.0));
-    let free = Bytes(disk.f_bavail.saturating_mul(disk.f_frsize));
-    ensure!(needed <= free, "the restore needs {needed}, and {shown} has {free} free; choose a larger disk");
-    fs::set_permissions(into, fs::Permissions::from_mode(0o700))?;
+    let backup = match Unfinished::find(into).filter(|begun| begun.cluster == archive.cluster) {
+        // A newer backup may have been taken since.
+        Some(begun) => begun.backup,
+        None => prepare(into, &plan).map(|()| plan.backup.id)?,
+    };
 
     let progress = &Progress::default();
     let (running, ended) = channel::<()>();
@@ -55,9 +49,11 @@ pub fn run(args: &FetchArgs) -> anyhow::Result<()> {
                 eprintln!("{}", progress.done());
             }
         });
-        restore(&archive, plan.backup.id, plan.stop, into, progress)
+        restore(&archive, backup, plan.stop, into, progress)
     });
-    restored.with_context(|| format!("{shown} is incomplete; empty it before you try again"))?;
+    restored.with_context(|| {
+        format!("{shown} is incomplete; run the command again to resume, or empty the folder to begin anew")
+    })?;
 
     let prepared =
         plan.backup.spec["settings"]["max_prepared_transactions"].as_str().and_then(|count| count.parse::<u32>().ok());
@@ -71,5 +67,16 @@ pub fn run(args: &FetchArgs) -> anyhow::Result<()> {
     fs::write(into.join("postgresql.conf"), settings).context("cannot write postgresql.conf")?;
     println!("{shown} has {} as it was at {}. Replay ends at {}.", args.cluster, plan.moment, plan.stop.lsn);
     println!("Next, as the folder's owner and with Postgres {}: pg_ctl -D {shown} start", plan.backup.postgres_major);
+    Ok(())
+}
+
+fn prepare(into: &Path, plan: &Plan) -> anyhow::Result<()> {
+    let shown = into.display();
+    fs::create_dir_all(into).with_context(|| format!("cannot create {shown}"))?;
+    ensure!(fs::read_dir(into)?.next().is_none(), "{shown} is not empty; choose an empty folder");
+    let (disk, needed) = (rustix::fs::statvfs(into)?, Bytes(plan.backup.contents.size.0 + plan.wal.0));
+    let free = Bytes(disk.f_bavail.saturating_mul(disk.f_frsize));
+    ensure!(needed <= free, "the restore needs {needed}, and {shown} has {free} free; choose a larger disk");
+    fs::set_permissions(into, fs::Permissions::from_mode(0o700))?;
     Ok(())
 }

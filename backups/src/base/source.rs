@@ -1,0 +1,62 @@
+//! Reads a file that Postgres may be writing.
+
+use super::files;
+use super::pages::{PAGE, is_intact};
+use crate::error::{Error, Result};
+use crate::wal::touched::Relation;
+use crate::work::Progress;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+/// A page that Postgres is writing can be read half old and half new. It is read again so often, with this pause.
+const TORN_READS_MAX: usize = 300;
+const TORN_PAUSE: Duration = Duration::from_millis(10);
+
+pub struct Source<'a> {
+    file: File,
+    pub path: &'a str,
+    first_block: Option<u64>,
+}
+
+impl<'a> Source<'a> {
+    pub fn new(file: File, path: &'a str) -> Self {
+        Self { file, path, first_block: files::first_block(path) }
+    }
+
+    /// The relation and the block at this offset, if the WAL names every change there.
+    pub fn logged_as(&self, offset: u64) -> Option<(Relation, u64)> {
+        Some((files::logged_relation(self.path)?, self.first_block? + offset / PAGE as u64))
+    }
+
+    /// What was truncated meanwhile reads as zeros; replay truncates it too.
+    pub fn read(&self, into: &mut [u8], offset: u64) -> Result<()> {
+        let mut filled = 0;
+        while filled < into.len() {
+            match self
+                .file
+                .read_at(&mut into[filled..], offset + filled as u64)
+                .map_err(Error::file("read", self.path.as_ref()))?
+            {
+                0 => break,
+                count => filled += count,
+            }
+        }
+        into[filled..].fill(0);
+        Ok(())
+    }
+
+    /// Reads a page again until its checksum is right. Whether that was needed.
+    pub fn ensure_intact(&self, page: &mut [u8], offset: u64, progress: &Progress) -> Result<bool> {
+        let Some(block) = self.first_block.map(|first| first + offset / PAGE as u64) else { return Ok(false) };
+        for again in 0..TORN_READS_MAX {
+            if is_intact(page, block) {
+                return Ok(again > 0);
+            }
+            progress.pause(TORN_PAUSE);
+            progress.check()?;
+            self.read(page, offset)?;
+        }
+        Err(Error::Corrupt { path: self.path.to_string(), block })
+    }
+}

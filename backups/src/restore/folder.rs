@@ -1,0 +1,138 @@
+//! The data folder that a restore writes. One restore at a time has it.
+
+use crate::base::manifest::EXTENT;
+use crate::error::{Error, Result};
+use crate::work::Progress;
+use rustix::fs::{Advice, OFlags};
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::num::NonZeroU64;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, fchown, lchown};
+use std::path::{Component, Path, PathBuf};
+
+pub struct Folder<'a> {
+    pub root: &'a Path,
+    owner: fs::Metadata,
+    progress: &'a Progress,
+    /// Open from the beginning, so that a sync reports every write that has failed since.
+    locked: File,
+}
+
+impl<'a> Folder<'a> {
+    pub fn lock(root: &'a Path, progress: &'a Progress) -> Result<Self> {
+        let locked = File::open(root).map_err(Error::file("open", root))?;
+        // Some network file systems lock no folders.
+        if matches!(locked.try_lock(), Err(TryLockError::WouldBlock)) {
+            return Err(Error::InUse { folder: root.to_path_buf() });
+        }
+        Ok(Self { root, owner: locked.metadata().map_err(Error::file("read", root))?, progress, locked })
+    }
+
+    fn path(&self, name: &str) -> Result<PathBuf> {
+        // Once stopped, the folder may belong to another attempt.
+        self.progress.check()?;
+        match Path::new(name).components().all(|part| matches!(part, Component::Normal(_))) {
+            true => Ok(self.root.join(name)),
+            false => Err(Error::damaged(name, "the path leads out of the data folder")),
+        }
+    }
+
+    fn entries(&self, name: &str) -> Result<Vec<fs::DirEntry>> {
+        let path = self.path(name)?;
+        fs::read_dir(&path).and_then(Iterator::collect).map_err(Error::file("read", &path))
+    }
+
+    pub fn check_empty(&self) -> Result<()> {
+        match self.entries("")?.iter().all(|entry| entry.file_name() == "pg_wal") {
+            true => Ok(()),
+            false => Err(Error::Refused(format!("{} is not empty; choose an empty folder", self.root.display()))),
+        }
+    }
+
+    pub fn check_size(&self, name: &str, size: u64) -> Result<()> {
+        let path = self.path(name)?;
+        match path.metadata().is_ok_and(|found| found.len() == size) {
+            true => Ok(()),
+            false => Err(Error::Refused(format!(
+                "{} has changed since the restore was interrupted; begin again in an empty folder",
+                path.display()
+            ))),
+        }
+    }
+
+    pub fn make(&self, name: &str) -> Result<()> {
+        let path = self.path(name)?;
+        if name == "pg_wal" && path.is_symlink() {
+            return Ok(());
+        }
+        let is_there = path.symlink_metadata().is_ok_and(|found| found.is_dir());
+        let made = if is_there { Ok(()) } else { fs::DirBuilder::new().mode(0o700).create(&path) };
+        made.and_then(|()| lchown(&path, Some(self.owner.uid()), Some(self.owner.gid())))
+            .map_err(Error::file("create", &path))
+    }
+
+    /// It takes the place of a file of that name.
+    pub fn create(&self, name: &str, size: u64) -> Result<File> {
+        let path = self.path(name)?;
+        let create = || File::options().write(true).create_new(true).mode(0o600).open(&path);
+        let made = match create() {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => fs::remove_file(&path).and_then(|()| create()),
+            made => made,
+        };
+        let made = made.and_then(|file| {
+            fchown(&file, Some(self.owner.uid()), Some(self.owner.gid()))?;
+            file.set_len(size).map(|()| file)
+        });
+        made.map_err(Error::file("create", &path))
+    }
+
+    pub fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> Result<()> {
+        let path = self.path(name)?;
+        let file = File::options()
+            .write(true)
+            .custom_flags(OFlags::NOFOLLOW.bits() as i32)
+            .open(&path)
+            .map_err(Error::file("open", &path))?;
+        file.write_all_at(bytes, offset).map_err(Error::file("write", &path))?;
+        if bytes.len() >= EXTENT / 8 {
+            // A hint that has the disk begin now, not at the sync.
+            let _ = rustix::fs::fadvise(&file, offset, NonZeroU64::new(bytes.len() as u64), Advice::DontNeed);
+        }
+        self.progress.add(bytes.len() as u64)
+    }
+
+    /// A small file, whole or not at all, and durably.
+    pub fn put(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        let draft = format!("{name}.new");
+        let (file, path) = (self.create(&draft, 0)?, self.path(name)?);
+        file.write_all_at(bytes, 0)
+            .and_then(|()| file.sync_all())
+            .and_then(|()| fs::rename(self.root.join(draft), &path))
+            .and_then(|()| sync_parent(&path))
+            .map_err(Error::file("write", &path))
+    }
+
+    pub fn remove(&self, name: &str) -> Result<()> {
+        let path = self.path(name)?;
+        fs::remove_file(&path).and_then(|()| sync_parent(&path)).map_err(Error::file("remove", &path))
+    }
+
+    pub fn clear_wal(&self) -> Result<()> {
+        self.make("pg_wal")?;
+        for path in self.entries("pg_wal")?.iter().map(fs::DirEntry::path).filter(|path| !path.is_dir()) {
+            fs::remove_file(&path).map_err(Error::file("remove", &path))?;
+        }
+        self.sync()
+    }
+
+    pub fn sync(&self) -> Result<()> {
+        let sync = |folder: &File| Ok(rustix::fs::syncfs(folder)?);
+        sync(&self.locked)
+            .and_then(|()| sync(&File::open(self.root.join("pg_wal"))?))
+            .map_err(Error::file("sync", self.root))
+    }
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}

@@ -1,0 +1,132 @@
+//! Writes a backup and its WAL into a data folder. The WAL ends exactly where the restore is to stop, and all of it is in place
+//! before Postgres starts. So no fault of the store can pass for the end of the WAL.
+
+mod folder;
+mod journal;
+mod pages;
+
+pub use journal::Unfinished;
+
+use crate::base::manifest::Index;
+use crate::base::pack::Batch;
+use crate::catalog::Catalog;
+use crate::error::{Error, Result, if_intact};
+use crate::repository::Archive;
+use crate::wal::piece::Span;
+use crate::wal::records::{Kind, Record, Records};
+use crate::work::{Progress, each};
+use folder::Folder;
+use journal::{Journal, Step};
+use pgstead_types::{BackupId, Bytes, Lsn, Position};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+/// `into` is empty, but for `pg_wal` where that is a link, or holds an unfinished restore of the same backup. Everything gets its owner.
+pub fn restore(archive: &Archive, backup: BackupId, stop: Position, into: &Path, progress: &Progress) -> Result<()> {
+    let catalog = Catalog::read(archive)?;
+    let (backup, chain) = (catalog.backup(backup)?, &catalog.chain);
+    let wal = catalog.wal_for(backup, stop.lsn).filter(|_| chain.contains(stop));
+    let mut wal = wal.ok_or_else(|| {
+        Error::Refused(format!(
+            "the cluster's WAL does not lead from backup {} to {stop}; plan the restore again",
+            backup.id
+        ))
+    })?;
+    let index = backup.contents.read_index(archive)?;
+
+    let folder = Folder::lock(into, progress)?;
+    let begun =
+        begin(&folder, Unfinished { cluster: archive.cluster, backup: backup.id, stop, next: Step::CreateFiles })?;
+    let segment = |lsn| format!("pg_wal/{}", chain.segment_file(lsn, stop.lsn));
+    let segments = chain.by_segment(catalog.wal_begin(backup)..stop.lsn);
+    let segments = segments.map(|part| (segment(part.start), chain.segment_size.0)).collect();
+    ensure_files(&folder, &index, segments, begun.next)?;
+
+    let mut frames = pages::by_frame(&index);
+    frames.retain(|frame, _| Step::Frame(*frame) >= begun.next);
+    wal.retain(|span| Step::Wal(span.to) > begun.next);
+    let sizes = frames.values().map(pages::Pages::size).chain(wal.iter().map(|span| span.to.bytes_since(span.from)));
+    progress.begin(Bytes(sizes.map(|size| size.0).sum()));
+
+    let batches = Batch::group(frames);
+    let steps =
+        batches.iter().map(|batch| Step::Frame(batch.first())).chain(wal.iter().map(|span| Step::Wal(span.from)));
+    let journal = Journal::new(&folder, begun, steps.collect());
+    let write_pages = |batch: &Batch<pages::Pages<'_>>| {
+        batch.read(archive, |pages, plain| pages.write(plain, &folder))?;
+        journal.on_done(Step::Frame(batch.first()))
+    };
+    let write_wal = |span: &Span| {
+        let bytes = span.piece.read(archive)?;
+        for part in chain.by_segment(span.from..span.to) {
+            let within = (part.start.0 - span.piece.from.0) as usize..(part.end.0 - span.piece.from.0) as usize;
+            folder.write(&segment(part.start), part.start.0 % chain.segment_size.0, &bytes[within])?;
+        }
+        journal.on_done(Step::Wal(span.from))
+    };
+    if let Err(error) = each(&batches, write_pages).and_then(|_| each(&wal, write_wal)) {
+        if error.may_pass() {
+            journal.save_if_older(Duration::ZERO)?;
+        }
+        return Err(error);
+    }
+
+    folder.put(&format!("pg_wal/{:08X}.history", stop.timeline.0), chain.history_file(stop.timeline).as_bytes())?;
+    folder.put("backup_label", backup.label.as_bytes())?;
+    folder.put("recovery.signal", &[])?;
+    // The control file comes last, after a sync: without it Postgres does not start on a restore that was cut short.
+    folder.sync()?;
+    folder.remove(journal::FILE)?;
+    folder.put("global/pg_control", &backup.control)
+}
+
+/// Whether a replay that has ended half-way can start over on the same files. `CREATE DATABASE ... STRATEGY file_copy` forbids that:
+/// the second replay would copy the template with its later changes.
+pub fn can_replay_again(archive: &Archive, backup: BackupId, stop: Position, progress: &Progress) -> Result<bool> {
+    let catalog = Catalog::read(archive)?;
+    let Ok(backup) = catalog.backup(backup) else { return Ok(false) };
+    let Some(wal) = catalog.wal_for(backup, stop.lsn) else { return Ok(false) };
+    let copies = |record: Record| record.kind == Kind::CopyDatabase && (backup.start..=stop.lsn).contains(&record.end);
+    let harmless = each(&wal, |Span { piece, .. }| {
+        progress.check()?;
+        let bytes = if_intact(piece.read(archive))?;
+        Ok(bytes.is_some_and(|bytes| !Records::new(&bytes, piece.from, catalog.chain.segment_size).any(copies)))
+    })?;
+    Ok(!harmless.contains(&false))
+}
+
+/// Where this attempt begins. For another stop the pages stay, and the WAL is written again.
+fn begin(folder: &Folder<'_>, wanted: Unfinished) -> Result<Unfinished> {
+    let begun = match Unfinished::find(folder.root) {
+        Some(found) if (found.cluster, found.backup) == (wanted.cluster, wanted.backup) => {
+            if found.stop == wanted.stop {
+                return Ok(found);
+            }
+            let next = found.next.min(Step::Wal(Lsn(0)));
+            // The note has the old stop for as long as WAL up to there may be in the folder.
+            Unfinished { next, ..found }.save(folder)?;
+            folder.clear_wal()?;
+            Unfinished { next, ..wanted }
+        }
+        _ => folder.check_empty().map(|()| wanted)?,
+    };
+    begun.save(folder).map(|()| begun)
+}
+
+/// Gives every file its size. A file that an earlier attempt has begun to fill must still be there.
+fn ensure_files(folder: &Folder<'_>, index: &Index, segments: Vec<(String, u64)>, next: Step) -> Result<()> {
+    let mut folders = index.folders.iter().map(String::as_str).chain(["pg_wal", "pg_wal/archive_status"]);
+    folders.try_for_each(|path| folder.make(path))?;
+    let mut sizes = BTreeMap::<String, u64>::new();
+    for slice in &index.slices {
+        let size = sizes.entry(slice.path.clone()).or_default();
+        *size = (*size).max(slice.offset + slice.length);
+    }
+    for (files, untouched_until) in [(Vec::from_iter(sizes), Step::CreateFiles), (segments, Step::Wal(Lsn(0)))] {
+        each(&files, |(path, size)| {
+            if next <= untouched_until { folder.create(path, *size).map(drop) } else { folder.check_size(path, *size) }
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,5 @@
+//! The commands that work on a repository without a deployment.
+
+mod archive;
+pub mod expire;
+pub mod fetch;

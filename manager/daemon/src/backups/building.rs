@@ -1,0 +1,104 @@
+//! A new standby gets its data from a repository, which spares the leader.
+//!
+//! It gets an incremental backup that is taken for it, after the leader has made its slot. So its data is like a copy of the leader:
+//! on the leader's timeline, with little WAL to replay, and the slot keeps all later WAL.
+
+use super::calls::{Call, Nodes};
+use super::thread::{blocking, stoppable, unless_stalled};
+use anyhow::{Context, ensure};
+use pgstead_api::backups::JobAsked;
+use pgstead_api::view::ArchiveView;
+use pgstead_backups::{Catalog, Progress, Repository, restore};
+use pgstead_replication::instance::{CloneProgress, UpstreamSource};
+use pgstead_replication::{Instance, InstanceError};
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::report::DataSeen;
+use pgstead_types::{BackupId, MemberId, Tick};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+/// Long enough for the checkpoints before a backup. The cluster lacks a standby meanwhile.
+const STALL_TIME: Duration = Duration::from_mins(5);
+/// A member that needs data again so soon is copied from the leader. The restore may have taken longer than its slot lasts.
+const PAUSE: Duration = Duration::from_hours(6);
+const TELL_EVERY: Duration = Duration::from_secs(1);
+
+/// When the last attempt for each member has ended.
+#[derive(Clone, Default)]
+pub struct Builds(watch::Sender<BTreeMap<MemberId, Tick>>);
+
+impl Builds {
+    /// Leaves complete data, or none. The caller then copies the leader.
+    pub async fn try_build(
+        &self,
+        nodes: &Nodes,
+        instance: &Instance,
+        cluster: &ClusterRecord,
+        leader: &UpstreamSource,
+        tell: CloneProgress<'_>,
+    ) -> Result<(), InstanceError> {
+        let Some(repository) = cluster.spec.build_from.as_ref().filter(|_| cluster.is_confirmed()) else {
+            return Ok(());
+        };
+        let (member, name) = (instance.config().incarnation.member, &cluster.spec.name);
+        self.0.send_modify(|ended| ended.retain(|_, at| Tick::now().since(*at) < PAUSE));
+        let was_tried = self.0.borrow().contains_key(&member);
+        if was_tried || instance.data_seen(None).await != DataSeen::Absent {
+            return Ok(());
+        }
+        instance.ask_admission(leader).await?;
+        let progress = Arc::default();
+        let mut work = Box::pin(fetch(nodes, instance, cluster, repository, &progress));
+        let telling = async {
+            loop {
+                match tokio::time::timeout(TELL_EVERY, &mut work).await {
+                    Ok(fetched) => return fetched,
+                    Err(_) => tell(progress.done().percent()),
+                }
+            }
+        };
+        let fetched = unless_stalled(&progress, STALL_TIME, telling).await;
+        drop(work);
+        self.0.send_modify(|ended| ended.extend([(member, Tick::now())]));
+        match fetched {
+            Ok(()) => {
+                tracing::info!(cluster = %name, %member, %repository, "is built from the repository");
+                instance.complete_restore().await
+            }
+            Err(error) => {
+                tracing::warn!(cluster = %name, %member, %repository, "is copied from the leader instead: {error:#}");
+                instance.discard_partial().await.map(drop)
+            }
+        }
+    }
+}
+
+async fn fetch(
+    nodes: &Nodes,
+    instance: &Instance,
+    cluster: &ClusterRecord,
+    repository: &str,
+    progress: &Arc<Progress>,
+) -> anyhow::Result<()> {
+    let held = nodes.consensus.record().repository(repository)?.clone();
+    let archive = blocking(move || Repository::open(&held)).await?.archive(cluster.id);
+    let look = || {
+        let archive = archive.clone();
+        blocking(move || Catalog::read(&archive))
+    };
+    ensure!(look().await?.current().is_some(), "the repository has no backup to build on");
+
+    let (leader, promotion) = cluster.leader().zip(cluster.promotion()).context("the cluster has no leader now")?;
+    let (id, job) = (BackupId::from_uuid(Uuid::now_v7()), JobAsked::Backup { member: None, full: false });
+    let call = Call::Job { cluster: cluster.id, repository: repository.to_string(), id, job };
+    nodes.follow::<ArchiveView>(leader.node, &call, progress).await?;
+    let end = look().await?.backup(id)?.end;
+    ensure!(end.timeline == promotion.timeline, "the leader has changed");
+
+    instance.begin_restore().await?;
+    let data_dir = instance.config().data_dir.clone();
+    stoppable(progress, move |progress| restore(&archive, id, end, &data_dir, progress)).await
+}

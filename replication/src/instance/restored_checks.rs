@@ -1,0 +1,117 @@
+//! What is checked in restored data before anybody uses it: the sort order of its indexes, and in a drill all its tables.
+
+use super::{Instance, InstanceError, own_words};
+
+/// Only a prepared transaction can hold a lock here, and nobody would end it.
+const NO_WAITING: &str = "lock_timeout=10s";
+
+/// One statement per line. Sums and b-trees alone can look right in a restore that stopped too early; the heap does not.
+const CHECKS: &str = "DROP EXTENSION IF EXISTS amcheck CASCADE\n\
+    CREATE EXTENSION amcheck SCHEMA pg_catalog\n\
+    DO $$ DECLARE fault record; BEGIN FOR fault IN WITH heaps AS MATERIALIZED (SELECT c.oid FROM pg_class c JOIN pg_am a ON a.oid = relam \
+    WHERE amname = 'heap' AND relkind IN ('r', 'm', 't') AND relpersistence = 'p') SELECT oid::regclass AS name, blkno, msg \
+    FROM heaps, verify_heapam(oid, on_error_stop => true) LOOP RAISE 'table %, block %: %', fault.name, fault.blkno, fault.msg; END LOOP; END $$\n\
+    SELECT count(bt_index_check(c.oid)) FROM pg_class c JOIN pg_am a ON a.oid = relam JOIN pg_index ON indexrelid = c.oid \
+    WHERE amname = 'btree' AND relkind = 'i' AND relpersistence = 'p' AND indisvalid AND indisready\n";
+
+/// The collations in use that this host's glibc or ICU has in another version. 100 is the database's own.
+const OUTDATED: &str = "WITH used AS MATERIALIZED (SELECT oid, collversion FROM pg_collation WHERE oid <> 100 AND oid IN \
+    (SELECT attcollation FROM pg_attribute UNION SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)) \
+    SELECT oid::regcollation AS name FROM used WHERE collversion <> pg_collation_actual_version(oid) UNION SELECT 100::regcollation \
+    FROM pg_database WHERE datname = current_database() AND datcollversion <> pg_database_collation_actual_version(oid)";
+
+/// The users' indexes that may compare text. The catalog names no collation for text within jsonb, a range or a composite type.
+const TEXT_INDEXES: &str = "SELECT indexrelid::regclass AS name FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
+    WHERE c.oid >= 16384 AND indisvalid AND relkind = 'i' AND relpersistence = 'p' AND (indexprs IS NOT NULL OR indpred IS NOT NULL \
+    OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = indrelid AND attnum = ANY (indkey) AND (attlen < 0 OR attcollation <> 0)))";
+
+/// The last of some statements. It is not reached after an error.
+const DONE: &str = "SET application_name = pgstead_done";
+
+/// Retention waits for a drill, and other clusters share its pool.
+const QUERY_LIMITS: [&str; 2] = ["statement_timeout=1h", "temp_file_limit=1GB"];
+
+/// The function has the owner's rights, cannot change its role, and is never committed. Its statements are on one line each.
+const AS_OWNER: &str = "BEGIN\n\
+    CREATE FUNCTION pg_temp.drill(query text) RETURNS void SECURITY DEFINER SET search_path = \"$user\", public LANGUAGE plpgsql AS $$ \
+    DECLARE answer record; wrong record; BEGIN FOR answer IN EXECUTE query LOOP \
+    FOR wrong IN SELECT key FROM json_each(to_json(answer)) WHERE value::text <> 'true' LOOP RAISE 'column % is not true', wrong.key; END LOOP; \
+    END LOOP; IF NOT FOUND THEN RAISE 'the query returns no row'; END IF; \
+    EXCEPTION WHEN invalid_cursor_definition THEN RAISE 'expected one SELECT, with a column for each check'; END $$\n";
+
+/// An SQL expression for any text. It has no quote and no line break.
+fn text_of(text: &str) -> String {
+    let hex: Vec<String> = text.bytes().map(|byte| format!("{byte:02x}")).collect();
+    format!("convert_from('\\x{}', 'UTF8')", hex.concat())
+}
+
+impl Instance {
+    pub async fn restored_databases(&self) -> Result<Vec<String>, InstanceError> {
+        let query = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
+        self.list_alone("list the databases", "template1", query).await
+    }
+
+    /// The collations that may sort differently on this host. Their indexes may miss rows and take duplicates.
+    pub async fn outdated_collations(&self, database: &str) -> Result<Vec<String>, InstanceError> {
+        self.list_alone("compare the versions of collations", database, OUTDATED).await
+    }
+
+    /// Postgres goes on warning about a collation that bounds partitions: their rows are not moved.
+    pub async fn rebuild_text_indexes(&self, database: &str) -> Result<(), InstanceError> {
+        // The server quotes the names. Before version 17, an index's function may need `public`; it runs as the table's owner.
+        let statement = format!(
+            "DO $$ DECLARE step text; BEGIN FOREACH step IN ARRAY ARRAY['SET search_path = pg_catalog, public'] \
+             || ARRAY(SELECT format('REINDEX INDEX %s', name) FROM ({TEXT_INDEXES}) i) \
+             || ARRAY(SELECT CASE name::oid WHEN 100 THEN format('ALTER DATABASE %I REFRESH COLLATION VERSION', current_database()) \
+             ELSE format('ALTER COLLATION %s REFRESH VERSION', name) END FROM ({OUTDATED}) c \
+             WHERE NOT EXISTS (SELECT FROM pg_partitioned_table WHERE partstrat = 'r' AND name::oid = ANY (partcollation))) \
+             LOOP EXECUTE step; COMMIT; END LOOP; {DONE}; END $$\n"
+        );
+        self.run_users_code(&format!("rebuild the indexes of database {database}"), database, &[], &statement).await
+    }
+
+    /// Reads every table and b-tree with amcheck. This changes the data, which is only good for deleting then.
+    pub async fn check_restored(&self, database: &str) -> Result<(), InstanceError> {
+        self.run_alone(&format!("check database {database}"), database, &[NO_WAITING, "fsync=off"], CHECKS)
+            .await
+            .map(drop)
+    }
+
+    /// Runs a user's query as `owner`. It must return rows, and every value must be true.
+    pub async fn ask_restored(&self, database: &str, owner: &str, query: &str) -> Result<(), InstanceError> {
+        let (owner, query) = (text_of(owner), text_of(query));
+        let statements = format!(
+            "{AS_OWNER}DO $$ BEGIN EXECUTE format('ALTER FUNCTION pg_temp.drill(text) OWNER TO %I', {owner}); END $$\n\
+             SET TRANSACTION READ ONLY\nSELECT pg_temp.drill({query})\n{DONE}\n"
+        );
+        self.run_users_code("confirm the drill's query", database, &QUERY_LIMITS, &statements).await
+    }
+
+    /// With `exit_on_error`, Postgres would end even at an error that a function catches. So here the statements must reach [`DONE`].
+    async fn run_users_code(
+        &self,
+        doing: &str,
+        database: &str,
+        limits: &[&str],
+        statements: &str,
+    ) -> Result<(), InstanceError> {
+        let settings = [&[NO_WAITING, "exit_on_error=off"], limits].concat();
+        let said = self.run_alone(doing, database, &settings, &format!("{statements}SHOW application_name\n")).await?;
+        if said.stdout.contains("pgstead_done") {
+            return Ok(());
+        }
+        // Later errors only say that the transaction has failed.
+        let first = said.stderr.lines().find(|line| line.contains("ERROR:")).unwrap_or(&said.stderr);
+        Err(InstanceError::Alone { doing: doing.to_string(), why: own_words(first) })
+    }
+
+    /// The values of a query with one column.
+    async fn list_alone(&self, doing: &'static str, database: &str, query: &str) -> Result<Vec<String>, InstanceError> {
+        let answer = self
+            .run_alone(doing, database, &[NO_WAITING], &format!("SELECT to_json(ARRAY({query})) AS names\n"))
+            .await?
+            .stdout;
+        let names = answer.split_once("names = \"").and_then(|(_, rest)| rest.split_once("\"\t"));
+        names.and_then(|(json, _)| serde_json::from_str(json).ok()).ok_or(InstanceError::SqlAnswer { doing, answer })
+    }
+}

@@ -1,0 +1,64 @@
+//! What is checked in restored data: the sort order of indexes, and a user's query.
+
+use crate::support::Bed;
+use anyhow::ensure;
+
+/// The catalog names no collation for any of these indexes. The function catches an error.
+const INDIRECT: &str = "create table docs as select 1 as id, '[]'::jsonb as doc; \
+    create function number(jsonb) returns int immutable language plpgsql as 'begin return $1::int; exception when others then return 0; end'; \
+    create index by_id on docs (id); create index by_json on docs (doc); create index by_function on docs (number(doc))";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn indexes_of_another_sort_order_are_rebuilt_before_clients_connect() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(1, "", "").await?;
+    let setup = "drop table if exists words; create collation if not exists old (provider = icu, locale = 'sv'); create table words (word text collate old); \
+        insert into words values (chr(228)), ('z'); create index \"by;\n\nword\" on words (word)";
+    bed.sql("app", setup).await?;
+    // Swedish sorts the umlaut last, and German first. The column with the locale has another name from Postgres 17 on.
+    let column = bed
+        .sql(
+            "app",
+            "select attname from pg_attribute where attrelid = 'pg_collation'::regclass and attname like '%locale'",
+        )
+        .await?;
+    bed.as_superuser(1, &format!("update pg_collation set {column} = 'de', collversion = '1' where collname = 'old'"))
+        .await?;
+    let first = "set enable_sort = off; select ascii(word) from words order by word limit 1";
+    ensure!(bed.sql("app", first).await? == "122", "the index is not in the old order");
+    bed.as_superuser(
+        1,
+        "create database other template template0 locale_provider icu icu_locale 'de' collation_version '1'",
+    )
+    .await?;
+    bed.as_superuser_in(1, ("app", "other"), INDIRECT).await?;
+    let has_new_files = "select string_agg(relname, ' ' order by relname) from pg_class where relname like 'by%' and relfilenode <> oid";
+
+    bed.typed("cluster restore app copy").await?;
+    ensure!(bed.sql("copy", first).await? == "228", "the index was not rebuilt");
+    let rebuilt = bed.as_superuser_in(1, ("copy", "other"), has_new_files).await?;
+    ensure!(rebuilt == "by_function by_json", "{rebuilt}");
+    let outdated = "select collname from pg_collation where collversion = '1' union select datname from pg_database where datcollversion = '1'";
+    ensure!(bed.sql("copy", outdated).await?.is_empty(), "Postgres would go on warning");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drill_runs_a_query_with_the_rights_of_the_owner() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(1, "", "").await?;
+    let drill = format!("backup drill app --sql @/check.sql --at {}", bed.insert(1).await?);
+    bed.insert(2).await?;
+    let save = |query: &str| std::fs::write(bed.folder().join("check.sql"), query);
+    save("\u{feff}-- It's $$ one row.\r\nselect count(*) = 1,\r\n\r\n current_user <> 'postgres' from t;\r\n")?;
+    bed.typed(&drill).await?;
+    for (query, why) in [
+        (" ", "expected one query"),
+        ("select true as fine, max(id) = 2 as has_two from t", "column has_two is not true"),
+        ("select true where false", "no row"),
+        ("select false; select true", "expected one SELECT"),
+        ("select set_config('role', 'postgres', false) <> ''", "security-definer"),
+    ] {
+        save(query)?;
+        bed.refuses(&drill, why).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,39 @@
+//! A repository from which the database hosts cannot delete.
+
+use super::s3::start_s3;
+use crate::support::Bed;
+use anyhow::ensure;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backups_need_no_right_to_delete_and_retention_runs_with_another_key() -> anyhow::Result<()> {
+    let ((mut s3, bucket), bed) = (start_s3()?, Bed::with_backups(1, "", "").await?);
+    let use_key = |id: &str| {
+        std::fs::write(bed.folder().join("s3"), format!("access_key_id = {id}\nsecret_access_key = secret\n"))
+    };
+    use_key("deleter")?;
+    bed.refuses(&format!("repository add far {bucket} --append-only"), "hosts can delete").await?;
+    use_key("writer")?;
+    bed.refuses(&format!("repository add far {bucket}"), "with --append-only").await?;
+    bed.typed(&format!("repository add far {bucket} --append-only")).await?;
+    bed.typed("repository check far").await?;
+    bed.typed("cluster update app --repository far").await?;
+    bed.wait_protected("app").await?;
+    bed.insert(1).await?;
+    // The drafts of the first backup are still there.
+    let second = bed.take_backup().await?;
+    ensure!(second.read_bytes < second.size_bytes / 3, "{second:?}");
+    let view = bed.client()?.cluster("app").await?;
+    ensure!(
+        view.backups[0].append_only && view.findings.iter().all(|finding| finding.code != "upkeep_failed"),
+        "{view:?}"
+    );
+
+    use_key("deleter")?;
+    let line = format!("backup expire app {bucket} --recovery-window 1d --backups")
+        .replace('@', &bed.folder().display().to_string());
+    let said = bed.pgstead(&line.split(' ').chain(["daily keep 1"]).collect::<Vec<_>>()).await?.output()?;
+    ensure!(said.starts_with("0 B deleted") && !said.contains("; 0 B listed"), "{said}");
+    bed.restores("", "1").await?;
+    s3.wait()?;
+    Ok(())
+}
