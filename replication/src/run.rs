@@ -204,6 +204,14 @@ pub fn tail_of(log: &Path) -> String {
     read().unwrap_or_else(|error| format!("(no log: {error})"))
 }
 
+/// The name of a user, as Postgres' `peer` authentication will see it. Asked of `id`, which knows every source of users
+/// that the host has.
+pub(crate) async fn name_of(uid: u32) -> Result<String, RunError> {
+    let args = ["-un".to_string(), uid.to_string()];
+    let output = Run::new(Path::new("id"), args).deadline(Duration::from_secs(10)).output().await?;
+    Ok(output.stdout.trim().to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

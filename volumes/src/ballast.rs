@@ -1,34 +1,14 @@
 //! Room that is set aside while there is some, and given back by a person when a pool is full: the time to find out what fills it.
 
-use crate::dir::{self, DirConfig};
-use crate::lvm::{self, LvmConfig, NoGroup};
-use pgstead_lvm::LvmError;
+mod error;
+
+use crate::dir::DirConfig;
+use crate::lvm::LvmConfig;
+use crate::{dir, lvm};
 use pgstead_types::Bytes;
 use std::io;
-use std::path::PathBuf;
 
-/// Why nothing is set aside or given back. The text is for the person who asked for it.
-#[derive(Debug, thiserror::Error)]
-pub enum BallastError {
-    #[error(transparent)]
-    Lvm(#[from] LvmError),
-    #[error(transparent)]
-    NoGroup(#[from] NoGroup),
-    #[error("cannot change {}", path.display())]
-    Io {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-    #[error(
-        "{place} has {free} free, and {asked} of ballast cannot be taken of that; ask for less, or give it more disks"
-    )]
-    NoRoom { place: String, free: Bytes, asked: Bytes },
-    #[error("there are {has} of ballast already, and {asked} were asked for; release that first")]
-    Smaller { has: Bytes, asked: Bytes },
-    #[error("{place} has the name of the ballast and is not ours; it is left alone")]
-    NotOurs { place: String },
-}
+pub use error::BallastError;
 
 /// Sets so much of a folder's disk aside. As often as it is called there is so much; beside a daemon that uses the pool.
 pub async fn reserve_in_dir(pool: DirConfig, size: Bytes) -> Result<Bytes, BallastError> {

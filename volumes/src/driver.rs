@@ -3,11 +3,11 @@
 
 use crate::lvm::KeyError;
 use crate::snapshot::{Forking, NewSnapshot, Snapshot, Snapshotted};
+use crate::volume::{NewVolume, Part, Refusal, Volume, VolumeTags};
 use async_trait::async_trait;
 use pgstead_lvm::{LvmError, Percent, ProgramError};
 use pgstead_types::storage::PoolState;
-use pgstead_types::{Bytes, ClusterId, DeploymentId, MemberId, SnapshotId, VolumeId, WallTime};
-use serde::{Deserialize, Serialize};
+use pgstead_types::{Bytes, SnapshotId, VolumeId};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -101,69 +101,6 @@ pub async fn left_of(driver: &dyn VolumeDriver, id: VolumeId) -> Result<Left, Vo
     Ok(if remains { Left::Remains } else { Left::Nothing })
 }
 
-/// Whose a volume is; kept with the volume itself, so that the inventory can be rebuilt from storage alone.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct VolumeTags {
-    pub deployment: DeploymentId,
-    pub cluster: ClusterId,
-    pub member: MemberId,
-}
-
-impl fmt::Display for VolumeTags {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "member {} of cluster {} in deployment {}", self.member, self.cluster, self.deployment)
-    }
-}
-
-/// The user and group that Postgres runs as.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Owner {
-    pub uid: u32,
-    pub gid: u32,
-}
-
-/// The file systems of a volume.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Part {
-    /// Every volume has it.
-    Data,
-    /// For the log of a database, where that is to have one of its own: neither fills the other.
-    Wal,
-}
-
-/// A volume as asked for.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NewVolume {
-    pub id: VolumeId,
-    pub tags: VolumeTags,
-    /// How much it may hold; `None` leaves it to the pool. Only a driver with [`Capability::SizeLimit`] enforces it.
-    pub size: Option<Bytes>,
-    /// How much its part for the log may hold; `None`: it has none. Without [`Capability::WalPart`] it is made without.
-    pub wal_size: Option<Bytes>,
-    pub owner: Owner,
-}
-
-/// A complete volume.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Volume {
-    pub id: VolumeId,
-    pub tags: VolumeTags,
-    pub size: Option<Bytes>,
-    pub owner: Owner,
-    pub created: WallTime,
-    /// The folder that belongs to the owner, mode 0700: a mount point, or a plain folder.
-    pub path: PathBuf,
-    pub wal: Option<WalPart>,
-}
-
-/// Where a volume has its log apart.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct WalPart {
-    /// As the volume's own path: the owner's folder. It lies as far from that in a fork, so that relative links stay right.
-    pub path: PathBuf,
-    pub size: Bytes,
-}
-
 /// The answer to a request for a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Creation {
@@ -183,47 +120,6 @@ pub enum Extension {
     Unsupported {
         why: &'static str,
     },
-}
-
-/// Why a volume is not made, grown or removed. The text is for a person.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Refusal {
-    #[error("volume {id} belongs to {found}, not to {asked}; it is left alone")]
-    OtherTags { id: VolumeId, found: Box<VolumeTags>, asked: Box<VolumeTags> },
-    #[error(
-        "{} is too full for another volume: {free} free, expected at least {needed}; free some space, or choose \
-         another pool", pool.display()
-    )]
-    TooFull { pool: PathBuf, free: Bytes, needed: Bytes },
-    #[error(
-        "the pool {} is {used} full and takes no new volume from {limit} on; add disks to it, remove what is not needed, \
-         or choose another pool", pool.display()
-    )]
-    PoolNearlyFull { pool: PathBuf, used: Percent, limit: Percent },
-    #[error(
-        "a volume of {asked} is larger than its pool {}, which has {size}; expected no more than that, or a pool with more disks",
-        pool.display()
-    )]
-    LargerThanPool { pool: PathBuf, size: Bytes, asked: Bytes },
-    #[error("this node has no pool of class {class}, but of {has}; expected a class that it has")]
-    NoPoolOfClass { class: String, has: String },
-    #[error("{whose} has {limit} snapshots, and takes no more; remove some (`pgstead snapshot list`)")]
-    TooManySnapshots { whose: String, limit: usize },
-    #[error("a volume of {size} is too small for {file_system}; expected at least {least}")]
-    TooSmall { size: Bytes, least: Bytes, file_system: &'static str },
-    #[error("the pool {} is not well: {why}; it takes no new volume", pool.display())]
-    PoolUnwell { pool: PathBuf, why: String },
-    #[error(
-        "user {uid} cannot reach the pool {}: {} is closed to it; expected the execute permission for others on \
-         every folder above the pool", pool.display(), blocked_at.display()
-    )]
-    OwnerLockedOut { pool: PathBuf, uid: u32, blocked_at: PathBuf },
-}
-
-impl Refusal {
-    pub(crate) fn other_tags(id: VolumeId, found: VolumeTags, asked: VolumeTags) -> Self {
-        Self::OtherTags { id, found: Box::new(found), asked: Box::new(asked) }
-    }
 }
 
 /// How far a removal goes.

@@ -1,6 +1,6 @@
 //! What drivers need of folders: a lock that ends with the process, and whether a user can reach one.
 
-use crate::driver::Owner;
+use crate::volume::Owner;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io;

@@ -8,13 +8,13 @@ mod entry;
 mod folder;
 pub mod lvm;
 mod snapshot;
+mod volume;
 
 pub use ballast::{BallastError, release_in_dir, release_in_group, reserve_in_dir, reserve_in_group};
 pub use dir::{DirConfig, DirDriver, PoolError};
 pub use driver::{
-    BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, Left, Look, NewVolume, Owner, Part, Refusal,
-    Removal, Removed, Stray, StrayKind, Support, Usage, Volume, VolumeDriver, VolumeError, VolumeTags, WalPart,
-    left_of,
+    BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, Left, Look, Removal, Removed, Stray, StrayKind,
+    Support, Usage, VolumeDriver, VolumeError, left_of,
 };
 pub use lvm::{
     DeviceSeen, DiskError, FileSystemKind, Key, KeyError, KeyFolder, LoopFileError, LvmConfig, LvmDriver, LvmPoolError,
@@ -22,3 +22,4 @@ pub use lvm::{
     plan_loop_file, plan_pool,
 };
 pub use snapshot::{Forking, NewSnapshot, SNAPSHOTS_MAX, Snapshot, Snapshotted, ToFill};
+pub use volume::{NewVolume, Owner, Part, Refusal, Volume, VolumeTags, WalPart};

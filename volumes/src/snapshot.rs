@@ -1,6 +1,6 @@
 //! Snapshots: read-only copies of volumes as they were at one moment.
 
-use crate::driver::{Refusal, Volume, VolumeTags};
+use crate::volume::{Refusal, Volume, VolumeTags};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId, VolumeId, WallTime};
 use std::path::PathBuf;

@@ -1,66 +1,11 @@
 //! Control flow only: which of the situations a member is in.
 
 use crate::action::Action;
+use crate::scene::{Next, Scene, lost, may_start_anew};
 use crate::{following, leading, promising};
-use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord};
+use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
-use pgstead_types::{Epoch, Finding, MemberId, Timeline, Trouble};
-
-/// What comes next for a member, and what a person should know.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub struct Next {
-    pub action: Option<Action>,
-    pub findings: Vec<Finding>,
-}
-
-impl Next {
-    pub(crate) fn wait() -> Self {
-        Self::default()
-    }
-    pub(crate) fn act(action: Action) -> Self {
-        Self { action: Some(action), findings: Vec::new() }
-    }
-    pub(crate) fn refuse(finding: Finding) -> Self {
-        Self { action: None, findings: vec![finding] }
-    }
-}
-
-/// One member, its record and what is seen of it: the arguments of every situation.
-pub(crate) struct Scene<'a> {
-    pub cluster: &'a ClusterRecord,
-    pub member: &'a MemberRecord,
-    pub seen: &'a MemberReport,
-}
-
-impl Scene<'_> {
-    pub fn epoch(&self) -> Epoch {
-        self.cluster.epoch
-    }
-    /// A cluster of one acknowledges alone.
-    pub fn is_alone(&self) -> bool {
-        self.cluster.members.len() == 1
-    }
-    /// Its Postgres takes connections and has not answered for long.
-    pub fn hangs(&self) -> bool {
-        self.seen.troubles.iter().any(|trouble| matches!(trouble, Trouble::Hung { .. }))
-    }
-    /// Its data began as a snapshot of another cluster's standby.
-    pub fn is_seeded(&self) -> bool {
-        self.cluster.seed_of(self.member).is_some()
-    }
-    /// The same, and it was never this member's own: whatever is, has promised an epoch.
-    pub fn awaits_adoption(&self) -> bool {
-        self.is_seeded() && self.seen.promised == Epoch(0)
-    }
-    /// Whether the leader's history goes through this timeline, or is it.
-    pub fn leads_through(&self, timeline: Timeline) -> bool {
-        let Some(own) = self.cluster.config().map(|config| config.timeline) else { return false };
-        timeline == own || self.cluster.ancestry(own).iter().any(|(parent, _)| *parent == timeline)
-    }
-    pub fn finding(&self, finding: Finding) -> Finding {
-        finding.on_cluster(self.cluster.id).on_member(self.member.id).on_node(self.member.node)
-    }
-}
+use pgstead_types::{Finding, MemberId};
 
 /// The next step for `member`, from the record and from what is seen now. A settled member gets no action.
 pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) -> Next {
@@ -133,14 +78,6 @@ fn stale_order(scene: &Scene<'_>) -> Option<Next> {
     None
 }
 
-/// Whether lost data may be replaced: the record has given the member a new incarnation.
-pub(crate) fn may_start_anew(scene: &Scene<'_>) -> bool {
-    match &scene.seen.data {
-        DataSeen::Lost { incarnation } => scene.member.incarnation > incarnation.number,
-        _ => false,
-    }
-}
-
 /// A fork begins with the data of another cluster, which its first member makes its own, once. What a further member's volume was made
 /// from is first marked as unfinished, so that it is never taken for anything else.
 fn adopts(scene: &Scene<'_>) -> bool {
@@ -148,16 +85,6 @@ fn adopts(scene: &Scene<'_>) -> bool {
     let begins = cluster.begins() && cluster.forked.as_ref().is_some_and(|forked| forked.first == member.id);
     let is_new = (begins && member.incarnation == 1) || scene.awaits_adoption();
     is_new && matches!(seen.postgres, PostgresSeen::Down { .. })
-}
-
-pub(crate) fn lost(scene: &Scene<'_>) -> Next {
-    Next::refuse(scene.finding(Finding::error(
-        "data_lost",
-        format!(
-            "the data of {} was on this node and is gone; it waits until the record gives it a new incarnation",
-            scene.member.name
-        ),
-    )))
 }
 
 /// The member has left its cluster. What nobody else may have is left for a person, however long ago it was given up.

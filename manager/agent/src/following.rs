@@ -1,7 +1,8 @@
 //! The record has chosen another member: be a standby of it, made anew where this member's history has left the cluster's.
 
 use crate::action::Action;
-use crate::decide::{self, Next, Scene};
+use crate::scene;
+use crate::scene::{Next, Scene};
 use pgstead_types::record::Leadership;
 use pgstead_types::report::{ClientAccess, DataIdentity, DataSeen, PostgresSeen, StandbySeen, Unfinished, Upstream};
 use pgstead_types::{Finding, MemberId, Step, Trouble};
@@ -12,8 +13,8 @@ const REWINDS_MAX: u32 = 2;
 pub(crate) fn next(scene: &Scene<'_>, leader: MemberId) -> Next {
     match &scene.seen.data {
         DataSeen::Absent => clone(scene, leader),
-        DataSeen::Lost { .. } if decide::may_start_anew(scene) => clone(scene, leader),
-        DataSeen::Lost { .. } => decide::lost(scene),
+        DataSeen::Lost { .. } if scene::may_start_anew(scene) => clone(scene, leader),
+        DataSeen::Lost { .. } => scene::lost(scene),
         // A copy in flight looks partial until it ends; only what nobody works on is left over.
         DataSeen::Partial => match copying(scene) {
             Some(Step::Clone) => clone(scene, leader),

@@ -4,7 +4,8 @@
 //! waits for the next epoch; it is never a primary again in this one.
 
 use crate::action::Action;
-use crate::decide::{self, Next, Scene};
+use crate::scene;
+use crate::scene::{Next, Scene};
 use pgstead_types::record::{EpochConfig, EpochReason, Leadership};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, PrimarySeen, SetBy, StandbySeen};
 use pgstead_types::{Finding, Incarnation, Trouble};
@@ -27,7 +28,7 @@ pub(crate) fn next(scene: &Scene<'_>) -> Next {
         // A restore goes on where it was interrupted.
         DataSeen::Partial if scene.cluster.restoring().is_some() => return make(scene),
         DataSeen::Partial => return Next::act(Action::DiscardPartial),
-        DataSeen::Lost { .. } => return decide::lost(scene),
+        DataSeen::Lost { .. } => return scene::lost(scene),
         DataSeen::Foreign { .. } => return Next::wait(),
         DataSeen::Present(identity) if identity.incarnation != config.leader => {
             return Next::refuse(scene.finding(Finding::error(
@@ -55,7 +56,7 @@ fn make(scene: &Scene<'_>) -> Next {
     if scene.cluster.begins() {
         return Next::act(Action::InitDatabase { incarnation: scene.member.current() });
     }
-    decide::lost(scene)
+    scene::lost(scene)
 }
 
 fn promote(scene: &Scene<'_>, config: &EpochConfig, standby: &StandbySeen) -> Next {

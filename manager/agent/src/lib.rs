@@ -7,7 +7,9 @@ mod following;
 mod leading;
 pub mod lease;
 mod promising;
+mod scene;
 pub mod wal_budget;
 
 pub use action::Action;
-pub use decide::{Next, decide};
+pub use decide::decide;
+pub use scene::Next;

@@ -4,7 +4,7 @@
 //! was a primary, the WAL receiver gone if it was a standby, and only then the position is read and becomes the answer.
 
 use crate::action::Action;
-use crate::decide::{Next, Scene};
+use crate::scene::{Next, Scene};
 use pgstead_types::record::{EpochReason, LogFetch};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen};
 

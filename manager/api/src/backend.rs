@@ -1,24 +1,28 @@
 //! What the API needs of the node it runs on. The daemon implements it; the tests have a fake.
 
+mod observations;
+mod rejected;
+
 use crate::backups::BackupService;
 use async_trait::async_trait;
 use bytes::Bytes;
-use pgstead_types::backups::ArchiveSeen;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::placement::{Judged, Judgement};
-use pgstead_types::record::{ForcedLoss, NodeService, Record, Refusal};
-use pgstead_types::report::MemberReport;
+use pgstead_types::record::{ForcedLoss, NodeService, Record};
 use pgstead_types::settings::RestartWhen;
-use pgstead_types::spec::{ClusterSpec, SpecError};
-use pgstead_types::storage::{SnapshotSeen, StorageSeen};
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::storage::SnapshotSeen;
 use pgstead_types::{
     ClusterId, DeploymentId, Epoch, Finding, MemberId, NodeId, OperationId, Position, RecoveryId, Secret, SnapshotId,
     TokenId, VolumeId, WallTime,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+pub use observations::{MemberSeen, NodeSeen, Observations, RaftSeen};
+pub use rejected::Rejected;
 
 /// One node of a deployment, as the API sees it.
 #[async_trait]
@@ -132,51 +136,6 @@ pub trait Backend: Send + Sync + 'static {
     fn metrics(&self) -> String;
     /// `Err` says in one sentence why this node should not get requests now.
     fn ready(&self) -> Result<(), String>;
-}
-
-/// The Raft group, as a node sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RaftSeen {
-    pub voters: BTreeSet<NodeId>,
-    /// Why nothing can be recorded now, with whom it takes.
-    pub no_quorum: Option<String>,
-}
-
-/// What the controller holds of the nodes' reports.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Observations {
-    pub at: WallTime,
-    pub nodes: BTreeMap<NodeId, NodeSeen>,
-    pub members: BTreeMap<MemberId, MemberSeen>,
-    /// Of the controller's decisions and of the nodes themselves. Members' own are in their reports.
-    pub findings: Vec<Finding>,
-    /// Of the nodes that have looked at theirs.
-    pub storage: BTreeMap<NodeId, StorageSeen>,
-    /// From the nodes of the present leaders.
-    pub archives: Vec<ArchiveSeen>,
-}
-
-/// A node as the controller sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeSeen {
-    /// It reports, and it answers. False also while nothing was heard of it since the controller began.
-    pub reachable: bool,
-    /// Time since its last report; `None` when there was none since the controller began.
-    pub silent_ms: Option<u64>,
-    /// Why the controller cannot reach it, though it reports.
-    pub unreached: Option<String>,
-    /// Of its daemon; `None` where it does not say.
-    pub version: Option<String>,
-}
-
-/// The last report of a member.
-#[derive(Clone, Debug, PartialEq)]
-pub struct MemberSeen {
-    pub report: MemberReport,
-    /// Time since it arrived at the controller.
-    pub age_ms: u64,
-    /// Its node is, as the controller judges.
-    pub reachable: bool,
 }
 
 /// A fork as asked for.
@@ -345,38 +304,4 @@ pub struct Peer {
     pub node: NodeId,
     pub host: String,
     pub port: u16,
-}
-
-/// Why a request was not done. The texts are for the person who asked.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Rejected {
-    /// The record did not take it.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
-    #[error(transparent)]
-    BadSpec(#[from] SpecError),
-    /// Well formed, and it cannot be, for example a name, a lifetime or a signing request.
-    #[error("{why}")]
-    Invalid { why: String },
-    #[error("no {what} {id:?} in this deployment")]
-    NotFound { what: &'static str, id: String },
-    /// Cannot be done in the present state, for example too few nodes.
-    #[error("{why}")]
-    Conflict { why: String },
-    #[error("the join token is {why}; make a new one with `pgstead token create`")]
-    BadToken { why: String },
-    /// This node does not lead the Raft group (any more), and nothing was done.
-    #[error("this node does not lead the Raft group")]
-    NotController,
-    /// The Raft group has no quorum, and nothing was done.
-    #[error("{why}")]
-    NoQuorum { why: String },
-    /// Another node could not be reached, and nothing was sent.
-    #[error("node {node} cannot be reached: {why}")]
-    Unreachable { node: NodeId, why: String },
-    /// It may or may not have been done.
-    #[error("whether it was done is unknown: {why}")]
-    Unknown { why: String },
-    #[error("{why}")]
-    Internal { why: String },
 }

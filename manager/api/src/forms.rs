@@ -3,9 +3,9 @@
 
 use crate::page::LIMIT_MAX;
 use pgstead_types::backups::REPOSITORIES_MAX;
-use pgstead_types::objects::OBJECTS_MAX;
 use pgstead_types::placement::REGIONS_MAX;
 use pgstead_types::spec::MEMBERS_MAX;
+use pgstead_types::spec::OBJECTS_MAX;
 use utoipa::Number;
 use utoipa::openapi::path::{Operation, Parameter, PathItem};
 use utoipa::openapi::schema::{ArrayItems, Object, SchemaFormat};

@@ -7,6 +7,7 @@ pub mod backend;
 pub mod backups;
 pub mod client;
 
+mod app;
 mod extract;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
@@ -17,9 +18,11 @@ pub mod openapi;
 mod page;
 pub mod percent;
 pub mod problem;
+mod route_table;
 mod router;
 mod routes;
 pub mod servers;
+mod spec_change;
 pub mod view;
 mod wait;
 mod whole_body;
@@ -31,7 +34,7 @@ pub use extract::parse_duration;
 pub use page::Page;
 pub use problem::{Code, Problem};
 pub use router::router;
-pub use routes::clusters::{ForkCluster, SpecChange};
+pub use routes::clusters::ForkCluster;
 pub use routes::connection::ConnectionParams;
 pub use routes::leaders::{FailoverBody, SwitchoverBody};
 pub use routes::moves::MoveBody;
@@ -41,6 +44,7 @@ pub use routes::rollback::RollBackBody;
 pub use routes::settings::{DifferenceView, UpdateCheckView};
 pub use routes::snapshots::TakeSnapshot;
 pub use routes::tokens::NewToken;
+pub use spec_change::SpecChange;
 
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,9 @@
 //! The API's own description, OpenAPI 3.1, made from the routes. The repository holds a copy for readers and generators.
 
+use crate::app::App;
 use crate::forms;
 use crate::problem::Problem;
-use crate::router::{App, controller_routes, local_routes};
+use crate::route_table::{controller_routes, local_routes};
 use crate::routes;
 use axum::Json;
 use axum::response::{IntoResponse, Response};

@@ -3,6 +3,7 @@
 use crate::backend::Backend;
 use crate::extract::BODY_BYTES_MAX;
 use crate::problem::{Code, Problem};
+use crate::route_table::{controller_routes, local_routes};
 use crate::{forward, guard, openapi, routes, servers, whole_body};
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
@@ -13,34 +14,6 @@ use tower_http::catch_panic::CatchPanicLayer;
 use tower_http::request_id::{MakeRequestUuid, PropagateRequestIdLayer, SetRequestIdLayer};
 use tower_http::trace::{DefaultOnFailure, DefaultOnRequest, DefaultOnResponse, TraceLayer};
 use tracing::Level;
-use utoipa_axum::router::OpenApiRouter;
-
-pub(crate) type App = Arc<dyn Backend>;
-
-/// Routes that the controller answers: writes, and reads with observations in them.
-pub(crate) fn controller_routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .merge(routes::nodes::routes())
-        .merge(routes::tokens::routes())
-        .merge(routes::clusters::routes())
-        .merge(routes::members::routes())
-        .merge(routes::moves::routes())
-        .merge(routes::rollback::routes())
-        .merge(routes::objects::routes())
-        .merge(routes::placement::routes())
-        .merge(routes::volumes::routes())
-        .merge(routes::snapshots::routes())
-        .merge(routes::repositories::routes())
-        .merge(routes::backups::routes())
-}
-
-/// Routes that every node answers from its copy of the record.
-pub(crate) fn local_routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .merge(routes::connection::routes())
-        .merge(routes::operations::routes())
-        .merge(routes::events::routes())
-}
 
 /// Everything under `/v1`, and the health routes beside it.
 pub fn router(backend: Arc<dyn Backend>) -> axum::Router {

@@ -1,6 +1,6 @@
 //! Which nodes to ask: an answer names some, so that whoever knew one of them finds the others when that one is gone.
 
-use crate::router::App;
+use crate::app::App;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;

@@ -2,6 +2,7 @@
 
 mod backups;
 mod cluster;
+mod common;
 mod connection;
 mod io_limits;
 mod objects;
@@ -9,34 +10,16 @@ mod placement;
 
 pub use backups::{BackupCommands, BackupPolicyArgs, LocationArgs, RepositoryCommands, RestoreArgs, TargetArgs};
 pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, RollbackArgs, SwitchoverArgs, UpdateArgs};
+pub use common::{GlobalArgs, Output, WaitArgs};
 pub use connection::ConnectionArgs;
 pub use io_limits::IoLimitArgs;
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use pgstead_api::parse_duration;
 use pgstead_types::{OperationId, SnapshotId, VolumeId};
-use std::path::PathBuf;
 use std::time::Duration;
-
-/// Options of every command.
-#[derive(Args, Clone, Debug, Default)]
-pub struct GlobalArgs {
-    /// The file with the servers, the CA and the admin token [default: ~/.config/pgstead/profile.json]
-    #[arg(long, global = true, env = "PGSTEAD_PROFILE", value_name = "FILE", help_heading = "Global options")]
-    pub profile: Option<PathBuf>,
-    /// Tables for people, or the API's JSON for programs
-    #[arg(long, global = true, value_enum, default_value_t, value_name = "FORM", help_heading = "Global options")]
-    pub output: Output,
-}
-
-#[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Output {
-    #[default]
-    Table,
-    Json,
-}
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum Commands {
@@ -79,17 +62,6 @@ pub enum Commands {
     Events(EventsArgs),
     /// Open psql on a cluster
     Psql(PsqlArgs),
-}
-
-/// Whether and how long to wait for long work.
-#[derive(Args, Clone, Copy, Debug)]
-pub struct WaitArgs {
-    /// Begin the work and do not wait for its end
-    #[arg(long, conflicts_with = "timeout")]
-    pub no_wait: bool,
-    /// Wait at most so long, such as 30s or 1h; the work goes on after that
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "15m")]
-    pub timeout: Duration,
 }
 
 /// The part of `pgstead node` that asks the API.

@@ -1,41 +1,12 @@
 //! Control flow only. The order of a change of leader stands here, in one `match`:
 //! record the epoch, fence by promises, promote, confirm, publish.
 
-use crate::observed::{Memory, Observed, Policy};
-use crate::{deletion, election, members, promotion, record_behind, schedule, steady, trash};
-use pgstead_types::record::{ClusterChange, ClusterRecord, Leadership, Lifecycle};
-use pgstead_types::{Finding, OperationId, Tick};
-
-/// What to do about one cluster: at most one change of its record, decided on exactly that revision of it.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub struct Plan {
-    pub change: Option<ClusterChange>,
-    /// An operation of this cluster that has reached its end.
-    pub ended: Option<(OperationId, Option<String>)>,
-    pub findings: Vec<Finding>,
-    /// Decide again at this time even if nothing changes before.
-    pub wake_at: Option<Tick>,
-}
-
-impl Plan {
-    pub(crate) fn change(change: ClusterChange) -> Self {
-        Self { change: Some(change), ..Self::default() }
-    }
-    pub(crate) fn wait(finding: Finding) -> Self {
-        Self { findings: vec![finding], ..Self::default() }
-    }
-    pub(crate) fn until(mut self, at: Tick) -> Self {
-        self.wake_at = Some(self.wake_at.map_or(at, |held| held.min(at)));
-        self
-    }
-    pub(crate) fn with(mut self, finding: Finding) -> Self {
-        self.findings.push(finding);
-        self
-    }
-    pub(crate) fn settled(&self) -> bool {
-        self.change.is_none() && self.ended.is_none()
-    }
-}
+use crate::memory::Memory;
+use crate::observed::Observed;
+use crate::plan::Plan;
+use crate::situations::{deletion, election, members, promotion, record_behind, schedule, steady, trash};
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 
 /// Decides once about one cluster. Deciding again on the same input gives the same plan; on a settled world the plan has
 /// no change.

@@ -1,112 +1,12 @@
-//! What the controller knows of the nodes, how old it may be, and the little that it remembers between decisions.
+//! What the controller knows of the nodes, and how old that knowledge may be.
 
-use crate::cascade::{CascadeMemory, Place};
-use crate::health::Rebuilds;
-use pgstead_types::lease::{LeaseTimes, SILENCE_MS_DEFAULT};
+use crate::timeouts::Policy;
+use pgstead_types::lease::LeaseTimes;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{MemberReport, NodeReport, StandbySeen, Upstream};
-use pgstead_types::{Epoch, Lsn, MemberId, NodeId, OperationId, Tick, WallTime};
+use pgstead_types::{MemberId, NodeId, Tick, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// Times by which the controller judges. The defaults are for nodes within one region.
-#[derive(Clone, Copy, Debug)]
-pub struct Policy {
-    /// Silence of a node for so long makes it suspect. Never below 1 s: a busy host is silent for parts of that. About as
-    /// long as a receiver waits before it ends, which is what a witness goes by.
-    pub suspicion: Duration,
-    /// A WAL receiver that has heard nothing for so long says that its sender is silent. On an idle leader it asks for a
-    /// sign of life after 0.8 s, and the report of that may be half a second old: anything near 1.4 s would make a
-    /// restart of the leader's daemon look like its death. A receiver ends by itself after 1.6 s, so more costs nothing.
-    pub witness_silence: Duration,
-    /// A closed connection must stay closed for so long: a report on its way may still arrive.
-    pub disconnect_grace: Duration,
-    /// How long a new controller waits for a node's first report before it treats the node as disconnected.
-    pub first_report: Duration,
-    /// Once enough have promised, others of the set get so long to promise as well, so that the new set is larger.
-    pub promise_patience: Duration,
-    /// A switchover's target gets so long to promise before another may be chosen.
-    pub preferred_patience: Duration,
-    /// Where only a log that was abandoned could lead an asynchronous cluster, the others get so long to come back.
-    pub astray_patience: Duration,
-    /// A leader that none of its standbys can reach is left for so long before another is elected.
-    pub cut_patience: Duration,
-    /// A chosen leader gets so long to be promoted.
-    pub promotion_deadline: Duration,
-    /// Parts of a switchover: the checkpoint, and then the clean stop with the target catching up.
-    pub checkpoint_deadline: Duration,
-    pub drain_deadline: Duration,
-    /// A new leader that was asked for gets so long to let clients in before the switchover is called over.
-    pub open_patience: Duration,
-    /// One standby's restart.
-    pub restart_deadline: Duration,
-    /// One that fetches log from another promiser is waited for so long. Nobody leads meanwhile; what is fetched is what a
-    /// standby lagged by.
-    pub fetch_deadline: Duration,
-    /// One that did not get it is told again after this, where nobody else can be elected.
-    pub fetch_again: Duration,
-    /// A leader whose Postgres accepts connections and answers nothing is left for so long, though its standbys hear its
-    /// senders: those go on beside backends that hang.
-    pub hung_patience: Duration,
-    /// A member that was made anew and is no better is made anew again after this, then after twice as long, and so on.
-    pub rebuild_pause: Duration,
-    /// So many leaders lost within `lost_window` slow the next change down, where the leader still runs.
-    pub lost_max: usize,
-    pub lost_window: Duration,
-    /// By how much, at most.
-    pub brake: Duration,
-    /// How long nodes may run primaries without hearing from a controller.
-    pub lease: LeaseTimes,
-    /// A standby that has not streamed for so long leaves the sync set while enough others stream. Shorter than a
-    /// restart would only make it leave and come back.
-    pub shrink_after: Duration,
-    /// Where commits may go on with fewer standbys, they wait for so long before. Longer than `cut_patience`, so that a
-    /// leader that its standbys cannot reach is replaced first.
-    pub degrade_after: Duration,
-    /// Commits that have waited for so long are an error that people are told of. Longer than any of the above, which may end it.
-    pub commits_patience: Duration,
-    /// A standby is fed by another one when nothing has changed for so long.
-    pub cascade_after: Duration,
-    /// A standby that feeds others, or is fed, may be without a stream for so long before that is taken back. On a host that is
-    /// loaded, letting go of one upstream and following another takes a second or two.
-    pub cascade_patience: Duration,
-    /// After that whichever of them had no stream is not tried again for so long, the next time for twice as long, and so on.
-    pub cascade_pause: Duration,
-}
-
-impl Default for Policy {
-    fn default() -> Self {
-        Self {
-            suspicion: Duration::from_millis(SILENCE_MS_DEFAULT),
-            witness_silence: Duration::from_millis(2500),
-            disconnect_grace: Duration::from_millis(30),
-            first_report: Duration::from_millis(400),
-            promise_patience: Duration::from_millis(100),
-            preferred_patience: Duration::from_secs(2),
-            astray_patience: Duration::from_secs(60),
-            cut_patience: Duration::from_secs(5),
-            promotion_deadline: Duration::from_secs(30),
-            checkpoint_deadline: Duration::from_secs(120),
-            drain_deadline: Duration::from_secs(10),
-            open_patience: Duration::from_secs(10),
-            restart_deadline: Duration::from_secs(120),
-            fetch_deadline: Duration::from_secs(60),
-            fetch_again: Duration::from_secs(120),
-            hung_patience: Duration::from_secs(10),
-            rebuild_pause: Duration::from_secs(60),
-            lost_max: 4,
-            lost_window: Duration::from_secs(600),
-            brake: Duration::from_secs(30),
-            lease: LeaseTimes::default(),
-            shrink_after: Duration::from_secs(30),
-            degrade_after: Duration::from_secs(8),
-            commits_patience: Duration::from_secs(10),
-            cascade_after: Duration::from_secs(10),
-            cascade_patience: Duration::from_secs(5),
-            cascade_pause: Duration::from_secs(60),
-        }
-    }
-}
 
 /// All that this controller has heard. A node that is absent was never heard: neither healthy nor dead.
 #[derive(Clone, Debug, Default)]
@@ -330,60 +230,11 @@ pub(crate) fn hears(standby: &StandbySeen, upstream: Upstream, age: Duration, po
     policy.witness_silence.checked_sub(silent).filter(|left| !left.is_zero())
 }
 
-/// What the controller keeps between two decisions about a cluster: since when something has been so. Losing it (a new
-/// controller) only makes it wait anew.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Memory {
-    /// The cluster's revision at which the present phase was first seen, and when.
-    pub(crate) phase: Option<(u64, Tick)>,
-    /// Since when enough promises are there.
-    pub(crate) electable: Option<Tick>,
-    /// Since when the leader runs with too few standbys that hear it.
-    pub(crate) cut: Option<Tick>,
-    /// Since when the leader's Postgres answers nobody while its standbys hear it.
-    pub(crate) hung: Option<Tick>,
-    /// Leaders that were lost lately, with the epoch that each led, oldest first.
-    pub(crate) lost: Vec<(Epoch, MemberId, Tick)>,
-    /// Epochs whose promotion failed, since the last one that was confirmed, and when.
-    pub(crate) failed: BTreeMap<Epoch, Tick>,
-    pub(crate) rebuilds: BTreeMap<MemberId, Rebuilds>,
-    /// In an open epoch: when the old leader's lease is over, by what was granted before the epoch was seen open.
-    pub(crate) lease_until: Option<Tick>,
-    /// How far the asynchronous leader of that epoch had flushed, by its last report.
-    pub(crate) flushed: Option<(Epoch, Lsn)>,
-    /// Members, while they are well.
-    pub(crate) well: BTreeMap<MemberId, crate::members::SeenWell>,
-    /// While there are more members than asked for: since when one that was to stay is away or not well.
-    pub(crate) missed: BTreeMap<MemberId, Tick>,
-    /// Of the present leader's sync set.
-    pub(crate) set: crate::sync_set::SetMemory,
-    pub(crate) cascade: CascadeMemory,
-    /// In a restart: a standby was started once more.
-    pub(crate) started_again: Option<crate::slots::StartedAgain>,
-    /// Since which revision a cluster that is being deleted is known to be: what nodes say by an older one may be of a time before
-    /// its volumes were made.
-    pub(crate) deleting: Option<u64>,
-    /// While commits wait for standbys.
-    pub(crate) commits: Option<crate::commits::Stands>,
-    /// Since when this controller has seen the cluster deleted, by the operation that is to remove it.
-    pub(crate) deleted: Option<(OperationId, Tick)>,
-}
-
-impl Memory {
-    /// When the record of this cluster last changed, as far as this controller has seen.
-    pub(crate) fn phase_began(&mut self, cluster: &ClusterRecord, now: Tick) -> Tick {
-        match self.phase {
-            Some((revision, at)) if revision == cluster.revision => at,
-            _ => {
-                self.phase = Some((cluster.revision, now));
-                self.electable = None;
-                self.cut = None;
-                self.hung = None;
-                self.lease_until = None;
-                now
-            }
-        }
-    }
+/// Where a node is.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Place {
+    pub region: String,
+    pub zone: String,
 }
 
 #[cfg(test)]

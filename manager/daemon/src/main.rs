@@ -1,56 +1,30 @@
 //! The `pgstead` binary: the daemon of a node, its guard and gateway, and the operator's commands.
 
-mod address;
 mod backend;
-mod backup_requests;
-mod backup_tools;
 mod backups;
-mod certificates;
-mod command;
-mod config;
 mod controller;
-mod files;
-mod forking;
-mod founding;
-mod gateway_process;
-mod granting;
-mod instances;
-mod internal;
+mod error_chain;
+mod gateway;
+mod host;
 mod io_limits;
-mod joining;
-mod leader_changes;
 mod lease;
-mod make_pool;
 mod member;
-mod membership;
-mod metrics;
-mod moving;
+mod network;
 mod node;
-mod objects;
-mod peers;
-mod pki;
-mod placing;
-mod presence;
-mod raft_transport;
-mod recover;
+mod operator;
+mod programs;
 #[cfg(test)]
 mod released;
-mod report;
-mod rollback;
-mod rotate_key;
-mod round_trips;
-mod routes;
-mod server;
-mod settings_change;
-mod settings_check;
-mod software;
+mod reporting;
+mod stop;
 mod storage;
-mod succession;
-mod tls;
 
 use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
+use host::{command, config};
+use network::{greeting, tls};
 use pgstead_types::Secret;
+use programs::{backup, founding, make_pool, recover};
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -114,9 +88,9 @@ enum BackupCommand {
     #[command(flatten)]
     Operator(pgstead_cli::BackupCommands),
     /// Write a backup and its WAL into a folder that plain Postgres starts from. It needs no deployment
-    Fetch(backup_tools::fetch::FetchArgs),
+    Fetch(backup::fetch::FetchArgs),
     /// Apply retention to an append-only repository, with an access key that can delete. It needs no deployment
-    Expire(backup_tools::expire::ExpireArgs),
+    Expire(backup::expire::ExpireArgs),
 }
 
 #[derive(Args)]
@@ -161,8 +135,8 @@ fn main() -> ExitCode {
         Top::Operator(command) => return pgstead_cli::run(&command, &cli.global),
         Top::Node(NodeCommand::Operator(command)) => return pgstead_cli::run_node(&command, &cli.global),
         Top::Backup(BackupCommand::Operator(command)) => return pgstead_cli::run_backup(&command, &cli.global),
-        Top::Backup(BackupCommand::Fetch(args)) => backup_tools::fetch::run(&args),
-        Top::Backup(BackupCommand::Expire(args)) => backup_tools::expire::run(&args),
+        Top::Backup(BackupCommand::Fetch(args)) => backup::fetch::run(&args),
+        Top::Backup(BackupCommand::Expire(args)) => backup::expire::run(&args),
         Top::Init(args) => init(&args),
         Top::Pool(command) => make_pool::run(command),
         Top::Node(NodeCommand::Run(args)) => run_node(&args),
@@ -208,7 +182,7 @@ fn gateway(args: GatewayArgs) -> ExitCode {
 fn init(args: &ConfigArgs) -> anyhow::Result<()> {
     let config = config::NodeConfig::load(&args.config)?;
     let profile = founding::init(&config)?;
-    if let Some(why) = address::only_here(&config.host, &address::resolve_here(&config.host), false) {
+    if let Some(why) = greeting::only_here(&config.host, &greeting::resolve_here(&config.host), false) {
         eprintln!("Warning: no other host can join: {why}. Do that before the first start");
     }
     println!("This host is the first node of a new deployment.");

@@ -1,34 +1,37 @@
 //! `pgstead node run`: puts the rooms together. The order of starting is that of need: folders, record, port, controller,
 //! members, gateway.
 
-use crate::address::Address;
-use crate::backend::NodeBackend;
-use crate::backup_requests::drills::Drills;
 use crate::backups::calls::Nodes;
 use crate::backups::{self, Backups};
-use crate::config::{NodeConfig, Pool, PoolConfig, user_named};
 use crate::controller;
-use crate::files::{self, FolderLock, Layout};
-use crate::forking::Forks;
-use crate::founding::{self, Founding, NodeIdentity};
-use crate::gateway_process::{GatewayFeed, GatewayHealth};
-use crate::instances::Instances;
-use crate::internal::Internal;
+use crate::controller::succession::Ended;
+use crate::controller::{certificates, membership, succession};
+use crate::gateway::process::{GatewayFeed, GatewayHealth};
+use crate::host::config::{NodeConfig, Pool, PoolConfig, user_named};
+use crate::host::files::{FolderLock, Layout};
+use crate::host::identity::{Founding, NodeIdentity};
+use crate::host::{command, files, identity};
 use crate::io_limits::Groups;
 use crate::lease::{Asks, Leases};
+use crate::member::instances::Instances;
+use crate::member::settings_check::SettingsCheck;
 use crate::member::{NodeContext, supervise};
-use crate::moving::Draining;
-use crate::peers::Peers;
-use crate::presence::Presence;
-use crate::raft_transport::RaftTransport;
-use crate::report::{Reporter, Reports};
-use crate::rollback::Places;
-use crate::settings_check::SettingsCheck;
-use crate::software::Software;
+use crate::network::address::Address;
+use crate::network::internal_routes::Internal;
+use crate::network::peers::Peers;
+use crate::network::presence::Presence;
+use crate::network::raft_transport::RaftTransport;
+use crate::network::tls::Shown;
+use crate::network::{internal_routes, pki, server, tls};
+use crate::operator::context::NodeBackend;
+use crate::operator::memory::drains::Draining;
+use crate::operator::memory::drills::Drills;
+use crate::operator::memory::forks::Forks;
+use crate::operator::memory::rollbacks::Places;
+use crate::reporting::members::Reports;
+use crate::reporting::report::Reporter;
+use crate::reporting::software::Software;
 use crate::storage::{LateDriver, Pools, Storage};
-use crate::succession::Ended;
-use crate::tls::Shown;
-use crate::{certificates, command, internal, membership, pki, server, succession, tls};
 use anyhow::{Context, bail};
 use backon::{ExponentialBuilder, Retryable};
 use pgstead_consensus::{
@@ -139,7 +142,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         presence: presence.clone(),
         settings: settings.clone(),
     };
-    let router = pgstead_api::router(Arc::new(backend.clone())).merge(internal::router(Internal {
+    let router = pgstead_api::router(Arc::new(backend.clone())).merge(internal_routes::router(Internal {
         consensus: consensus.clone(),
         controller: controller.clone(),
         instances: instances.clone(),
@@ -378,7 +381,7 @@ async fn found(
     // Done already when an earlier start was cut short after it.
     let _ = consensus.initialize(address).await;
     let at = WallTime::now();
-    let node = founding::describe(config, identity.node, at)?;
+    let node = identity::describe(config, identity.node, at)?;
     let command = Command::Found { at, deployment: founding.deployment, node };
     // It is being elected, which takes a moment.
     let patience =

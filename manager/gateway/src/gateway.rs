@@ -4,50 +4,17 @@ use crate::admission::Admission;
 use crate::cancel::CancelKeys;
 use crate::options::GatewayOptions;
 use crate::routes_feed::RoutesFeed;
+use crate::shared::{Shared, Stopping};
 use crate::shared_snapshots::SharedSnapshots;
 use crate::state_dir::{StateDir, StateDirError};
-use crate::table::{Cluster, RouteTable};
-use pgstead_types::ClusterId;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 
 /// After the last order to stop: for saying goodbye to clients and members.
 const LAST_WORDS: Duration = Duration::from_secs(2);
-
-/// How urgently sessions should end.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stopping {
-    No,
-    WhenIdle,
-    Now,
-}
-
-pub struct Shared {
-    pub options: GatewayOptions,
-    pub routes: watch::Sender<Arc<RouteTable>>,
-    pub stopping: watch::Sender<Stopping>,
-    pub cancels: CancelKeys,
-    pub snapshots: SharedSnapshots,
-    pub admission: Admission,
-    /// Connections whose wish is not known yet.
-    pub startups: Arc<Semaphore>,
-    /// Sessions hold `Shared`, so the receiver sees when the last one is gone.
-    _alive: mpsc::Sender<()>,
-    turn: AtomicUsize,
-}
-
-impl Shared {
-    pub fn cluster(&self, id: ClusterId) -> Option<Arc<Cluster>> {
-        self.routes.borrow().clusters.get(&id).cloned()
-    }
-    /// For round-robin.
-    pub fn next_turn(&self) -> usize {
-        self.turn.fetch_add(1, Ordering::Relaxed)
-    }
-}
 
 /// A running gateway. Dropped without `shutdown`, it stops following and accepting; its sessions go on.
 pub struct Gateway {

@@ -18,6 +18,7 @@ mod relay;
 mod routes_feed;
 mod search;
 mod session;
+mod shared;
 mod shared_snapshots;
 mod sockets;
 mod startup;

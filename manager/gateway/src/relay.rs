@@ -4,7 +4,7 @@
 use crate::cancel::KeySwap;
 use crate::commit_watch::{CommitWatch, Withheld};
 use crate::frames::{ClientFrames, ServerFrames, Stop};
-use crate::gateway::Stopping;
+use crate::shared::Stopping;
 use crate::shared_snapshots::ExportScan;
 use crate::window::Window;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Follows the daemon: whole `Routes`, one JSON object per line, at every change. Without the daemon the last ones
 //! stay in force. Says back what was applied and which addresses cannot be listened on.
 
-use crate::gateway::{Shared, Stopping};
 use crate::listener::{Listeners, Listening};
+use crate::shared::{Shared, Stopping};
 use crate::state_dir::StateDir;
 use pgstead_types::routes::Routes;
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! Finds the member that serves a new connection, and holds the connection until there is one.
 
-use crate::gateway::Shared;
 use crate::member::{self, Greeted};
+use crate::shared::Shared;
 use crate::shared_snapshots::Reader;
 use crate::startup::Startup;
 use crate::table::{Access, Cluster, Target};

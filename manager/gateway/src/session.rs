@@ -3,10 +3,10 @@
 use crate::cancel::{KeyLease, KeySwap};
 use crate::client::{self, Arrived, Refused};
 use crate::commit_watch::CommitWatch;
-use crate::gateway::{Shared, Stopping};
 use crate::member::Greeted;
 use crate::relay::{self, Ended, Relay};
 use crate::search::{self, NoMember};
+use crate::shared::{Shared, Stopping};
 use crate::shared_snapshots::{ExportScan, Reader};
 use crate::sockets;
 use crate::startup::Startup;

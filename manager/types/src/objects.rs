@@ -2,12 +2,11 @@
 //! what is missing; what a spec does not name is left alone.
 
 use crate::secret::Secret;
+use crate::spec::OBJECTS_MAX;
 use crate::spec::SpecError;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Of each kind in a spec.
-pub const OBJECTS_MAX: usize = 200;
 /// Names of Postgres are cut after so many bytes.
 const NAME_BYTES_MAX: usize = 63;
 

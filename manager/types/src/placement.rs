@@ -5,7 +5,6 @@ mod judged;
 pub use judged::{Against, Judged, Judgement, Load, Terms};
 
 use crate::quoted;
-use crate::spec::{ClusterSpec, SpecError, check_name};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
@@ -98,25 +97,10 @@ impl<'de> Deserialize<'de> for PlacementWeights {
     }
 }
 
-impl ClusterSpec {
-    pub(crate) fn check_placement(&self) -> Result<(), SpecError> {
-        if self.regions.len() > REGIONS_MAX {
-            return Err(SpecError::TooManyRegions { asked: self.regions.len() });
-        }
-        self.regions.iter().try_for_each(|region| check_name("region", region))?;
-        self.storage_class.iter().try_for_each(|class| check_name("storage class", class))?;
-        match self.zones_min {
-            Some(asked) if asked == 0 || asked > self.members => {
-                Err(SpecError::BadZonesMin { asked, members: self.members })
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::spec::{ClusterSpec, SpecError};
 
     #[test]
     fn weights_are_read_as_they_are_written() {

@@ -1,10 +1,16 @@
 //! What a person asks for. Every field is checked here, before anything is recorded, with one sentence per mistake.
 
+mod choices;
+mod error;
+mod limits;
+mod names;
+mod owned_settings;
+
 use crate::backups::{BackupSchedule, DrillSchedule, REPOSITORIES_MAX, RecoveryWindow};
 use crate::growth::VolumeGrowth;
-use crate::io_limits::{BadIoLimit, IoLimits};
+use crate::io_limits::IoLimits;
 use crate::memory::MemorySize;
-use crate::objects::{Databases, OBJECTS_MAX, Roles, check_objects};
+use crate::objects::{Databases, Roles, check_objects};
 use crate::placement::{PlacementWeights, REGIONS_MAX};
 use crate::position::Bytes;
 use crate::replacement::ReplaceAfter;
@@ -13,114 +19,22 @@ use crate::settings::{CONNECTIONS_DEFAULT, Settings};
 use crate::size::VolumeSize;
 use crate::slots::WalBudget;
 use crate::window::{BadWindow, Window};
+use names::check_identifier;
+use owned_settings::{FEEDBACK, check_setting};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+
+pub use choices::{Cascade, Durability, OnLeaderCrash};
+pub use error::SpecError;
+pub use limits::{MEMBERS_MAX, OBJECTS_MAX};
+pub use names::check_name;
 
 /// The role that consumers of logical slots log in as. No user can make one of that name: Postgres' own checks and
 /// [`check_identifier`] keep `pg` for others.
 pub const CONSUMER_ROLE: &str = "pgstead_consumer";
 
-/// More members than this make elections slower and nothing safer.
-pub const MEMBERS_MAX: u8 = 7;
-
 /// Postgres' own.
 const MAX_WAL_SIZE: Bytes = Bytes(1 << 30);
-
-/// A spec that cannot be. The text is for the person who wrote it.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SpecError {
-    #[error(
-        "{what} {text:?} is not a valid name; expected 1 to 40 characters: lower-case letters, digits and hyphens, \
-         beginning with a letter and not ending with a hyphen"
-    )]
-    BadName { what: &'static str, text: String },
-    #[error("a cluster of {asked} members cannot be; expected 1 to {MEMBERS_MAX}")]
-    BadMembers { asked: u8 },
-    #[error(
-        "sync_replicas = {asked} is more than the {standbys} standbys that {members} members leave; expected at most \
-         {standbys}: ask for more members or fewer sync_replicas"
-    )]
-    TooManySyncReplicas { asked: u8, standbys: u8, members: u8 },
-    #[error(
-        "sync_replicas = 0 with {members} members and durability = {durability} contradict each other: a commit would be \
-         acknowledged on one disk alone; expected at least 1"
-    )]
-    NoSyncReplicas { members: u8, durability: Durability },
-    #[error(
-        "durability = asynchronous needs no standby, and sync_replicas = {asked} asks for some; leave one of them out"
-    )]
-    AsynchronousWithReplicas { asked: u8 },
-    #[error("the setting {name} belongs to pgstead ({why}); remove it from settings")]
-    OwnedSetting { name: String, why: &'static str },
-    #[error(
-        "{name:?} is not the name of a Postgres setting; expected letters, digits, underscores and one dot at most"
-    )]
-    BadSetting { name: String },
-    #[error("the value of the setting {name} has a line break or a NUL in it; expected one line")]
-    BadSettingValue { name: String },
-    #[error(
-        "database and owner must be Postgres identifiers of lower-case letters, digits and underscores that begin with \
-         a letter, up to 63 characters, and not begin with pg; {text:?} is not"
-    )]
-    BadIdentifier { text: String },
-    #[error(
-        "slot_wal_budget = {budget} and the setting max_slot_wal_keep_size both say how much log a slot may keep; leave one out"
-    )]
-    TwoWalBudgets { budget: WalBudget },
-    #[error("volume_limit = {limit} is below volume_size = {size}; expected a limit that is not")]
-    LimitBelowSize { size: VolumeSize, limit: VolumeSize },
-    #[error(
-        "wal_volume_size = {size} is too small for all the log that the spec lets stay; expected at least {needed}: twice max_wal_size, \
-         wal_keep_size, and what slot_wal_budget names"
-    )]
-    WalVolumeTooSmall { size: VolumeSize, needed: Bytes },
-    #[error("{what} {text:?} cannot be: {why}; expected another name")]
-    BadObject { what: &'static str, text: String, why: &'static str },
-    #[error("{asked} {what} are too many; expected at most {OBJECTS_MAX}, and the others made by SQL")]
-    TooManyObjects { what: &'static str, asked: usize },
-    #[error("{asked} regions are too many; expected at most {REGIONS_MAX}")]
-    TooManyRegions { asked: usize },
-    #[error(
-        "zones_min = {asked} cannot be with {members} members; expected 1 to {members}: ask for more members or fewer zones"
-    )]
-    BadZonesMin { asked: u8, members: u8 },
-    #[error("{key}: {why}")]
-    OutOfBounds { key: &'static str, why: String },
-    #[error(transparent)]
-    BadWindow(#[from] BadWindow),
-    #[error(transparent)]
-    BadIoLimit(#[from] BadIoLimit),
-}
-
-/// What happens to commits when too few standbys are there to have them on disk.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Durability {
-    /// They wait. Nothing acknowledged is ever lost while one of the `k + 1` copies is left.
-    #[default]
-    Strict,
-    /// They wait as long as a standby could be back in a moment, and are then acknowledged with fewer, visibly.
-    Available,
-    /// They never wait for a standby.
-    Asynchronous,
-}
-
-impl Durability {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Durability::Strict => "strict",
-            Durability::Available => "available",
-            Durability::Asynchronous => "asynchronous",
-        }
-    }
-}
-
-impl fmt::Display for Durability {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
 
 /// A cluster as asked for. Unknown keys are refused.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -224,54 +138,6 @@ pub struct ClusterSpec {
     /// Databases that are to be there, with their extensions. Others are left alone.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub databases: Databases,
-}
-
-/// Another member leads at once, or the same one after a restart.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum OnLeaderCrash {
-    /// Fastest: a standby is there already.
-    #[default]
-    Failover,
-    /// The crashed leader is preferred where it is back within two seconds, twice in ten minutes at most. For clusters whose
-    /// leader has a place that others do not have.
-    Restart,
-}
-
-impl OnLeaderCrash {
-    fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-/// Who feeds standbys that are far from the leader.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Cascade {
-    /// The leader feeds every standby.
-    #[default]
-    None,
-    /// Outside the leader's zone one standby of a zone streams from the leader, and feeds those of its zone without which the
-    /// sync set has at least one standby more than a commit needs.
-    Zone,
-}
-
-impl Cascade {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Cascade::None => "none",
-            Cascade::Zone => "zone",
-        }
-    }
-    fn is_none(&self) -> bool {
-        *self == Cascade::None
-    }
-}
-
-impl fmt::Display for Cascade {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
 }
 
 fn is_not(asked: &bool) -> bool {
@@ -459,107 +325,20 @@ impl ClusterSpec {
     }
 }
 
-/// A label: short, lower case, safe in a path, a URL and a DNS name.
-pub fn check_name(what: &'static str, text: &str) -> Result<(), SpecError> {
-    let letters = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    let good = (1..=40).contains(&text.len())
-        && text.starts_with(|c: char| c.is_ascii_lowercase())
-        && !text.ends_with('-')
-        && text.chars().all(letters);
-    if good { Ok(()) } else { Err(SpecError::BadName { what, text: text.chars().take(80).collect() }) }
-}
-
-fn check_identifier(text: &str) -> Result<(), SpecError> {
-    let good = (1..=63).contains(&text.len())
-        && text.starts_with(|c: char| c.is_ascii_lowercase())
-        && text.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
-        && !text.starts_with("pg")
-        && !["postgres", "template0", "template1", "public", "user", "all", "replication"].contains(&text);
-    if good { Ok(()) } else { Err(SpecError::BadIdentifier { text: text.chars().take(80).collect() }) }
-}
-
-/// Ours where there is logical replication. Else it is for people who read from standbys.
-const FEEDBACK: &str = "hot_standby_feedback";
-
-/// Settings that pgstead derives itself, or whose change would lose acknowledged commits, each with why.
-const OWNED: &[(&str, &str)] = &[
-    ("fsync", "without it a crash loses acknowledged commits"),
-    ("full_page_writes", "without it a crash corrupts pages"),
-    ("synchronous_standby_names", "it follows the recorded sync set"),
-    ("synchronous_commit", "it decides what acknowledged means; set it per session or role if you must"),
-    ("primary_conninfo", "it follows the recorded leader"),
-    ("primary_slot_name", "it follows the recorded leader"),
-    ("restore_command", "a streaming member has none: it would delay a promotion"),
-    ("archive_mode", "pgstead sends WAL to the repositories of the spec"),
-    ("archive_command", "pgstead sends WAL to the repositories of the spec"),
-    ("archive_library", "pgstead sends WAL to the repositories of the spec"),
-    ("recovery_target_timeline", "members follow the recorded history"),
-    ("recovery_target", "members follow the recorded history"),
-    ("recovery_target_lsn", "members follow the recorded history"),
-    ("recovery_target_name", "members follow the recorded history"),
-    ("recovery_target_time", "members follow the recorded history"),
-    ("recovery_target_xid", "members follow the recorded history"),
-    ("recovery_target_action", "members follow the recorded history"),
-    ("restart_after_crash", "a crash must end the postmaster, so that unacknowledged commits stay hidden"),
-    ("hot_standby", "members are observed through it"),
-    ("wal_level", "logical_replication of the spec says it"),
-    ("wal_log_hints", "rewinding needs it"),
-    ("max_wal_senders", "replication needs them"),
-    ("wal_retrieve_retry_interval", "a long one delays promotions"),
-    ("wal_receiver_timeout", "detection rests on it"),
-    ("wal_sender_timeout", "detection rests on it"),
-    ("wal_receiver_status_interval", "detection rests on it"),
-    ("cluster_name", "it names the member's incarnation"),
-    ("data_directory", "it is the member's volume"),
-    ("hba_file", "access follows the recorded state"),
-    ("ident_file", "access follows the recorded state"),
-    ("config_file", "it is written by pgstead"),
-    ("include", "it could change any of the others"),
-    ("include_dir", "it could change any of the others"),
-    ("include_if_exists", "it could change any of the others"),
-    ("external_pid_file", "it is the guard's business"),
-    ("listen_addresses", "it is the node's address"),
-    ("port", "it is recorded per cluster"),
-    ("unix_socket_directories", "it is the node's"),
-    ("unix_socket_permissions", "it is the node's"),
-    ("unix_socket_group", "it is the node's"),
-    ("ssl", "connections are always encrypted"),
-    ("ssl_ca_file", "it is the cluster's"),
-    ("ssl_cert_file", "it is the cluster's"),
-    ("ssl_key_file", "it is the cluster's"),
-    ("password_encryption", "logins use SCRAM"),
-    ("logging_collector", "the guard keeps the log"),
-    ("log_destination", "the guard keeps the log"),
-    ("max_replication_slots", "replication needs them"),
-    ("sync_replication_slots", "it follows logical_replication"),
-    ("synchronized_standby_slots", "it follows the recorded sync set"),
-    ("data_sync_retry", "after a failed sync, trying again would acknowledge what is lost"),
-    ("zero_damaged_pages", "it hides corruption"),
-    ("ignore_invalid_pages", "it hides corruption"),
-    ("ignore_checksum_failure", "it hides corruption"),
-    ("allow_alter_system", "settings are recorded, not edited"),
-];
-
-fn check_setting(name: &str, value: &str) -> Result<(), SpecError> {
-    let good = (1..=63).contains(&name.len())
-        && name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '.')
-        && name.matches('.').count() <= 1;
-    if !good {
-        return Err(SpecError::BadSetting { name: name.chars().take(80).collect() });
+impl ClusterSpec {
+    pub(crate) fn check_placement(&self) -> Result<(), SpecError> {
+        if self.regions.len() > REGIONS_MAX {
+            return Err(SpecError::TooManyRegions { asked: self.regions.len() });
+        }
+        self.regions.iter().try_for_each(|region| check_name("region", region))?;
+        self.storage_class.iter().try_for_each(|class| check_name("storage class", class))?;
+        match self.zones_min {
+            Some(asked) if asked == 0 || asked > self.members => {
+                Err(SpecError::BadZonesMin { asked, members: self.members })
+            }
+            _ => Ok(()),
+        }
     }
-    // Postgres ignores the case of setting names.
-    let lower = name.to_ascii_lowercase();
-    if lower.starts_with("pgstead.") {
-        return Err(SpecError::OwnedSetting { name: lower, why: "pgstead talks to its own Postgres by it" });
-    }
-    if let Some((_, why)) = OWNED.iter().find(|(owned, _)| *owned == lower) {
-        return Err(SpecError::OwnedSetting { name: lower, why });
-    }
-    if value.contains(['\n', '\r', '\0']) {
-        return Err(SpecError::BadSettingValue { name: lower });
-    }
-    Ok(())
 }
 
 #[cfg(test)]

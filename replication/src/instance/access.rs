@@ -1,8 +1,8 @@
 //! What a running leader is told: who may connect, who replicates, what a commit waits for.
 
 use super::applied::{Admitted, Shape, SyncNames};
-use super::checkpoints::Purpose;
 use super::clients::Senders;
+use super::memory::Purpose;
 use super::sql::Sql;
 use super::{Instance, InstanceError};
 use pgstead_types::record::SyncSet;

@@ -1,39 +1,15 @@
 //! Checkpoints that somebody waits for, written beside everything else: on a large Postgres one takes minutes, and its node
 //! has to look at it meanwhile.
 
-use super::probe::timeline_of_file;
+use super::memory::{Checkpoints, Purpose};
 use super::sql::Sql;
+use super::timelines::timeline_of_file;
 use super::{Instance, InstanceConfig, InstanceError};
 use pgstead_types::{OperationId, Timeline};
 use std::time::Duration;
-use tokio::task::JoinHandle;
 
 /// The caller's patience is the only bound that makes sense beyond this.
 const TIME_MAX: Duration = Duration::from_secs(600);
-
-/// What they are for. Those for something else are not waited for any more.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Purpose {
-    /// For the checkpointer to have read this generation of the configuration.
-    Generation(u64),
-    Switchover(OperationId),
-    /// The first one of a timeline, after a promotion.
-    Promotion,
-    /// Whoever asks waits.
-    Asked,
-}
-
-/// Under way, until somebody has heard how they ended. The task ends with the handle.
-pub(super) struct Checkpoints {
-    purpose: Purpose,
-    task: JoinHandle<Result<(), InstanceError>>,
-}
-
-impl Drop for Checkpoints {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
 
 impl Instance {
     /// So many checkpoints, one after the other, begun by the first call for this purpose. Whether they are written: after

@@ -108,7 +108,7 @@ fn render_conf(config: &InstanceConfig, applied: &Applied) -> String {
     for (name, value) in DEFAULTS {
         set(name, value);
     }
-    set("include_if_exists", &config.data_dir.join(super::init::DEFAULTS_FILE).to_string_lossy());
+    set("include_if_exists", &config.data_dir.join(DEFAULTS_FILE).to_string_lossy());
     if config.major >= 17 {
         set("allow_alter_system", "off");
     }
@@ -371,6 +371,9 @@ impl Instance {
         if settled { self.note_seen(generation) } else { Ok(()) }
     }
 }
+
+/// In the data folder, and so in every copy of it.
+pub const DEFAULTS_FILE: &str = "pgstead.defaults.conf";
 
 #[cfg(test)]
 mod tests {

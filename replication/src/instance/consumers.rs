@@ -1,8 +1,7 @@
 //! Consumers of logical slots: their role, their slots after a change of leader, and the places that they must leave to members.
 //! Nothing of this is on the way to a promotion.
 
-use super::slots::LOOK_TIME_MAX;
-use super::sql::Sql;
+use super::sql::{LOOK_TIME_MAX, Sql};
 use super::{Instance, InstanceError, UpstreamSource, hba};
 use pgstead_types::Secret;
 use std::collections::BTreeSet;

@@ -1,11 +1,11 @@
 //! The control file, as `pg_controldata` shows it.
 
-use super::{Instance, InstanceConfig, InstanceError};
+use super::{InstanceConfig, InstanceError};
 use crate::run::Run;
 use pgstead_types::report::CleanStop;
 use pgstead_types::{Lsn, Tick, Timeline};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,7 +40,7 @@ pub(super) const WRITE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The last answer, good for as long as the file stays the same: a stopped Postgres is looked at often.
 #[derive(Default)]
-pub struct ControlCache(Mutex<Option<(SystemTime, ControlData)>>);
+pub struct ControlCache(pub(super) Mutex<Option<(SystemTime, ControlData)>>);
 
 impl ControlData {
     pub async fn read(config: &InstanceConfig) -> Result<Self, InstanceError> {
@@ -86,27 +86,6 @@ impl ControlData {
     /// Shut down as a primary. A standby's clean stop leaves `shut down in recovery`, which says nothing of its position.
     pub fn clean_stop(&self) -> Option<CleanStop> {
         (self.state == "shut down").then_some(CleanStop { timeline: self.timeline, checkpoint: self.checkpoint })
-    }
-}
-
-impl Instance {
-    pub(super) async fn control_data(&self) -> Result<ControlData, InstanceError> {
-        let config = self.config();
-        let path = config.data_dir.join("global/pg_control");
-        let changed =
-            std::fs::metadata(&path).and_then(|file| file.modified()).map_err(InstanceError::file("read", &path))?;
-        let cached = self.control.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some((_, data)) = cached.filter(|(at, _)| *at == changed) {
-            return Ok(data);
-        }
-        let data = ControlData::read(&config).await?;
-        *self.control.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((changed, data.clone()));
-        Ok(data)
-    }
-
-    /// How a Postgres that is down was shut down; `None` unless it was a primary and its stop was clean.
-    pub async fn clean_stop(&self) -> Option<CleanStop> {
-        self.control_data().await.ok().and_then(|data| data.clean_stop())
     }
 }
 

@@ -4,8 +4,8 @@
 
 use super::slot_judged::{Note, logical_slots};
 use super::slot_state::SlotState;
-use super::slots::LOOK_TIME_MAX;
 use super::slots_tended::slots_in;
+use super::sql::LOOK_TIME_MAX;
 use super::{Instance, InstanceConfig, InstanceError, on_disk};
 use crate::files::{self, Survives};
 use pgstead_types::Tick;
@@ -16,7 +16,6 @@ use std::path::PathBuf;
 use std::sync::PoisonError;
 use std::time::Duration;
 use std::{fs, io};
-use tokio_postgres::SimpleQueryMessage;
 
 /// Consumers wait for it, and the next step. What takes longer is done at a later look.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -219,12 +218,4 @@ impl Instance {
             }
         }
     }
-}
-
-pub(super) fn first_columns(messages: Vec<SimpleQueryMessage>) -> Vec<Option<String>> {
-    let first = |message| match message {
-        SimpleQueryMessage::Row(row) => Some(row.get(0).map(str::to_string)),
-        _ => None,
-    };
-    messages.into_iter().filter_map(first).collect()
 }

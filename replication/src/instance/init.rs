@@ -1,6 +1,7 @@
 //! A new database cluster: `initdb`, then roles and the application's database through a single-user backend, so that
 //! nobody can connect before they are right.
 
+use super::config::DEFAULTS_FILE;
 use super::{Instance, InstanceError, hba};
 use crate::files::{self, Survives};
 use crate::run::Run;
@@ -10,9 +11,6 @@ use std::time::Duration;
 
 /// `initdb` writes and syncs about 40 MB; slow disks take many seconds for it.
 const INITDB_TIME_MAX: Duration = Duration::from_secs(300);
-
-/// In the data folder, and so in every copy of it.
-pub const DEFAULTS_FILE: &str = "pgstead.defaults.conf";
 const KEPT: &str = "default_text_search_config";
 
 /// What the application gets.

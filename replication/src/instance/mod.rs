@@ -9,6 +9,7 @@ mod adopt;
 mod applied;
 mod backup_session;
 mod basebackup;
+mod cached;
 mod checkpoints;
 mod clients;
 mod config;
@@ -26,10 +27,12 @@ mod hba;
 mod health;
 mod init;
 mod kept_slots;
+mod layout;
 mod lease;
 mod live_copy;
 mod logins;
 mod lowered;
+mod memory;
 mod objects;
 mod own_identifier;
 mod own_roles;
@@ -74,6 +77,7 @@ pub use cut::{CutHook, CutStep};
 pub use error::InstanceError;
 pub use health::RecoveryMark;
 pub use init::Bootstrap;
+pub use layout::{InstanceConfig, RUN_DIR_BYTES_MAX, ServerTls};
 pub use lease::LeaseCount;
 pub use live_copy::copy_folder;
 pub use objects::{ObjectsWanted, PasswordsSeen};
@@ -89,81 +93,14 @@ pub use start::{StartAs, Started};
 pub use take_log::Segment;
 pub use wal_needed::WalNeeded;
 
-use crate::guard::{GuardClient, GuardError, GuardEvent, GuardLaunch, GuardStatus};
+use crate::guard::{GuardClient, GuardError, GuardEvent, GuardStatus};
 use crate::user::RunAs;
 use applied::{Applied, Shape};
-use pgstead_types::{Incarnation, Secret};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::broadcast;
-
-/// Where a member's Postgres is and who it is.
-#[derive(Clone, Debug)]
-pub struct InstanceConfig {
-    /// With `postgres`, `initdb`, `pg_basebackup` and so on.
-    pub bin_dir: PathBuf,
-    /// The major version that the programs and the data must have.
-    pub major: u16,
-    /// The data folder, on the member's volume. Its parent belongs to the user that Postgres runs as, and holds the
-    /// folder's marker and identity beside it.
-    pub data_dir: PathBuf,
-    /// A folder of the same user on another file system of the volume, where that has one for the log.
-    pub wal_dir: Option<PathBuf>,
-    /// Outside the volume and of a short path (at most [`RUN_DIR_BYTES_MAX`]): sockets, logs, configuration, TLS files.
-    pub run_dir: PathBuf,
-    /// `None` for the user of this process.
-    pub run_as: Option<RunAs>,
-    /// Host name or address to listen on; also what the server certificate names.
-    pub listen_host: String,
-    pub port: u16,
-    /// What the data is or is to become.
-    pub incarnation: Incarnation,
-    pub tls: ServerTls,
-    /// From the spec; they follow pgstead's own in the file and were checked not to touch those.
-    pub settings: BTreeMap<String, String>,
-    /// Its data began as another cluster's, whose subscriptions it must not follow: no workers for them run, unless the spec's settings
-    /// give it some.
-    pub forked: bool,
-    /// Whether there are to be consumers of logical slots: a `wal_level` for them from the next start on, and their logins.
-    pub logical_replication: bool,
-    pub guard: GuardLaunch,
-}
-
-/// The cluster's certificates as this member presents and trusts them.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ServerTls {
-    /// The cluster's own CA.
-    pub ca_pem: String,
-    pub cert_pem: String,
-    pub key_pem: Secret,
-}
-
-/// `<run_dir>/.s.PGSQL.<port>.lock` must fit the 107 bytes of a Unix socket's address.
-pub const RUN_DIR_BYTES_MAX: usize = 85;
-
-impl InstanceConfig {
-    pub(crate) fn owner(&self) -> RunAs {
-        self.run_as.unwrap_or_else(RunAs::myself)
-    }
-    pub(crate) fn program(&self, name: &str) -> PathBuf {
-        self.bin_dir.join(name)
-    }
-    /// `<data_dir>.<suffix>`: beside the folder, so that it is there before the folder and after it.
-    pub(crate) fn beside_data(&self, suffix: &str) -> PathBuf {
-        let mut name = self.data_dir.clone().into_os_string();
-        name.push(".");
-        name.push(suffix);
-        PathBuf::from(name)
-    }
-    pub(crate) fn run_file(&self, name: &str) -> PathBuf {
-        self.run_dir.join(name)
-    }
-    pub(crate) fn pg_wal(&self) -> PathBuf {
-        self.data_dir.join("pg_wal")
-    }
-}
 
 /// A handle on one member's Postgres. It holds no process: dropping it leaves guard and Postgres running.
 pub struct Instance {
@@ -175,7 +112,7 @@ pub struct Instance {
     changing: tokio::sync::Mutex<()>,
     /// See [`Instance::ask_kept`].
     kept: tokio::sync::Mutex<Option<sql::Sql>>,
-    checkpointing: tokio::sync::Mutex<Option<checkpoints::Checkpoints>>,
+    checkpointing: tokio::sync::Mutex<Option<memory::Checkpoints>>,
     control: control::ControlCache,
     local_users: tokio::sync::OnceCell<Vec<String>>,
     /// Nanoseconds of the boot clock at which the lease ends that the guard counts; 0 where it counts none.
@@ -185,7 +122,7 @@ pub struct Instance {
     /// One change of the note of copied slots at a time.
     copies: tokio::sync::Mutex<()>,
     /// When each copied slot may be moved along again.
-    paces: Mutex<BTreeMap<String, slots_tended::Pace>>,
+    paces: Mutex<BTreeMap<String, memory::Pace>>,
 }
 
 impl Instance {
@@ -287,8 +224,8 @@ impl Instance {
     /// Names of the users whose local connections are the superuser's: Postgres' own, and the daemon's.
     async fn local_users(&self) -> Result<Vec<String>, InstanceError> {
         let look_up = || async {
-            let mut names = vec![crate::user::name_of(self.config().owner().uid).await?];
-            let mine = crate::user::name_of(RunAs::myself().uid).await?;
+            let mut names = vec![crate::run::name_of(self.config().owner().uid).await?];
+            let mine = crate::run::name_of(RunAs::myself().uid).await?;
             if !names.contains(&mine) {
                 names.push(mine);
             }

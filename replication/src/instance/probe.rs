@@ -4,6 +4,7 @@ use super::applied::Applied;
 use super::position::{self, LogSeen};
 use super::promote::Promotion;
 use super::sql::{NoConnection, Sql};
+use super::timelines::timeline_of_file;
 use super::{Instance, InstanceConfig, InstanceError, hba, sync_names, timelines};
 use crate::proc::ProcessId;
 use pgstead_types::report::{PostgresSeen, PrimarySeen, ReceiverSeen, SenderSeen, StandbySeen};
@@ -65,11 +66,6 @@ struct SenderRow {
     flushed: Option<Lsn>,
     replayed: Option<Lsn>,
     dn: Option<String>,
-}
-
-/// The timeline in a WAL file's name.
-pub fn timeline_of_file(name: &str) -> Option<Timeline> {
-    u32::from_str_radix(name.get(..8)?, 16).ok().map(Timeline)
 }
 
 impl Instance {

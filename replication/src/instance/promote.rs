@@ -3,7 +3,7 @@
 
 use super::applied::{Admitted, Shape, SyncNames};
 use super::clients::Senders;
-use super::probe::timeline_of_file;
+use super::timelines::timeline_of_file;
 use super::{Instance, InstanceError, on_disk, timelines};
 use crate::files::{self, Survives};
 use crate::proc::ProcessId;

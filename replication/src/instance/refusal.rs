@@ -37,7 +37,7 @@ impl Offer {
         if lsn < self.ends && !self.files.iter().any(is_next) {
             return Some(format!("its log ends at {position}, and what comes next has been removed there"));
         }
-        let own = self.file.as_deref().and_then(super::probe::timeline_of_file);
+        let own = self.file.as_deref().and_then(super::timelines::timeline_of_file);
         if own.is_none_or(|own| own == timeline) {
             let beyond = lsn > self.ends;
             return beyond

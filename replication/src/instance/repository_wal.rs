@@ -1,7 +1,7 @@
 //! WAL for repositories: the slots that keep it until it is sent, how far it is flushed, and restore points in it.
 
-use super::probe::timeline_of_file;
 use super::sql::Sql;
+use super::timelines::timeline_of_file;
 use super::{Instance, InstanceError, on_disk, timelines};
 use pgstead_types::backups::SLOT_PREFIX;
 use pgstead_types::{Bytes, Lsn, RepositoryId, Timeline};

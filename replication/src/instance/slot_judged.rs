@@ -3,7 +3,7 @@
 //!
 //! A slot needs rows of the catalogs that its leader may remove as soon as nobody there needs them any more, and Postgres 15 says
 //! nothing when they are gone. So a copy counts only once it was seen that they are kept for it, and what was seen under one leader
-//! says nothing under another (`docs/decisions/0028-logical-slots-are-copied-before-17.md`).
+//! says nothing under another (`docs/decisions/0026-logical-slots.md`).
 
 use pgstead_types::report::Upstream;
 use pgstead_types::{Incarnation, Lsn};

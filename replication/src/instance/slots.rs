@@ -1,12 +1,10 @@
 //! Replication slots as they are: whose, how much log each of them keeps, and which have lost theirs.
 
 use super::consumers::HELD;
+use super::sql::LOOK_TIME_MAX;
 use super::{Instance, InstanceError};
 use pgstead_types::slots::{SLOTS_SHOWN_MAX, SlotSeen, SlotsSeen};
 use serde::Deserialize;
-use std::time::Duration;
-
-pub(super) const LOOK_TIME_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 struct Row {

@@ -1,10 +1,9 @@
 //! Copies of logical slots on a standby: moved along to where the leader's are, dropped with them, and judged at each look. Before
 //! Postgres 17 nobody else does. `slot_judged` says when one is good, `copied` keeps the note of it.
 
-use super::copied::first_columns;
+use super::memory::Pace;
 use super::slot_judged::{Judged, Leader, Note, Slot, judge, last_rewriting, logical_slots};
-use super::slots::LOOK_TIME_MAX;
-use super::sql::Sql;
+use super::sql::{LOOK_TIME_MAX, Sql, first_columns};
 use super::{Instance, InstanceError, UpstreamSource};
 use pgstead_types::report::Upstream;
 use pgstead_types::slots::can_copy_slots;
@@ -22,13 +21,6 @@ const STEP_BYTES: u64 = 128 << 20;
 /// Reading is a core's work, and may be in vain.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
-
-/// How often a slot is moved along.
-#[derive(Clone, Copy, Debug)]
-pub struct Pace {
-    failures: u32,
-    not_before: Tick,
-}
 
 /// A quarter of a core at most; after failures less and less.
 fn calc_pause(failures: u32, took: Duration) -> Duration {

@@ -1,7 +1,7 @@
 //! Statements to the local Postgres as its superuser, through the Unix socket. Every wait has an end.
 
-use super::own_sessions::{self, Who};
-use super::{Instance, InstanceConfig, InstanceError, hba, logins};
+use super::own_sessions::Who;
+use super::{InstanceConfig, InstanceError, hba, logins, own_sessions};
 use pgstead_types::Tick;
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
@@ -181,36 +181,12 @@ impl Sql {
     }
 }
 
-impl Instance {
-    /// A new connection costs Postgres a process with cold caches, milliseconds that are nobody's during a failover. So one
-    /// is kept: the probe's, and the youngest that a step has made. Where none is any good a new one takes its place, and the
-    /// statement is run again: it must be one that may be.
-    pub(super) async fn ask_kept(&self, doing: &'static str, text: &str) -> Result<Vec<Option<String>>, NoConnection> {
-        // Taken out while in use: whoever is cut short drops the connection with it.
-        let mut kept = self.kept.lock().await;
-        if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())
-            && let Ok(answer) = sql.values(doing, text).await
-        {
-            *kept = Some(sql);
-            return Ok(answer);
-        }
-        let sql = Sql::try_connect(&self.config()).await?;
-        let answer = sql.values(doing, text).await.map_err(NoConnection::Other)?;
-        *kept = Some(sql);
-        Ok(answer)
-    }
-
-    /// Whether the running Postgres is a standby, by the kept connection.
-    pub(super) async fn is_in_recovery(&self) -> Result<bool, NoConnection> {
-        let answer = self.ask_kept("ask whether it is in recovery", "SELECT pg_is_in_recovery()").await?;
-        Ok(answer.first().is_some_and(|answer| answer.as_deref() == Some("t")))
-    }
-
-    pub(super) async fn keep(&self, sql: Sql) {
-        *self.kept.lock().await = Some(sql);
-    }
-
-    pub(super) async fn close_kept(&self) {
-        *self.kept.lock().await = None;
-    }
+pub(super) fn first_columns(messages: Vec<SimpleQueryMessage>) -> Vec<Option<String>> {
+    let first = |message| match message {
+        SimpleQueryMessage::Row(row) => Some(row.get(0).map(str::to_string)),
+        _ => None,
+    };
+    messages.into_iter().filter_map(first).collect()
 }
+
+pub(super) const LOOK_TIME_MAX: Duration = Duration::from_millis(500);

@@ -173,6 +173,11 @@ pub fn remove_leading_burned(pg_wal: &Path) -> io::Result<Vec<Timeline>> {
     Ok(removed)
 }
 
+/// The timeline in a WAL file's name.
+pub fn timeline_of_file(name: &str) -> Option<Timeline> {
+    u32::from_str_radix(name.get(..8)?, 16).ok().map(Timeline)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

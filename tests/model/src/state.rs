@@ -5,7 +5,6 @@ use pgstead_agent::Action;
 use pgstead_core::{Connection, Memory, NodeSeen, Observed, Policy};
 use pgstead_types::record::{ClusterChange, ClusterRecord, Command, EpochReason, Leadership, Record};
 use pgstead_types::report::NodeReport;
-use pgstead_types::{ClusterId, Epoch, Incarnation, NodeId, Tick, WallTime};
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,25 +12,14 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+mod bounds;
 mod founded;
 
+use bounds::{CLUSTER, node_id};
 use founded::founded;
+use pgstead_types::{Epoch, Incarnation, Tick, WallTime};
 
-const CLUSTER: ClusterId = ClusterId::from_u128(1);
-
-/// How far the search goes.
-#[derive(Clone, Copy, Debug)]
-pub struct Bounds {
-    pub members: usize,
-    pub needed: u8,
-    pub epochs: u64,
-    pub rows: u8,
-    pub crashes: u8,
-    /// Members whose data is lost.
-    pub losses: u8,
-    /// A crash takes the last record, though it was said to be flushed. The check must find what that breaks.
-    pub disks_lie: bool,
-}
+pub use bounds::Bounds;
 
 /// What happens between two states.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -530,8 +518,4 @@ fn name_of(change: &ClusterChange) -> &'static str {
         ClusterChange::Rebuild { .. } => "rebuild",
         _ => "other",
     }
-}
-
-fn node_id(n: usize) -> NodeId {
-    NodeId::from_u128(n as u128 + 1)
 }

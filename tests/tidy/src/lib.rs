@@ -1,6 +1,8 @@
 //! Reads the repository for the checks in `tests/`: its files, its manifests, its documents. It changes nothing.
 //! A check collects every fault that it finds and fails once, so that one run shows all there is to mend.
 
+pub mod imports;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -11,16 +11,16 @@ const SEVERITIES: [&str; 3] = ["error", "warning", "info"];
 
 /// Codes that are not named in the call itself: the file, what stands before them there, and the severity that they get.
 const HELPERS: [(&str, &str, &str); 3] = [
-    ("manager/core/src/forced.rs", "refuse(", "error"),
-    ("manager/core/src/switchover_check.rs", "block(", "error"),
+    ("manager/core/src/situations/forced.rs", "refuse(", "error"),
+    ("manager/core/src/situations/switchover_check.rs", "block(", "error"),
     ("manager/types/src/trouble.rs", "=>", "error"),
 ];
 
 /// What stands in place of a code where it is handed on: `HELPERS` reads these codes where they are named.
 const HANDED_ON: [(&str, &str); 3] = [
-    ("manager/core/src/forced.rs", "code,"),
-    ("manager/core/src/health.rs", "trouble.code(),"),
-    ("manager/core/src/switchover_check.rs", "code,"),
+    ("manager/core/src/situations/forced.rs", "code,"),
+    ("manager/core/src/judged/health.rs", "trouble.code(),"),
+    ("manager/core/src/situations/switchover_check.rs", "code,"),
 ];
 
 /// Codes with their severities.
@@ -121,10 +121,14 @@ fn every_finding_is_in_the_reference() {
 fn every_finding_is_read_however_it_is_written() {
     let text = "Finding::error(\"a_b\", text);\n// Finding::info(\"no\", \"\")\nFinding::warning(\n    \"c\",\n    text,\n)\n\
                 block(\"d\", \"sentence\".into());\nFinding::error(code, text)\n#[cfg(test)]\nmod tests {\n    Finding::info(\"e\", \"\")\n";
-    let found = emitted("manager/core/src/switchover_check.rs", text).expect("what is handed on there is known");
+    let found =
+        emitted("manager/core/src/situations/switchover_check.rs", text).expect("what is handed on there is known");
     let expected = [("a_b", "error"), ("c", "warning"), ("d", "error")].map(|(code, of)| (code.to_string(), of));
     assert_eq!(found, expected);
-    assert!(emitted("manager/core/src/slots.rs", text).is_err(), "nobody is known to name the code that is handed on");
+    assert!(
+        emitted("manager/core/src/judged/slots.rs", text).is_err(),
+        "nobody is known to name the code that is handed on"
+    );
     let mut faults = Vec::new();
     let rows = documented("| code |\n|---|\n| `a` | warning, info | x |\n| `a` | info | x |\n", &mut faults);
     assert_eq!((rows.keys().map(String::as_str).collect::<Vec<_>>(), faults.len()), (vec!["a"], 1));

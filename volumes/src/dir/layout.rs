@@ -1,7 +1,8 @@
 //! Names within a pool and the file of tags. Nothing else writes or reads `volume.json`.
 
-use crate::driver::{NewVolume, Owner, Volume, VolumeError, VolumeTags};
+use crate::driver::VolumeError;
 use crate::entry::{Entry, Prefixes};
+use crate::volume::{NewVolume, Owner, Volume, VolumeTags};
 use pgstead_types::{Bytes, VolumeId, WallTime};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};

@@ -10,47 +10,31 @@
 //! Both renames are the moment at which the thing is true; whatever a kill leaves beside them is never a volume.
 
 pub(crate) mod ballast;
+mod config;
 mod delete;
 mod layout;
 mod pool;
 mod snapshots;
 
+pub use config::{DirConfig, FREE_MIN_DEFAULT};
 pub use pool::PoolError;
 
 use crate::driver::{
-    BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, NewVolume, Part, Removal, Removed, Support, Usage,
-    Volume, VolumeDriver, VolumeError, VolumeTags,
+    BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, Removal, Removed, Support, Usage, VolumeDriver,
+    VolumeError,
 };
 use crate::snapshot::{Forking, NewSnapshot, Snapshot, Snapshotted};
+use crate::volume::{NewVolume, Part, Volume, VolumeTags};
 use async_trait::async_trait;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};
 use pool::{Pool, Taken};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-
-/// Free space that a new volume must leave. A fresh member writes some 40 MiB and then up to 1 GiB of WAL between two
-/// checkpoints: below that the first busy hour fills the disk; far above it small disks are refused for nothing.
-pub const FREE_MIN_DEFAULT: Bytes = Bytes(1 << 30);
 
 /// Entries deleted per turn: a few milliseconds each, so that a dropped removal stops soon and others get their turn.
 const DELETE_BATCH: usize = 500;
 
 const NO_EXTEND: &str = "a directory has no size of its own; it grows with its file system";
-
-/// A directory as a pool.
-#[derive(Clone, Debug)]
-pub struct DirConfig {
-    /// Absolute. Made when it is not there.
-    pub path: PathBuf,
-    /// Free space below which no volume is made.
-    pub free_min: Bytes,
-}
-
-impl DirConfig {
-    pub fn new(path: impl Into<PathBuf>) -> Self {
-        Self { path: path.into(), free_min: FREE_MIN_DEFAULT }
-    }
-}
 
 /// A pool that is a directory. It holds the pool's lock until it is dropped.
 #[derive(Clone, Debug)]

@@ -4,11 +4,10 @@
 use super::DirConfig;
 use super::delete::{self, Progress};
 use super::layout::{self, DATA, Unreadable, sync_folder, trash_name, unfinished_name, volume_name};
-use crate::driver::{
-    Creation, Inventory, NewVolume, Owner, Refusal, Stray, StrayKind, Usage, Volume, VolumeError, VolumeTags,
-};
+use crate::driver::{Creation, Inventory, Stray, StrayKind, Usage, VolumeError};
 use crate::entry::Entry;
 use crate::folder;
+use crate::volume::{NewVolume, Owner, Refusal, Volume, VolumeTags};
 use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, VolumeId, WallTime};
 use rustix::fs::statvfs;

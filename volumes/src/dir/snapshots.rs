@@ -3,8 +3,9 @@
 
 use super::layout::{self, DATA, Unreadable, unfinished_name, volume_name};
 use super::pool::Pool;
-use crate::driver::{NewVolume, Refusal, Volume, VolumeError, VolumeTags};
+use crate::driver::VolumeError;
 use crate::snapshot::{Forking, NewSnapshot, SNAPSHOTS_MAX, SNAPSHOTS_OF_POOL_MAX, Snapshot, Snapshotted, ToFill};
+use crate::volume::{NewVolume, Refusal, Volume, VolumeTags};
 use pgstead_types::storage::{PoolState, SnapshotWhy};
 use pgstead_types::{Bytes, SnapshotId, VolumeId, WallTime};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,8 @@
 
 mod kept;
 
-use super::{Inner, blocking};
+use super::Inner;
+use super::tasks::blocking;
 use crate::driver::{BackedUp, VolumeError};
 use kept::Kept;
 use pgstead_types::Bytes;

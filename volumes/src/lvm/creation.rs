@@ -1,13 +1,16 @@
 //! Volumes are made under another name, and get their own when they are complete.
 
-use super::filesystem::{self, FileSystemKind};
+use super::filesystem::FileSystemKind;
 use super::keys::Key;
-use super::parts::{self, Found, PartOf};
-use super::tags::{self, Layout, Log};
-use super::{ADMISSION_LIMIT, Inner, Pool, blocking, make_folder, unusable};
-use crate::driver::{Creation, NewVolume, Owner, Part, Refusal, VolumeError};
+use super::part_of::PartOf;
+use super::parts::Found;
+use super::tags::{Layout, Log};
+use super::tasks::blocking;
+use super::{ADMISSION_LIMIT, Inner, Pool, filesystem, make_folder, parts, tags, unusable};
+use crate::driver::{Creation, VolumeError};
 use crate::entry::Entry;
 use crate::folder;
+use crate::volume::{NewVolume, Owner, Part, Refusal};
 use pgstead_lvm::{Health, LogicalVolume, LvName, NewThinVolume};
 use pgstead_types::{Bytes, VolumeId, WallTime};
 use std::fs::{self, File, Permissions};

@@ -1,7 +1,6 @@
 //! A disk that a pool is to be made of: whether anything uses it, and what it holds. Only what lies on one disk and belongs to one
 //! host may be deleted; of anything else other disks, or other hosts, may need this one.
 
-use super::make::DeviceSeen;
 use pgstead_lvm::{ProgramError, Run};
 use pgstead_types::Bytes;
 use std::fs::{self, File, OpenOptions};
@@ -178,6 +177,19 @@ fn read_some(mut disk: &File, from: u64, most: u64) -> io::Result<Vec<u8>> {
     disk.seek(SeekFrom::Start(from))?;
     disk.take(most).read_to_end(&mut bytes)?;
     Ok(bytes)
+}
+/// Below this not one volume has room.
+pub(super) const DEVICE_MIN: Bytes = Bytes(1 << 30);
+
+/// A device as it was found.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeviceSeen {
+    pub path: PathBuf,
+    pub size: Bytes,
+    /// What it holds by its signatures, such as `ext4` or `gpt`; nothing where it holds nothing.
+    pub holds: Vec<String>,
+    /// The kernel's number for it: another disk may come to have the same name.
+    pub number: u64,
 }
 
 #[cfg(test)]

@@ -2,9 +2,11 @@
 //! is there, and on what, is asked of the kernel: a daemon that died leaves it open, and it is used again.
 
 use super::keys::{Key, KeyFolder};
-use super::parts::{PartOf, Piece};
-use super::tags::{self, Layout};
-use super::{Inner, LvmPoolError, blocking, filesystem, luks, unusable};
+use super::part_of::PartOf;
+use super::parts::Piece;
+use super::tags::Layout;
+use super::tasks::blocking;
+use super::{Inner, LvmPoolError, filesystem, luks, tags, unusable};
 use crate::driver::VolumeError;
 use pgstead_lvm::program;
 use pgstead_types::{Bytes, VolumeId};

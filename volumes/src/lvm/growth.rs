@@ -2,8 +2,10 @@
 //! a file system that is smaller than its device, and finished.
 
 use super::parts::Piece;
-use super::{Inner, blocking, filesystem};
-use crate::driver::{Extension, Part, Refusal, VolumeError};
+use super::tasks::blocking;
+use super::{Inner, filesystem};
+use crate::driver::{Extension, VolumeError};
+use crate::volume::{Part, Refusal};
 use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, VolumeId};
 use std::path::Path;

@@ -5,8 +5,9 @@
 //! <folder>/<volume id>-wal-<key number>.luks    of the volume's log, where that is apart
 //! ```
 
-use super::parts::PartOf;
-use super::{Inner, blocking, luks};
+use super::part_of::PartOf;
+use super::tasks::blocking;
+use super::{Inner, luks};
 use crate::driver::VolumeError;
 use pgstead_lvm::LvName;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -99,7 +100,7 @@ fn read_name(path: &Path) -> Option<(PartOf, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::Part;
+    use crate::volume::Part;
     use pgstead_types::VolumeId;
 
     fn of(id: u128) -> PartOf {

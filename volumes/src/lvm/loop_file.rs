@@ -1,6 +1,6 @@
 //! Files that stand for disks, to try LVM on a host that has none to spare.
 
-use super::make::DEVICE_MIN;
+use super::disk::DEVICE_MIN;
 use pgstead_lvm::{Lvm, LvmError, ProgramError, Run};
 use pgstead_types::Bytes;
 use std::fs::{self, OpenOptions};

@@ -1,8 +1,8 @@
 //! `cryptsetup`, which is to dm-crypt what LVM's program is to LVM. Keys reach it by the paths of their files.
 
-use super::blocking;
 use super::keys::Key;
-use super::parts::PartOf;
+use super::part_of::PartOf;
+use super::tasks::blocking;
 use crate::driver::VolumeError;
 use pgstead_lvm::{LvmError, Run, program};
 use pgstead_types::Bytes;

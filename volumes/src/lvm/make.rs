@@ -1,7 +1,8 @@
 //! Makes a pool of disks that hold nothing: a volume group, and the thin pool in it. First it is planned, which changes nothing;
 //! cut short, it goes on where it stopped when it is asked for again.
 
-use super::disk::{self, DiskError};
+use super::disk;
+use super::disk::{DEVICE_MIN, DeviceSeen, DiskError};
 use pgstead_lvm::{GroupName, Kind, LvName, LvPath, Lvm, LvmError, NewThinPool, ProgramError, Run, Tag, WhenFull};
 use pgstead_types::Bytes;
 use std::collections::BTreeSet;
@@ -11,8 +12,6 @@ use std::path::PathBuf;
 /// The smallest that LVM makes: a page that is written after a snapshot copies little. Metadata of its largest size takes account of less than 16 TiB
 /// in such chunks, so that a larger pool has larger ones.
 const CHUNK_MIN: Bytes = Bytes(64 << 10);
-/// Below this not one volume has room.
-pub(super) const DEVICE_MIN: Bytes = Bytes(1 << 30);
 /// lvmthin(7): no less than 2 MiB are of use.
 const METADATA_MIN: Bytes = Bytes(16 << 20);
 /// 15.875 GiB. Of more LVM uses no more (`DEFAULT_THIN_POOL_MAX_METADATA_SIZE_V1_KB`), and refuses what would need it.
@@ -49,17 +48,6 @@ pub struct PoolPlan {
     pub metadata: Bytes,
     pub chunk: Bytes,
     pub ballast: Bytes,
-}
-
-/// A device as it was found.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DeviceSeen {
-    pub path: PathBuf,
-    pub size: Bytes,
-    /// What it holds by its signatures, such as `ext4` or `gpt`; nothing where it holds nothing.
-    pub holds: Vec<String>,
-    /// The kernel's number for it: another disk may come to have the same name.
-    pub number: u64,
 }
 
 /// How far an earlier attempt has come.

@@ -27,31 +27,34 @@ mod loop_file;
 mod luks;
 mod make;
 mod mounting;
+mod part_of;
 mod parts;
 mod relief;
 mod replay;
 mod rotation;
 mod snapshots;
 mod tags;
+mod tasks;
 
 pub use config::{LvmConfig, LvmPoolError};
+pub use disk::DeviceSeen;
 pub use disk::DiskError;
 pub use filesystem::FileSystemKind;
 pub use group::NoGroup;
 pub use keys::{Key, KeyError, KeyFolder};
 pub use loop_file::{LoopFileError, attach_loop_file, make_loop_file, plan_loop_file};
-pub use make::{DeviceSeen, MakePoolError, PoolBegun, PoolPlan, PoolRequest, make_pool, plan_pool};
+pub use make::{MakePoolError, PoolBegun, PoolPlan, PoolRequest, make_pool, plan_pool};
 
 use crate::driver::{
-    BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, Look, NewVolume, Part, Refusal, Removal, Removed,
-    Stray, StrayKind, Support, Usage, Volume, VolumeDriver, VolumeError, VolumeTags,
+    BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, Look, Removal, Removed, Stray, StrayKind, Support,
+    Usage, VolumeDriver, VolumeError,
 };
 use crate::entry::Entry;
 use crate::folder;
 use crate::snapshot::{Forking, NewSnapshot, Snapshot, Snapshotted};
+use crate::volume::{NewVolume, Part, Refusal, Volume, VolumeTags};
 use async_trait::async_trait;
-use make::METADATA_MAX;
-use parts::PartOf;
+use part_of::PartOf;
 use pgstead_lvm::{Health, Kind, LogicalVolume, LvName, LvPath, Lvm, Percent};
 use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};
@@ -62,6 +65,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
 use std::time::Duration;
 use tags::Unreadable;
+use tasks::whole;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
@@ -276,20 +280,6 @@ impl VolumeDriver for LvmDriver {
     }
 }
 
-/// A change that has begun goes on to its end, also when nobody waits for it any more.
-async fn whole<T: Send + 'static>(
-    work: impl Future<Output = Result<T, VolumeError>> + Send + 'static,
-) -> Result<T, VolumeError> {
-    tokio::spawn(work).await.map_err(VolumeError::Stopped)?
-}
-
-/// Calls of the kernel that block.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, VolumeError> + Send + 'static,
-) -> Result<T, VolumeError> {
-    tokio::task::spawn_blocking(work).await.map_err(VolumeError::Stopped)?
-}
-
 /// The thin pool as LVM sees it now.
 struct Pool {
     size: Bytes,
@@ -398,7 +388,7 @@ impl Inner {
             };
             inventory.strays.push(Stray { id, path: held.path().device(), kind });
         }
-        let logs = parts::left_over(all).into_iter();
+        let logs = part_of::left_over(all).into_iter();
         inventory.strays.extend(logs.map(|(held, id, tags)| Stray {
             id,
             path: held.path().device(),
@@ -422,7 +412,7 @@ impl Inner {
             if found != *tags {
                 return Ok(Removed::Refused(Refusal::other_tags(id, found, *tags)));
             }
-            let all: Vec<_> = parts::companion(&held, whole).into_iter().chain([whole]).collect();
+            let all: Vec<_> = part_of::companion(&held, whole).into_iter().chain([whole]).collect();
             self.ensure_unmounted(id, &all).await?;
             let taken = |name: &LvName| held.iter().any(|volume| volume.name == *name);
             let to = (1..).map(|number| tags::trash_name(id, number)).find(|name| !taken(name));
@@ -431,7 +421,7 @@ impl Inner {
             held = self.lvm.volumes(&self.config.group).await?;
         }
         let mut trash: Vec<_> = held.iter().filter(|volume| tags::entry(volume) == Some(Entry::Trash(id))).collect();
-        trash.extend(parts::left_over(&held).into_iter().filter(|(_, of, _)| *of == id).map(|(log, ..)| log));
+        trash.extend(part_of::left_over(&held).into_iter().filter(|(_, of, _)| *of == id).map(|(log, ..)| log));
         for held in &trash {
             let found = self.tags_of(held, id)?;
             if found != *tags {
@@ -493,7 +483,7 @@ impl Inner {
     /// Of what is unfinished, set aside, or a snapshot: none is in use, but a volume whose making was cut short may be mounted. What names
     /// a log goes after it, so that a log is never without a name by us.
     async fn delete(&self, all: &[LogicalVolume], held: &LogicalVolume) -> Result<(), VolumeError> {
-        let pieces: Vec<_> = parts::companion(all, held).into_iter().chain([held]).collect();
+        let pieces: Vec<_> = part_of::companion(all, held).into_iter().chain([held]).collect();
         if let Some(Entry::Unfinished(id)) = tags::entry(held) {
             self.ensure_unmounted(id, &pieces).await?;
         }

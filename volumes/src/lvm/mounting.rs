@@ -2,10 +2,13 @@
 //! file system that has stopped after an error is checked and mounted anew as soon as nothing uses it.
 
 use super::encryption::Attached;
-use super::filesystem::{self, Check, FileSystemKind};
-use super::parts::{PartOf, Piece};
-use super::{Inner, blocking, luks, make_folder, unusable};
-use crate::driver::{Part, VolumeError};
+use super::filesystem::{Check, FileSystemKind};
+use super::part_of::PartOf;
+use super::parts::Piece;
+use super::tasks::blocking;
+use super::{Inner, filesystem, luks, make_folder, unusable};
+use crate::driver::VolumeError;
+use crate::volume::Part;
 use pgstead_lvm::{Health, LogicalVolume};
 use pgstead_types::{Bytes, Tick, VolumeId};
 use std::path::{Path, PathBuf};

@@ -2,48 +2,18 @@
 //! other one in its tags, is there before it, and goes after it: so one name says what state both are in, and whatever is done to the
 //! one is done to the other by the same code.
 
+use super::part_of::{PartOf, companion};
 use super::tags::{self, Layout, Unreadable};
 use super::{DATA, Inner};
-use crate::driver::{Part, Volume, VolumeError, VolumeTags, WalPart};
+use crate::driver::VolumeError;
+use crate::volume::{Part, Volume, WalPart};
 use pgstead_lvm::LogicalVolume;
 use pgstead_types::{Bytes, VolumeId};
-use std::collections::BTreeSet;
-use std::fmt;
 use std::path::PathBuf;
-use std::str::FromStr;
 
 /// Below the mount of the data, beside its folder: where the log's file system is mounted, and the owner's folder in that.
 pub(super) const WAL: &str = "wal";
 const LOG: &str = "log";
-const OF_WAL: &str = "-wal";
-
-/// One file system of a volume, as it is called wherever it needs a name of its own outside of LVM: `<volume id>`, `<volume id>-wal`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct PartOf {
-    pub volume: VolumeId,
-    pub part: Part,
-}
-
-impl From<VolumeId> for PartOf {
-    fn from(volume: VolumeId) -> Self {
-        Self { volume, part: Part::Data }
-    }
-}
-impl fmt::Display for PartOf {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.volume, if self.part == Part::Wal { OF_WAL } else { "" })
-    }
-}
-impl FromStr for PartOf {
-    type Err = ();
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let (id, part) = match text.strip_suffix(OF_WAL) {
-            Some(id) => (id, Part::Wal),
-            None => (text, Part::Data),
-        };
-        Ok(Self { volume: id.parse().map_err(|_| ())?, part })
-    }
-}
 
 /// A logical volume with a file system of ours.
 #[derive(Clone, Debug)]
@@ -135,23 +105,6 @@ pub(super) fn folder_name(part: Part) -> &'static str {
         Part::Data => DATA,
         Part::Wal => LOG,
     }
-}
-
-/// What has the log of a volume, of a removed one or of a snapshot, where that is there.
-pub(super) fn companion<'a>(all: &'a [LogicalVolume], held: &LogicalVolume) -> Option<&'a LogicalVolume> {
-    let name = tags::wal_of(held).ok().flatten()?;
-    all.iter().find(|other| other.name == name && tags::is_wal(other))
-}
-
-/// Logs that nothing names any more, with whose they were: somebody has removed what did. None of ours comes to be so.
-pub(super) fn left_over(all: &[LogicalVolume]) -> Vec<(&LogicalVolume, VolumeId, Option<VolumeTags>)> {
-    let named: BTreeSet<_> = all.iter().filter_map(|held| tags::wal_of(held).ok().flatten()).collect();
-    let alone = all.iter().filter(|held| tags::is_wal(held) && !named.contains(&held.name));
-    let whose = |held| {
-        let id = tags::volume_of(held)?;
-        Some((held, id, tags::read(held, id, &PathBuf::new()).ok().map(|(volume, _)| volume.tags)))
-    };
-    alone.filter_map(whose).collect()
 }
 
 #[cfg(test)]

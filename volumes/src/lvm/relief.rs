@@ -1,6 +1,7 @@
 //! Room for a pool that is getting full, as long as its group has some: first of all nothing on it may fail a write.
 
-use super::{Inner, METADATA_MAX, Pool};
+use super::make::METADATA_MAX;
+use super::{Inner, Pool};
 use crate::driver::VolumeError;
 use pgstead_lvm::{Health, Percent};
 use pgstead_types::Bytes;

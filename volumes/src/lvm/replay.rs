@@ -1,10 +1,11 @@
 //! xfs after a crash. Mounting replays its log, and only then can it be checked: `xfs_repair` takes for damage what the log would have
 //! mended. It is checked without a change, and its log is never thrown away (`-L`): what that costs is for a person to say.
 
-use super::filesystem::{self, Check, FileSystemKind};
+use super::filesystem::{Check, FileSystemKind};
 use super::mounting::mount;
-use super::parts::PartOf;
-use super::{Inner, blocking};
+use super::part_of::PartOf;
+use super::tasks::blocking;
+use super::{Inner, filesystem};
 use crate::driver::VolumeError;
 use pgstead_lvm::Run;
 use std::fs::{self, File};

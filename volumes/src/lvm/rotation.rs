@@ -2,11 +2,13 @@
 //! one is taken away. Its tag says which key it was given last, and changes after its header: whoever is killed in between does it again.
 
 use super::keys::Key;
-use super::parts::{self, PartOf};
-use super::tags::{self, Layout};
-use super::{Inner, LvmDriver, luks, unusable, whole};
-use crate::driver::{KeysSeen, Part, VolumeError};
+use super::part_of::PartOf;
+use super::tags::Layout;
+use super::tasks::whole;
+use super::{Inner, LvmDriver, luks, part_of, tags, unusable};
+use crate::driver::{KeysSeen, VolumeError};
 use crate::entry::Entry;
+use crate::volume::Part;
 use pgstead_lvm::{LogicalVolume, LvName};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -91,7 +93,7 @@ impl Inner {
                 Some(_) => Role::Idle,
                 None => Role::Snapshot,
             };
-            let wal = parts::companion(&held, one).map(|wal| (Part::Wal, wal));
+            let wal = part_of::companion(&held, one).map(|wal| (Part::Wal, wal));
             for (part, piece) in [(Part::Data, one)].into_iter().chain(wal) {
                 match tags::read(piece, id, Path::new("")) {
                     Ok((_, Layout { key: Some(key), .. })) => {

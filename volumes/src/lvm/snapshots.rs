@@ -2,9 +2,11 @@
 //! LVM takes one at a time. Where the log is apart its snapshot comes after that of the data, and whoever knows what is in them says
 //! whether the two fit: until then it is `newsnap-<id>`.
 
-use super::{Inner, Pool, blocking, filesystem, parts, tags, unusable};
-use crate::driver::{NewVolume, Refusal, VolumeError};
+use super::tasks::blocking;
+use super::{Inner, Pool, filesystem, part_of, tags, unusable};
+use crate::driver::VolumeError;
 use crate::snapshot::{Forking, NewSnapshot, SNAPSHOTS_MAX, SNAPSHOTS_OF_POOL_MAX, Snapshot, Snapshotted};
+use crate::volume::{NewVolume, Refusal};
 use pgstead_lvm::{LogicalVolume, LvName, SnapshotUse};
 use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, SnapshotId, VolumeId, WallTime};
@@ -116,7 +118,7 @@ impl Inner {
             return Err(unusable(new.id, why));
         }
         let wal = tags::wal_of(origin).map_err(|Unreadable(why)| unusable(new.id, why))?;
-        let wal = match (wal, parts::companion(&held, origin)) {
+        let wal = match (wal, part_of::companion(&held, origin)) {
             (None, _) => None,
             (Some(_), Some(wal)) => Some(wal),
             (Some(name), None) => {
@@ -184,7 +186,7 @@ impl Inner {
         let Some(held) = all.iter().find(|held| names.contains(&held.name)) else { return Ok(false) };
         // Its tags are read for this alone: what has our name and not our tags is not ours to remove.
         self.read_snapshot(held, id)?;
-        let pieces = parts::companion(&all, held).into_iter().chain([held]);
+        let pieces = part_of::companion(&all, held).into_iter().chain([held]);
         let devices: BTreeSet<_> = pieces.filter_map(|piece| piece.device_number).collect();
         let in_use =
             blocking(move || Ok(filesystem::mounts()?.into_iter().any(|mount| devices.contains(&mount.device_number))));
@@ -194,7 +196,7 @@ impl Inner {
         }
         // Cut short in between, what is left of it must not pass for a whole one.
         let mut held = held.clone();
-        if parts::companion(&all, &held).is_some() && held.name != names[1] {
+        if part_of::companion(&all, &held).is_some() && held.name != names[1] {
             self.lvm.rename(&held.path(), &names[1]).await?;
             held.name = names[1].clone();
         }

@@ -1,10 +1,10 @@
 //! What a logical volume of ours says of itself, in its name and its tags. A node that has lost everything else reads its
 //! inventory from these.
 
-use crate::driver::{NewVolume, Owner, Volume, VolumeTags};
 use crate::entry::{Entry, Prefixes};
 use crate::lvm::FileSystemKind;
 use crate::snapshot::{NewSnapshot, Snapshot};
+use crate::volume::{NewVolume, Owner, Volume, VolumeTags};
 use pgstead_lvm::{LogicalVolume, LvName, Tag};
 use pgstead_types::{Bytes, NodeId, SnapshotId, VolumeId, WallTime};
 use std::collections::BTreeSet;

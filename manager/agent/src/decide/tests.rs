@@ -11,7 +11,8 @@ use pgstead_types::report::{
 };
 use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::{
-    ClusterId, Incarnation, Lsn, NodeId, OperationId, Position, Secret, SnapshotId, Step, Timeline, VolumeId, WallTime,
+    ClusterId, Epoch, Incarnation, Lsn, NodeId, OperationId, Position, Secret, SnapshotId, Step, Timeline, Trouble,
+    VolumeId, WallTime,
 };
 use std::collections::BTreeSet;
 

@@ -1,6 +1,7 @@
 //! The client's calls for repositories, backups and restores. Each may wait for a slow store.
 
-use super::{Ask, COPY_TIMEOUT, Client, ClientError, parse};
+use super::answer::parse;
+use super::{Ask, COPY_TIMEOUT, Client, ClientError};
 use crate::backups::{AddRepository, NewRestorePoint, RestoreBody, TakeBackup, VerifyBackups};
 use crate::percent::encode;
 use crate::view::{ArchiveView, JobView, ReachView, RepositoryView, RestorePointView, RestoreView};

@@ -3,18 +3,21 @@
 //! A server that cannot be reached, or that knows no controller, has done nothing, so the next one is asked. Once a
 //! write may have been sent, it is never sent again by itself, unless it has an id by which it is known as the same one.
 
+mod answer;
 mod backups;
+mod error;
 mod https;
 mod profile;
 
+pub use error::ClientError;
 pub use https::{BadCa, BadServer, ConnectError, Server, pinned_tls};
 pub use profile::{Profile, ProfileError};
 
 use crate::backend::{JoinAnswer, JoinRequest};
 use crate::page::{LIMIT_MAX, Page};
 use crate::percent::encode;
-use crate::problem::{Code, Problem};
-use crate::routes::clusters::{ForkCluster, SpecChange, TrashBody};
+use crate::problem::Code;
+use crate::routes::clusters::{ForkCluster, TrashBody};
 use crate::routes::connection::ConnectionParams;
 use crate::routes::leaders::{FailoverBody, SwitchoverBody};
 use crate::routes::moves::MoveBody;
@@ -26,13 +29,15 @@ use crate::routes::settings::UpdateCheckView;
 use crate::routes::snapshots::TakeSnapshot;
 use crate::routes::tokens::NewToken;
 use crate::servers;
+use crate::spec_change::SpecChange;
 use crate::view::{
     AcceptedView, ChangedView, ClusterSummary, ClusterView, ConnectionView, DatabaseView, EventsView, ExtensionView,
     FailoverCheckView, MemberView, NodeServiceView, NodeView, OperationView, PasswordView, PlacementView, RoleView,
     SnapshotView, SwitchoverCheckView, TokenView, VolumeView,
 };
+use answer::{Answer, describe, parse, problem};
 use bytes::Bytes;
-use http::{Method, StatusCode, header};
+use http::{Method, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use pgstead_types::spec::ClusterSpec;
@@ -71,57 +76,12 @@ pub struct Client {
     kept: Mutex<Option<(usize, SendRequest<Full<Bytes>>)>>,
 }
 
-/// Why there is no answer.
-#[derive(Debug, thiserror::Error)]
-pub enum ClientError {
-    #[error(transparent)]
-    Server(#[from] BadServer),
-    #[error("{0}; expected the deployment's CA as `pgstead init` wrote it into the profile")]
-    Ca(#[from] BadCa),
-    /// Nothing was asked.
-    #[error(
-        "no server of the profile can be reached: {}; check that a daemon runs there, and the servers in the profile",
-        .tried.iter().map(|(server, why)| format!("{server}: {why}")).collect::<Vec<_>>().join("; ")
-    )]
-    Unreachable { tried: Vec<(String, String)> },
-    /// Asked, and it may or may not have been done.
-    #[error(
-        "{server} broke off ({why}); whether it was done is unknown: look at the present state before asking again"
-    )]
-    Lost { server: String, why: String },
-    #[error("{0}")]
-    Problem(Problem),
-    #[error("{server} answered {status} with something unexpected ({why}); is it a pgstead node of this version?")]
-    BadAnswer { server: String, status: u16, why: String },
-}
-
-impl ClientError {
-    /// No controller has seen the request.
-    fn was_not_sent(&self) -> bool {
-        let by_code = self.code().is_some_and(|code| [Code::NoController, Code::ControllerUnreachable].contains(&code));
-        by_code || matches!(self, ClientError::Unreachable { .. })
-    }
-    /// The problem's code, if a node answered with one.
-    pub fn code(&self) -> Option<Code> {
-        match self {
-            ClientError::Problem(problem) => Some(problem.code),
-            _ => None,
-        }
-    }
-}
-
 struct Ask<'a> {
     method: Method,
     path: &'a str,
     body: Option<Bytes>,
     revision: Option<u64>,
     timeout: Duration,
-}
-
-struct Answer {
-    server: String,
-    status: StatusCode,
-    body: Bytes,
 }
 
 impl Client {
@@ -605,35 +565,6 @@ impl<'a> Ask<'a> {
     fn get(path: &'a str) -> Self {
         Self { method: Method::GET, path, body: None, revision: None, timeout: ANSWER_TIMEOUT }
     }
-}
-
-fn describe(error: &hyper::Error) -> String {
-    match std::error::Error::source(error) {
-        Some(cause) => format!("{error}: {cause}"),
-        None => error.to_string(),
-    }
-}
-
-fn problem(answer: &Answer) -> Option<Problem> {
-    if answer.status.is_success() {
-        return None;
-    }
-    let read = serde_json::from_slice::<Problem>(&answer.body).ok();
-    Some(read.unwrap_or_else(|| {
-        let status = answer.status;
-        Problem::new(
-            Code::Other,
-            format!("{} answered {status} without a problem document; is it a pgstead node?", answer.server),
-        )
-    }))
-}
-
-fn parse<T: DeserializeOwned>(answer: Answer) -> Result<T, ClientError> {
-    serde_json::from_slice(&answer.body).map_err(|error| ClientError::BadAnswer {
-        server: answer.server,
-        status: answer.status.as_u16(),
-        why: error.to_string(),
-    })
 }
 
 /// Of a cluster's roles, databases or extensions.

@@ -1,10 +1,10 @@
 //! `/v1/clusters/{cluster}/backups`, `restore-points` and `restore`.
 
+use crate::app::App;
 use crate::backend::Rejected;
 use crate::backups::{JobAsked, NewRestorePoint, RestoreBody, RestorePurpose, TakeBackup, VerifyBackups};
 use crate::extract::{Asked, Body, OptionalBody, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::{ArchiveView, JobView, RestorePointView, RestoreView};
 use axum::Json;
 use axum::extract::State;

@@ -1,32 +1,22 @@
 //! `/v1/clusters`: making, seeing and changing clusters.
 
-use super::{Look, accepted};
+use super::{Look, accepted, at_revision};
+use crate::app::App;
 use crate::backend::{ForkAsked, ForkOf, Rejected};
 use crate::extract::{Asked, Body, IfMatch, Params, find_cluster, find_member, parse_duration};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::router::App;
-use crate::view::{AcceptedView, ClusterSummary, ClusterView, DatabaseSchema, IoLimitsSchema, RoleSchema, SpecSchema};
+use crate::spec_change::SpecChange;
+use crate::view::{AcceptedView, ClusterSummary, ClusterView, SpecSchema};
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header;
 use pgstead_types::ClusterId;
-use pgstead_types::backups::{BackupSchedule, DrillSchedule, RecoveryWindow};
-use pgstead_types::growth::VolumeGrowth;
-use pgstead_types::io_limits::IoLimits;
-use pgstead_types::memory::MemoryWanted;
-use pgstead_types::objects::{Databases, Roles};
-use pgstead_types::placement::PlacementWeights;
-use pgstead_types::record::{ClusterRecord, Refusal};
-use pgstead_types::replacement::ReplaceAfter;
-use pgstead_types::schedule::SnapshotSchedule;
+use pgstead_types::record::Refusal;
 use pgstead_types::settings::RestartWhen;
-use pgstead_types::size::VolumeSize;
-use pgstead_types::slots::WalBudget;
-use pgstead_types::spec::{Cascade, ClusterSpec, Durability, MEMBERS_MAX, SpecError};
+use pgstead_types::spec::{ClusterSpec, MEMBERS_MAX, SpecError};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -154,160 +144,6 @@ async fn undelete(State(app): State<App>, Asked(asked): Asked) -> Result<Respons
     Ok(accepted(app.undelete_cluster(cluster).await?))
 }
 
-/// What is to change; the rest stays.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SpecChange {
-    /// Members in all, the leader counted. New ones are placed on nodes of their own; of those that are too many the least
-    /// useful leave, never the leader, and their data is removed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub members: Option<u8>,
-    /// Standbys that must have a commit on disk before it is acknowledged.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sync_replicas: Option<u8>,
-    /// `strict`, `available` or `asynchronous`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub durability: Option<Durability>,
-    /// `auto`, or a size such as `8GB`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub slot_wal_budget: Option<WalBudget>,
-    /// `none` or `zone`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub cascade: Option<Cascade>,
-    /// `true` takes effect on each member when it is restarted. With `false` consumers are locked out at once; slots that are left
-    /// stay, and `wal_level` with them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub logical_replication: Option<bool>,
-    /// How much every member's volume is to hold, such as `200GB`; what is larger already stays as it is.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub volume_size: Option<VolumeSize>,
-    /// Up to where a volume that has become nearly full grows by itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub volume_limit: Option<VolumeSize>,
-    /// When it does that, and by how much, such as `below 20% add 25%`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub volume_growth: Option<VolumeGrowth>,
-    /// How much the log of each member may hold where it has a volume of its own, and how large that is made for new members, such as
-    /// `20GB`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub wal_volume_size: Option<VolumeSize>,
-    /// `off`, or such as `every 6h keep 7d`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub snapshots: Option<SnapshotSchedule>,
-    /// All its repositories, by name. An empty list ends its backups.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub repositories: Option<BTreeSet<String>>,
-    /// Such as `daily keep 14d, weekly keep 8w`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub backups: Option<BackupSchedule>,
-    /// Such as `7d`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub recovery_window: Option<RecoveryWindow>,
-    /// `off`, or such as `weekly`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub drills: Option<DrillSchedule>,
-    /// The repository that new standbys get their data from, or `none`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub build_from: Option<String>,
-    /// `off`, or such as `10m`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub replace_after: Option<ReplaceAfter>,
-    /// New members go to these regions only; to any if empty. Those that are elsewhere stay until they are moved.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub regions: Option<BTreeSet<String>>,
-    /// New members go where so many zones are reached; 1 asks for nothing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub zones_min: Option<u8>,
-    /// For new members: those that are there stay where they are.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub storage_class: Option<String>,
-    /// Some of `latency=10,free=30,health=20,idle=40`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub placement_weights: Option<PlacementWeights>,
-    /// All limits that there are to be from now on; `{}` takes them away.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<IoLimitsSchema>)]
-    pub io_limits: Option<IoLimits>,
-    /// Postgres settings that get another value, or with `null` their default again; the others stay. Checked by the cluster's own Postgres
-    /// before anything is recorded.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub settings: BTreeMap<String, Option<String>>,
-    /// All roles that the spec is to name from now on. One that it names no more stays in Postgres.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<BTreeMap<String, RoleSchema>>)]
-    pub roles: Option<Roles>,
-    /// All databases that the spec is to name from now on. One that it names no more stays in Postgres.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<BTreeMap<String, DatabaseSchema>>)]
-    pub databases: Option<Databases>,
-    /// How much memory a member's Postgres is meant to use, such as `8GB`: settings follow from it, unless they are set by hand. `none`
-    /// takes it away.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub memory: Option<MemoryWanted>,
-    /// When planned work may disturb clients, such as `Sun 02:00-04:00`; `none` takes it away.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub maintenance_window: Option<String>,
-    /// `now` or `in_window`: members are restarted one by one for settings that take effect only then. Without it they wait for a restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub restart: Option<RestartWhen>,
-}
-
-impl SpecChange {
-    pub fn apply_to(&self, mut spec: ClusterSpec) -> ClusterSpec {
-        spec.members = self.members.unwrap_or(spec.members);
-        spec.durability = self.durability.unwrap_or(spec.durability);
-        spec.cascade = self.cascade.unwrap_or(spec.cascade);
-        // Where no standby is to have a commit, how many it was is of no meaning any more.
-        let before = spec.sync_replicas.filter(|_| spec.durability != Durability::Asynchronous);
-        spec.sync_replicas = self.sync_replicas.or(before);
-        spec.slot_wal_budget = self.slot_wal_budget.unwrap_or(spec.slot_wal_budget);
-        spec.logical_replication = self.logical_replication.unwrap_or(spec.logical_replication);
-        spec.volume_size = self.volume_size.or(spec.volume_size);
-        spec.volume_limit = self.volume_limit.or(spec.volume_limit);
-        spec.volume_growth = self.volume_growth.unwrap_or(spec.volume_growth);
-        spec.wal_volume_size = self.wal_volume_size.or(spec.wal_volume_size);
-        spec.snapshots = self.snapshots.unwrap_or(spec.snapshots);
-        spec.repositories = self.repositories.clone().unwrap_or(spec.repositories);
-        spec.backups = self.backups.clone().unwrap_or(spec.backups);
-        spec.recovery_window = self.recovery_window.unwrap_or(spec.recovery_window);
-        spec.drills = self.drills.unwrap_or(spec.drills);
-        spec.build_from = self.build_from.clone().or(spec.build_from).filter(|name| name != "none");
-        spec.replace_after = self.replace_after.unwrap_or(spec.replace_after);
-        spec.regions = self.regions.clone().unwrap_or(spec.regions);
-        spec.zones_min = self.zones_min.or(spec.zones_min);
-        spec.storage_class = self.storage_class.clone().or(spec.storage_class);
-        spec.placement_weights = self.placement_weights.unwrap_or(spec.placement_weights);
-        spec.io_limits = self.io_limits.unwrap_or(spec.io_limits);
-        spec.roles = self.roles.clone().unwrap_or(spec.roles);
-        spec.databases = self.databases.clone().unwrap_or(spec.databases);
-        spec.memory = self.memory.map_or(spec.memory, |MemoryWanted(memory)| memory);
-        if let Some(window) = &self.maintenance_window {
-            spec.maintenance_window = Some(window.clone()).filter(|window| window != "none");
-        }
-        for (name, value) in &self.settings {
-            // Postgres ignores the case of names.
-            spec.settings.retain(|held, _| !held.eq_ignore_ascii_case(name));
-            spec.settings.extend(value.clone().map(|value| (name.clone(), value)));
-        }
-        spec
-    }
-}
-
 /// Changes the spec of a running cluster. The operation ends when the cluster is what it says.
 #[utoipa::path(patch, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "updateCluster",
     params(
@@ -433,15 +269,4 @@ async fn restart(State(app): State<App>, Asked(asked): Asked, IfMatch(revision):
         at_revision(find_cluster(&record, &asked)?, revision)?.id
     };
     Ok(accepted(app.restart_cluster(cluster, RestartWhen::Now, revision).await?))
-}
-
-/// Refuses early what the record would refuse; it checks again when it applies the change.
-pub(super) fn at_revision(cluster: &ClusterRecord, revision: Option<u64>) -> Result<&ClusterRecord, Problem> {
-    match revision {
-        Some(expected) if expected != cluster.revision => {
-            let refusal = Refusal::StaleRevision { expected, found: cluster.revision };
-            Err(Rejected::from(refusal).into())
-        }
-        _ => Ok(cluster),
-    }
 }

@@ -1,8 +1,8 @@
 //! `/v1/clusters/{cluster}/connection`: how applications connect, password included.
 
+use crate::app::App;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::{ConnectionView, Login};
 use axum::Json;
 use axum::extract::State;

@@ -1,9 +1,9 @@
 //! `/v1/events`: what happened, in one sequence, to be followed by long polls.
 
+use crate::app::App;
 use crate::extract::{Params, find_cluster};
 use crate::page::check_limit;
 use crate::problem::Problem;
-use crate::router::App;
 use crate::view::EventsView;
 use crate::wait::{check_wait, until};
 use axum::Json;

@@ -1,6 +1,6 @@
 //! `/healthz`, `/readyz`, `/metrics`: for load balancers and Prometheus, without a token.
 
-use crate::router::App;
+use crate::app::App;
 use axum::Router;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};

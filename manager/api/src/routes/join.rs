@@ -1,9 +1,9 @@
 //! `/v1/join`: how a host becomes a node. The join token in the body stands for the admin token.
 
+use crate::app::App;
 use crate::backend::{JoinAnswer, JoinRequest};
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::spec::check_name;

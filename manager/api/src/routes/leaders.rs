@@ -1,11 +1,10 @@
 //! `/v1/clusters/{cluster}/switchover` and `/failover`: changing the leader, now or later, and what stands in its way.
 
-use super::clusters::at_revision;
-use super::{Look, accepted};
+use super::{Look, accepted, at_revision};
+use crate::app::App;
 use crate::backend::SwitchoverAsked;
 use crate::extract::{Asked, Body, IfMatch, OptionalBody, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::{AcceptedView, FailoverCheckView, SwitchoverCheckView};
 use axum::Json;
 use axum::extract::State;

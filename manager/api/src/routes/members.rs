@@ -1,10 +1,10 @@
 //! `/v1/members`, and the members of one cluster.
 
 use super::Look;
+use crate::app::App;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
-use crate::router::App;
 use crate::view::MemberView;
 use axum::Json;
 use axum::extract::State;

@@ -20,13 +20,14 @@ pub mod snapshots;
 pub mod tokens;
 pub mod volumes;
 
-use crate::backend::{Accepted, Backend, Observations, RaftSeen};
+use crate::backend::{Accepted, Backend, Observations, RaftSeen, Rejected};
+use crate::problem::Problem;
 use crate::view::{AcceptedView, World};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 use pgstead_types::NodeId;
-use pgstead_types::record::Record;
+use pgstead_types::record::{ClusterRecord, Record, Refusal};
 use std::sync::Arc;
 
 /// One reading of the world, kept for as long as answers are made from it.
@@ -66,4 +67,15 @@ fn accepted(accepted: Accepted) -> Response {
     let body = AcceptedView { operation: accepted.operation, cluster: accepted.cluster };
     let location = format!("/v1/operations/{}", accepted.operation);
     (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(body)).into_response()
+}
+
+/// Refuses early what the record would refuse; it checks again when it applies the change.
+pub(crate) fn at_revision(cluster: &ClusterRecord, revision: Option<u64>) -> Result<&ClusterRecord, Problem> {
+    match revision {
+        Some(expected) if expected != cluster.revision => {
+            let refusal = Refusal::StaleRevision { expected, found: cluster.revision };
+            Err(Rejected::from(refusal).into())
+        }
+        _ => Ok(cluster),
+    }
 }

@@ -1,9 +1,9 @@
 //! `/v1/clusters/{cluster}/move`: a member is replaced by a new one on another node.
 
 use super::{Look, accepted};
+use crate::app::App;
 use crate::extract::{Asked, Body, Params, find_cluster, find_member, find_node};
 use crate::problem::Problem;
-use crate::router::App;
 use crate::view::AcceptedView;
 use axum::extract::State;
 use axum::response::Response;

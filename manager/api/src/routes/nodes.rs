@@ -1,10 +1,10 @@
 //! `/v1/nodes`: the hosts.
 
 use super::Look;
+use crate::app::App;
 use crate::extract::{Asked, Body, Params, find_node};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
-use crate::router::App;
 use crate::view::{NodeServiceView, NodeView};
 use axum::Json;
 use axum::extract::State;

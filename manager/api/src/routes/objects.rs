@@ -1,10 +1,10 @@
 //! `/v1/clusters/{cluster}/roles`, `databases` and `extensions`: what the leader's Postgres has, made and dropped at once. A spec can ask for
 //! them as well.
 
+use crate::app::App;
 use crate::backend::PasswordAsked;
 use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::{ChangedView, DatabaseView, ExtensionView, PasswordView, RoleView};
 use axum::Json;
 use axum::extract::State;

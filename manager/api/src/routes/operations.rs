@@ -1,10 +1,10 @@
 //! `/v1/operations`: long work, and waiting for its end.
 
+use crate::app::App;
 use crate::extract::{Asked, Params};
 use crate::forward::{FORWARDED, ask};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::OperationView;
 use crate::wait::{check_wait, until};
 use axum::Json;

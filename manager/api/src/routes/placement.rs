@@ -1,9 +1,9 @@
 //! `/v1/placement` and `/v1/clusters/{cluster}/placement`: where members would go now, and why not elsewhere.
 
+use crate::app::App;
 use crate::backend::PlacementAsked;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::PlacementView;
 use axum::Json;
 use axum::extract::State;

@@ -1,10 +1,10 @@
 //! `/v1/repositories`: the places that hold backups and WAL.
 
+use crate::app::App;
 use crate::backend::Rejected;
 use crate::backups::AddRepository;
 use crate::extract::{Asked, Body};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::{ReachView, RepositoryView};
 use axum::Json;
 use axum::extract::State;

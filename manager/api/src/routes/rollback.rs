@@ -1,10 +1,10 @@
 //! `/v1/clusters/{cluster}/rollback`: a cluster goes back to what it was at a snapshot; what it was until then is kept aside.
 
 use super::{Look, accepted};
+use crate::app::App;
 use crate::backend::RollBackAsked;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::AcceptedView;
 use axum::extract::State;
 use axum::response::Response;

@@ -1,10 +1,10 @@
 //! What a change of a cluster's spec would do, and restarts that wait for the maintenance window.
 
 use super::accepted;
-use super::clusters::SpecChange;
+use crate::app::App;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::router::App;
+use crate::spec_change::SpecChange;
 use crate::view::AcceptedView;
 use axum::Json;
 use axum::extract::State;

@@ -1,11 +1,11 @@
 //! `/v1/snapshots` and `/v1/clusters/{cluster}/snapshots`: members' volumes as they were.
 
 use super::Look;
+use crate::app::App;
 use crate::backend::SnapshotOf;
 use crate::extract::{Asked, OptionalBody, Params, find_cluster, find_member, parse_duration};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::SnapshotView;
 use axum::Json;
 use axum::extract::State;

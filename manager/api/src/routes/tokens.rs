@@ -1,8 +1,8 @@
 //! `/v1/tokens`: join tokens. Only their hashes are kept, so one is shown once.
 
+use crate::app::App;
 use crate::extract::{OptionalBody, parse_duration};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::TokenView;
 use axum::Json;
 use axum::extract::State;

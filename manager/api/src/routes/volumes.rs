@@ -1,10 +1,10 @@
 //! `/v1/volumes`: the members' file systems, and those that no member has.
 
 use super::Look;
+use crate::app::App;
 use crate::extract::{Asked, Params};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::router::App;
 use crate::view::VolumeView;
 use axum::Json;
 use axum::extract::State;

@@ -15,6 +15,7 @@ mod objects;
 mod placement;
 mod slots;
 mod snapshot;
+mod spec_schema;
 mod volume;
 mod world;
 mod writes;
@@ -23,9 +24,7 @@ pub use backups::{
     ArchiveView, BackupView, JobView, ProtectionView, RangeView, ReachView, RepositoryView, RestorePointView,
     RestoreView, RestoredView,
 };
-pub use cluster::{
-    ClusterSummary, ClusterView, Health, HistoryView, Phase, PortsView, RpoState, RpoView, SpecSchema, SyncSetView,
-};
+pub use cluster::{ClusterSummary, ClusterView, Health, HistoryView, Phase, PortsView, RpoState, RpoView, SyncSetView};
 pub use connection::{ConnectionView, ConsumerView, Endpoints, Login};
 pub use finding::FindingView;
 pub use io_limits::IoLimitsSchema;
@@ -39,6 +38,7 @@ pub use objects::{
 pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
 pub use slots::{SlotView, SlotsView};
 pub use snapshot::SnapshotView;
+pub use spec_schema::SpecSchema;
 pub use volume::{VolumeState, VolumeView};
 pub use world::World;
 

@@ -1,13 +1,13 @@
 //! `pgstead cluster`.
 
+use super::dialog::finish;
 use super::{connection, deletion, leaders, objects, restore, rollback, update};
-use crate::args::{ClusterCommands, WaitArgs};
-use crate::exit::{Exit, Failure};
+use crate::args::ClusterCommands;
+use crate::exit::Failure;
 use crate::screen::Screen;
 use crate::{render, spec, wait};
 use pgstead_api::ForkCluster;
 use pgstead_api::client::Client;
-use pgstead_api::view::AcceptedView;
 
 pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
@@ -70,38 +70,4 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Connection(args) => connection::run(args, client, screen).await,
         ClusterCommands::Password(args) => objects::password(args, client, screen).await,
     }
-}
-
-/// Waits if that was asked, and says how it ended.
-pub(super) async fn finish(
-    client: &Client,
-    accepted: &AcceptedView,
-    asked: WaitArgs,
-    screen: &mut Screen<'_>,
-    done: &str,
-) -> Result<(), Failure> {
-    if asked.no_wait {
-        return screen.show(accepted, |accepted, _| {
-            format!("begun; follow it with `pgstead operation wait {}`", accepted.operation)
-        });
-    }
-    let ended = wait::for_end(client, accepted.operation, asked.timeout, screen).await?;
-    screen.show(&ended, |_, _| done.to_string())
-}
-
-/// Says what is about to be done, and goes on only if the name is typed.
-pub(super) fn type_the_name(name: &str, text: &str, doing: &str, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    if !screen.asks {
-        return Err(Failure::usage(format!(
-            "{doing} {name} needs an answer and there is no terminal; give --yes if you are sure"
-        )));
-    }
-    write!(screen.err, "{text}\nType {name} to go on: ")?;
-    screen.err.flush()?;
-    let mut answer = String::new();
-    screen.input.read_line(&mut answer)?;
-    if answer.trim() == name {
-        return Ok(());
-    }
-    Err(Failure::new(Exit::Refused, format!("nothing was done: what was typed is not {name}")))
 }

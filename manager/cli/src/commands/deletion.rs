@@ -1,6 +1,6 @@
 //! `pgstead cluster delete` and `undelete`.
 
-use super::cluster::{finish, type_the_name};
+use super::dialog::{finish, type_the_name};
 use crate::args::WaitArgs;
 use crate::exit::Failure;
 use crate::screen::Screen;

@@ -1,6 +1,6 @@
 //! `pgstead cluster switchover` and `pgstead cluster failover`.
 
-use super::cluster::{finish, type_the_name};
+use super::dialog::{finish, type_the_name};
 use crate::args::{FailoverArgs, SwitchoverArgs};
 use crate::exit::{Exit, Failure};
 use crate::render;

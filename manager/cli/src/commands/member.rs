@@ -1,6 +1,6 @@
 //! `pgstead member list` and `move`.
 
-use super::cluster::finish;
+use super::dialog::finish;
 use crate::args::{MemberCommands, WaitArgs};
 use crate::exit::{Exit, Failure};
 use crate::render;

@@ -4,6 +4,7 @@ pub mod backup;
 mod cluster;
 mod connection;
 mod deletion;
+mod dialog;
 mod events;
 mod leaders;
 mod member;

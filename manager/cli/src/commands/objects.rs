@@ -1,6 +1,6 @@
 //! `pgstead database`, `role`, `extension`, and `pgstead cluster password`.
 
-use super::cluster::type_the_name;
+use super::dialog::type_the_name;
 use crate::args::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
 use crate::exit::Failure;
 use crate::render;

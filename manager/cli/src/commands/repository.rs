@@ -1,6 +1,6 @@
 //! `pgstead repository`. A recovery key is made here and is in the operator's hands before any backup depends on it.
 
-use super::cluster::type_the_name;
+use super::dialog::type_the_name;
 use crate::args::RepositoryCommands;
 use crate::exit::{Exit, Failure};
 use crate::render;

@@ -1,6 +1,6 @@
 //! `pgstead cluster restore`, and a rollback from backups.
 
-use super::cluster::{finish, type_the_name};
+use super::dialog::{finish, type_the_name};
 use crate::args::{RestoreArgs, RollbackArgs, WaitArgs};
 use crate::exit::Failure;
 use crate::render;

@@ -1,6 +1,6 @@
 //! `pgstead cluster update`: what changes, shown before it is asked for.
 
-use super::cluster::finish;
+use super::dialog::finish;
 use crate::args::{RestartAsked, UpdateArgs};
 use crate::exit::Failure;
 use crate::screen::Screen;

@@ -1,6 +1,6 @@
 //! `pgstead volume list` and `remove`.
 
-use super::cluster::type_the_name;
+use super::dialog::type_the_name;
 use crate::args::VolumeCommands;
 use crate::exit::{Exit, Failure};
 use crate::render;

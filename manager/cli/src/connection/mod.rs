@@ -2,95 +2,14 @@
 //! the API's answer; where the CA's file is, only the side that connects can know.
 
 mod formats;
+mod login;
 mod save;
 
 pub use formats::{Format, shell_word};
+pub use login::{Endpoint, Login};
 pub use save::{CA_NAME, absolute, save};
 
-use clap::ValueEnum;
 use pgstead_api::view::ConnectionView;
-
-/// While there is another host to try. In this time an ordinary failover is over, too.
-const ONE_OF_SEVERAL_SECS: u32 = 5;
-/// Longer than a gateway holds a connection for a new leader: a single host has nobody to take its place.
-const ONE_HOST_SECS: u32 = 20;
-
-/// What a string leads to, under the names that the command prints.
-#[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Endpoint {
-    /// The leader, through the gateways
-    #[default]
-    ReadWrite,
-    /// A standby, through the gateways
-    ReadOnly,
-    /// The leader, without a gateway
-    Direct,
-    /// The leader, as the role for consumers of logical slots
-    Consumers,
-}
-
-impl Endpoint {
-    /// Of the file that has its string.
-    pub const fn file_name(self) -> &'static str {
-        match self {
-            Self::ReadWrite => "read_write",
-            Self::ReadOnly => "read_only",
-            Self::Direct => "direct",
-            Self::Consumers => "consumers",
-        }
-    }
-}
-
-/// What a string says, whatever it is written like.
-#[derive(Clone, Copy)]
-pub struct Login<'a> {
-    pub user: &'a str,
-    pub password: &'a str,
-    pub database: &'a str,
-    pub hosts: &'a [String],
-    pub port: u16,
-    /// The file with the CA, as the driver opens it.
-    pub ca: &'a str,
-    /// The hosts are those of the members, of which one leads.
-    pub finds_leader: bool,
-}
-
-impl<'a> Login<'a> {
-    /// `None`: the cluster's spec asks for no consumers.
-    pub fn new(view: &'a ConnectionView, endpoint: Endpoint, ca: &'a str) -> Option<Self> {
-        let (user, password) = match endpoint {
-            Endpoint::Consumers => {
-                let consumer = view.consumer.as_ref()?;
-                (&consumer.user, &consumer.password)
-            }
-            Endpoint::ReadWrite | Endpoint::ReadOnly | Endpoint::Direct => (&view.user, &view.password),
-        };
-        let end = match endpoint {
-            Endpoint::ReadWrite | Endpoint::Consumers => &view.read_write,
-            Endpoint::ReadOnly => &view.read_only,
-            Endpoint::Direct => &view.direct,
-        };
-        Some(Self {
-            user,
-            password,
-            database: &view.database,
-            hosts: &end.hosts,
-            port: end.port,
-            ca,
-            finds_leader: endpoint == Endpoint::Direct,
-        })
-    }
-
-    /// The same on its first host, for drivers that know one alone.
-    fn on_one_host(self) -> Self {
-        Self { hosts: &self.hosts[..self.hosts.len().min(1)], ..self }
-    }
-
-    /// How long to try one host.
-    fn connect_timeout_secs(&self) -> u32 {
-        if self.hosts.len() > 1 { ONE_OF_SEVERAL_SECS } else { ONE_HOST_SECS }
-    }
-}
 
 /// The answer with URIs that name this file, and say how long to try each host.
 pub fn with_ca(view: &ConnectionView, ca: &str) -> ConnectionView {

@@ -1,6 +1,7 @@
 //! Each form as it is printed; `tests/drivers` tries them on the drivers. `make bless` rewrites the golden file.
 
 use super::*;
+use clap::ValueEnum;
 use pgstead_api::fake::{APP, record};
 use pgstead_api::view::Endpoints;
 

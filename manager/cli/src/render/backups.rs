@@ -1,6 +1,6 @@
 //! Repositories, backups and the plans of restores, for people.
 
-use super::{age, or_dash, pairs, table};
+use super::layout::{age, or_dash, pairs, table};
 use pgstead_api::view::{ArchiveView, BackupView, ProtectionView, ReachView, RepositoryView, RestoreView};
 use pgstead_types::Bytes;
 

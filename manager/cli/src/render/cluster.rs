@@ -1,6 +1,6 @@
 //! Clusters and members.
 
-use super::{age, findings, or_dash, pairs, size, table, words};
+use super::layout::{age, findings, or_dash, pairs, size, table, words};
 use super::{leaders, slots};
 use pgstead_api::view::{
     Access, ClusterSummary, ClusterView, ConnectionView, DataState, Health, MemberObserved, MemberState, MemberView,

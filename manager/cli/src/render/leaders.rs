@@ -1,6 +1,6 @@
 //! What stands in the way of a change of leader, and what a forced one would lose.
 
-use super::{findings, or_dash, pairs, size, table};
+use super::layout::{findings, or_dash, pairs, size, table};
 use pgstead_api::view::{FailoverCheckView, ForcedView, SwitchoverCheckView};
 
 pub fn switchover_check(view: &SwitchoverCheckView, width: u16) -> String {

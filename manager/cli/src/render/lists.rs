@@ -1,6 +1,7 @@
 //! Nodes, volumes, tokens, and the overview.
 
-use super::{age, clusters, findings, or_dash, pairs, size, table, words};
+use super::clusters;
+use super::layout::{age, findings, or_dash, pairs, size, table, words};
 use pgstead_api::view::{
     ClusterSummary, FindingView, NodeServiceView, NodeView, PoolView, SnapshotView, TokenView, VolumeState, VolumeView,
 };

@@ -1,6 +1,6 @@
 //! Operations and events.
 
-use super::{or_dash, pairs, table, words};
+use super::layout::{or_dash, pairs, table, words};
 use crate::plain::one_line;
 use pgstead_api::view::{EventView, OperationView};
 

@@ -1,6 +1,6 @@
 //! Roles, databases and extensions.
 
-use super::{or_dash, size, table, words};
+use super::layout::{or_dash, size, table, words};
 use pgstead_api::view::{DatabaseView, ExtensionView, RoleView};
 
 fn yes(is: bool) -> String {

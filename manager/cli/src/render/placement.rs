@@ -1,6 +1,6 @@
 //! Where members would go, and why not elsewhere.
 
-use super::{pairs, table};
+use super::layout::{pairs, table};
 use pgstead_api::view::{PlacementNodeView, PlacementView, PresentView};
 
 /// `top` nodes, and how many others there are.

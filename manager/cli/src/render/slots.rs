@@ -1,6 +1,6 @@
 //! Replication slots of a cluster's leader.
 
-use super::{or_dash, size, table, words};
+use super::layout::{or_dash, size, table, words};
 use pgstead_api::view::{SlotView, SlotsView};
 use pgstead_types::backups::SLOT_PREFIX;
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::observed::testing::*;
-use pgstead_types::record::{EpochReason, SetChange, SyncSet};
+use pgstead_types::record::{ClusterChange, EpochReason, SetChange, SyncSet};
 use pgstead_types::report::{CleanStop, ClientAccess, PostgresSeen, SenderSeen, StandbySeen, Upstream};
 use pgstead_types::spec::Durability;
 use pgstead_types::{Epoch, Incarnation, Lsn, Timeline};

@@ -2,8 +2,6 @@
 //! further call changes one thing about it.
 
 use super::*;
-use crate::decide::{Plan, decide};
-use crate::members::SeenWell;
 use pgstead_types::record::{
     ClusterChange, ClusterPorts, ClusterSecrets, Command, EpochConfig, EpochReason, HistoryEntry, Leadership,
     Lifecycle, MemberRecord, Record, Refusal, Restart, Switchover, SyncSet,
@@ -15,6 +13,9 @@ use pgstead_types::report::{
 use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::{ClusterId, Epoch, Incarnation, Lsn, OperationId, Position, Secret, Timeline, VolumeId, WallTime};
 
+use crate::decide::decide;
+use crate::memory::{Memory, SeenWell};
+use crate::plan::Plan;
 use std::collections::BTreeSet;
 
 /// Where every log ends unless a test says otherwise.

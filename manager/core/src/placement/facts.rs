@@ -1,7 +1,8 @@
 //! What placement knows of the nodes beyond the record: their last reports, as the controller has them.
 
-use crate::observed::{Connection, Observed, Policy};
-use crate::software;
+use crate::judged::software;
+use crate::observed::{Connection, Observed};
+use crate::timeouts::Policy;
 use pgstead_types::report::NodeReport;
 use pgstead_types::software::{SoftwareSeen, SoftwareUsed};
 use pgstead_types::storage::StorageSeen;

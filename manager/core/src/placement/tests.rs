@@ -1,6 +1,6 @@
 //! Scenarios, and what holds in every world.
 
-use super::*;
+use super::{rules, *};
 use pgstead_types::placement::Against;
 use pgstead_types::record::{ClusterPorts, ClusterSecrets, Command, MemberRecord, NewCluster, NodeService, Standing};
 use pgstead_types::software::{Installation, SoftwareSeen, SoftwareUsed};

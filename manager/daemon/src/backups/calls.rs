@@ -1,7 +1,7 @@
 //! What nodes ask each other about backups. A node asks itself the same way.
 
 use super::jobs::JobState;
-use crate::peers::{Lane, PeerAddress, Peers};
+use crate::network::peers::{Lane, PeerAddress, Peers};
 use anyhow::{Context, bail, ensure};
 use pgstead_api::backups::JobAsked;
 use pgstead_backups::{Contents, Progress, Reuse};

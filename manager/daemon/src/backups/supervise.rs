@@ -32,7 +32,7 @@ pub async fn supervise(backups: Backups, mut stop: watch::Receiver<bool>) {
         ensure_keepers(&backups, &record, &members);
         backups.copies.forget_idle(ORPHANED_AFTER);
         tokio::select! {
-            () = crate::server::stopped(&mut stop) => break,
+            () = crate::stop::stopped(&mut stop) => break,
             changed = watched.changed() => if changed.is_err() { break },
             () = tokio::time::sleep(LOOK_EVERY), if !record.repositories.is_empty() => {}
         }

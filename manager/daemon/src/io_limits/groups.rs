@@ -4,7 +4,7 @@
 //! service; or else the parent of the daemon's own group where that is called `daemon`.
 
 use super::io_max::{self, IoMax};
-use crate::member::chain;
+use crate::error_chain::chain;
 use pgstead_types::{Bytes, MemberId};
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};

@@ -9,7 +9,7 @@ mod io_max;
 
 pub use groups::{Group, Groups};
 
-use crate::member::chain;
+use crate::error_chain::chain;
 use groups::GroupError;
 use io_max::IoMax;
 use pgstead_replication::cgroup;

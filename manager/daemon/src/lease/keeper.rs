@@ -2,8 +2,8 @@
 //! other members to obey no election for a while.
 
 use super::{Held, Leases, times};
-use crate::peers::{Lane, PeerAddress, Peers};
-use crate::report::Reports;
+use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::reporting::members::Reports;
 use futures::future::join_all;
 use pgstead_agent::lease::{Refusals, leads_under_lease, may_forget_lease, refusals_needed, renews_lease};
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -56,7 +56,7 @@ impl Keeper {
             self.keep(&now, cluster, lease, &mut said, &mut asked_at).await;
             let revision = now.revision;
             tokio::select! {
-                () = crate::server::stopped(&mut stop) => return,
+                () = crate::stop::stopped(&mut stop) => return,
                 changed = held.changed() => if changed.is_err() { return },
                 changed = record.wait_until(|next| next.revision != revision) => if changed.is_err() { return },
                 () = tokio::time::sleep(PAUSE) => {}

@@ -5,7 +5,7 @@ mod keeper;
 mod refusals;
 
 pub use keeper::Keeper;
-pub use refusals::{Ask, Asks, NotedRefusal, Refusing};
+pub use refusals::{Ask, Asks, Refusing};
 
 use pgstead_types::Tick;
 use pgstead_types::lease::LeaseTimes;

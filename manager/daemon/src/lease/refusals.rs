@@ -2,10 +2,10 @@
 //! daemon that was restarted.
 
 use crate::member::Notes;
+use crate::member::notes::NotedRefusal;
 use pgstead_types::lease::{LeaseTimes, RefusalAnswer, RefusalRequest};
 use pgstead_types::report::RefusalSeen;
 use pgstead_types::{Epoch, MemberId, Tick};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -45,14 +45,6 @@ impl Asks {
             Ok(Err(_)) | Err(_) => no("the member is busy"),
         }
     }
-}
-
-/// In the member's notes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct NotedRefusal {
-    pub epoch: Epoch,
-    /// In full, margin included.
-    pub for_ms: u64,
 }
 
 /// A refusal under way.

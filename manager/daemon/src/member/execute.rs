@@ -1,12 +1,12 @@
 //! Executes one action on the real instance. Each is idempotent; what is half done when the daemon dies is seen by the
 //! next look and done again.
 
+use super::context::NodeContext;
 use super::given_up;
 use super::killpoint::{self, When};
 use super::notes::{Keeping, NotedSnapshot, Notes};
 use super::setup::{self, SetupError};
-use super::supervise::NodeContext;
-use crate::report::Reports;
+use crate::reporting::members::Reports;
 use pgstead_agent::Action;
 use pgstead_replication::guard::StopMode;
 use pgstead_replication::instance::{Bootstrap, CloneProgress, Divergence, Isolation, SafetyCopy, Seeded, StartAs};
@@ -253,7 +253,7 @@ impl Executor<'_> {
                 Ok(()) => return Ok(()),
                 // The leader has it all as well.
                 Err(error) => {
-                    let why = super::chain(&error);
+                    let why = crate::error_chain::chain(&error);
                     tracing::info!(cluster = %self.cluster.spec.name, member = %self.member, %why, "is copied from the leader: what it was to begin with cannot be used");
                 }
             }
@@ -330,7 +330,7 @@ impl Executor<'_> {
                 tracing::info!(%cluster, %member, %source, "begins with a snapshot of its source's standby")
             }
             Seeded::Discarded { why: Some(error) } => {
-                let why = super::chain(&error);
+                let why = crate::error_chain::chain(&error);
                 tracing::warn!(%cluster, %member, %source, %why, "is copied from the leader: what it was to begin with cannot be its own");
             }
         }
@@ -468,7 +468,7 @@ impl Executor<'_> {
         self.note(|notes| notes.kept = Some(kept))?;
         let taken = self.context.storage.keep_before_rewind(id, &record).await;
         if let Err(why) = &taken {
-            let (cluster, why) = (&self.cluster.spec.name, super::chain(why));
+            let (cluster, why) = (&self.cluster.spec.name, crate::error_chain::chain(why));
             tracing::info!(%cluster, member = %self.member, %why, "no snapshot is taken before the rewind");
         }
         if taken.is_ok() {

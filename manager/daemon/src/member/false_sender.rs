@@ -1,18 +1,9 @@
 //! Senders that took a member's name without being it, as the leader's node has seen them: what was acknowledged may be on one disk.
 
-use super::notes::Notes;
+use super::notes::{FalseSender, Notes};
 use pgstead_replication::Instance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::{Epoch, Finding};
-use serde::{Deserialize, Serialize};
-
-/// In a member's notes: a daemon that was restarted since still says so.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct FalseSender {
-    /// In which it was seen first.
-    epoch: Epoch,
-    name: String,
-}
 
 /// Takes note of one that was seen and ended, the first of an epoch.
 pub fn note(instance: &Instance, notes: &mut Notes, epoch: Epoch) {

@@ -6,7 +6,7 @@
 
 use super::execute::{ExecuteError, Executor};
 use super::notes::NotedFetch;
-use crate::peers::{Lane, PeerAddress};
+use crate::network::peers::{Lane, PeerAddress};
 use backon::{ConstantBuilder, Retryable};
 use pgstead_replication::instance::Segment;
 use pgstead_types::record::Record;
@@ -63,7 +63,7 @@ impl Executor<'_> {
         own: Position,
         upto: Position,
     ) -> Result<usize, String> {
-        let text = |error: pgstead_replication::InstanceError| super::chain(&error);
+        let text = |error: pgstead_replication::InstanceError| crate::error_chain::chain(&error);
         let segments = self.instance.segments_between(own.lsn, upto).await.map_err(text)?;
         self.instance.has_room_for(&segments).await.map_err(text)?;
         let id = self.cluster.id;

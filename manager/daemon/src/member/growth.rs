@@ -1,8 +1,8 @@
 //! Has a member's volume grow to what the cluster's spec asks for, and by itself when it has become nearly full. A task of its own
 //! for each member: a copy that fills the volume goes on meanwhile, and nothing of the member waits for it.
 
-use super::chain;
-use crate::server::stopped;
+use crate::error_chain::chain;
+use crate::stop::stopped;
 use crate::storage::Pools;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::MemberRecord;

@@ -1,8 +1,8 @@
 //! Members after a node's address has changed. Postgres listens where it was started to until its next start, and a standby dials where
 //! its upstream was when it was told to follow it.
 
+use super::context::NodeContext;
 use super::setup;
-use super::supervise::NodeContext;
 use pgstead_replication::guard::StopMode;
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::record::ClusterRecord;

@@ -1,8 +1,6 @@
 //! What a node must not forget of a member, on its own disk and outside every volume: the promise above all.
 
-use super::false_sender::FalseSender;
-use crate::files;
-use crate::lease::NotedRefusal;
+use crate::host::files;
 use pgstead_types::report::{PromiseAnswer, SetBy};
 use pgstead_types::settings::Settings;
 use pgstead_types::{Bytes, Epoch, Incarnation, MemberId, OperationId, Position, SnapshotId};
@@ -122,6 +120,22 @@ impl Notes {
             _ => Ok(()),
         }
     }
+}
+
+/// In the member's notes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NotedRefusal {
+    pub epoch: Epoch,
+    /// In full, margin included.
+    pub for_ms: u64,
+}
+
+/// In a member's notes: a daemon that was restarted since still says so.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FalseSender {
+    /// In which it was seen first.
+    pub(super) epoch: Epoch,
+    pub(super) name: String,
 }
 
 #[cfg(test)]

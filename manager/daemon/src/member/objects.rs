@@ -91,7 +91,7 @@ impl ObjectsWatch {
         match ensured {
             Ok(seen) => self.seen = Some((cluster.epoch, seen)),
             Err(error) => {
-                let error = super::chain(&error);
+                let error = crate::error_chain::chain(&error);
                 tracing::warn!(cluster = %cluster.spec.name, %error, "cannot see to roles and databases now");
             }
         }

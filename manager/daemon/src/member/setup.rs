@@ -1,9 +1,10 @@
 //! From the record to an instance's configuration: where it is, who it is, what it presents.
 
+use super::context::NodeContext;
 use super::killpoint::{self, When};
-use super::supervise::NodeContext;
 use crate::io_limits::Group;
-use crate::pki::{self, Pair};
+use crate::network::pki;
+use crate::network::pki::Pair;
 use pgstead_replication::instance::{ServerTls, UpstreamSource};
 use pgstead_replication::{GuardLaunch, Instance, InstanceConfig, InstanceError};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};

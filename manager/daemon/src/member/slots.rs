@@ -1,10 +1,10 @@
 //! Replication slots of a member: looked at now and then, while nothing else is going on, and how much log they may keep.
 
+use super::context::NodeContext;
 use super::places::PlaceWatch;
 use super::setup::{self, SetupError};
-use super::supervise::NodeContext;
 use super::{Notes, at_rest};
-use crate::pki::sha256_hex;
+use crate::network::pki::sha256_hex;
 use pgstead_agent::wal_budget::{Space, calc_wal_budget};
 use pgstead_replication::Instance;
 use pgstead_replication::instance::Consumer;

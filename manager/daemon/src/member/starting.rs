@@ -24,7 +24,7 @@ impl Executor<'_> {
                 Ok(true) => tracing::info!(member = %self.member, "settings that standbys share are lower now"),
                 // It starts with what it had.
                 Err(error) => {
-                    let error = super::chain(&error);
+                    let error = crate::error_chain::chain(&error);
                     tracing::warn!(member = %self.member, %error, "settings that standbys share cannot be lowered");
                 }
             }

@@ -1,5 +1,6 @@
 //! Starts a task for each member that the record places on this node, and what all of them share.
 
+use super::context::{NodeContext, OPEN_PATIENCE};
 use super::growth::{Grower, Growth};
 use super::notes::Notes;
 use super::objects::ObjectsWatch;
@@ -7,22 +8,14 @@ use super::observe::Observer;
 use super::slots::SlotWatch;
 use super::starting::SettingsWatch;
 use super::{MemberTask, moved, setup};
-use crate::backups::Backups;
-use crate::config::NodeConfig;
-use crate::files::Layout;
-use crate::instances::Instances;
 use crate::io_limits::{Groups, Limiter};
-use crate::lease::{Asks, Keeper, Leases, Refusing};
-use crate::peers::Peers;
-use crate::report::Reports;
-use crate::storage::Pools;
+use crate::lease::{Keeper, Refusing};
+use crate::reporting::members::Reports;
 use anyhow::Context as _;
-use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_replication::{Instance, RunAs};
+use pgstead_replication::Instance;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
-use pgstead_types::{DeploymentId, MemberId, NodeId, Tick};
+use pgstead_types::{MemberId, NodeId, Tick};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -30,34 +23,6 @@ use tokio::task::JoinHandle;
 
 /// A member whose task could not be started is tried again after this.
 const RETRY: Duration = Duration::from_secs(2);
-
-/// A volume gets so long to be there before its member's task begins without it.
-pub const OPEN_PATIENCE: Duration = Duration::from_secs(3);
-
-/// What every member's task needs of its node.
-pub struct NodeContext {
-    pub config: NodeConfig,
-    pub layout: Layout,
-    pub deployment: DeploymentId,
-    pub consensus: Consensus<TokioRuntime>,
-    /// Where their volumes are.
-    pub storage: Pools,
-    /// Folders of programs by major version.
-    pub postgres: BTreeMap<u16, PathBuf>,
-    /// `None` for the daemon's own user.
-    pub run_as: Option<RunAs>,
-    /// Of members' control groups.
-    pub groups: Groups,
-    pub instances: Instances,
-    /// This binary.
-    pub binary: PathBuf,
-    /// Random per start of the daemon.
-    pub session: u64,
-    pub peers: Peers,
-    pub leases: Leases,
-    pub asks: Asks,
-    pub backups: Backups,
-}
 
 /// Runs until `stop`. Guards and Postgres go on without it.
 pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: watch::Receiver<bool>) {
@@ -104,7 +69,7 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
         let retry = if all_started { Duration::from_secs(3600) } else { RETRY };
         let revision = now.revision;
         tokio::select! {
-            () = crate::server::stopped(&mut stop) => return,
+            () = crate::stop::stopped(&mut stop) => return,
             changed = record.wait_until(|next| next.revision != revision) => if changed.is_err() { return },
             () = tokio::time::sleep(retry) => {}
         }

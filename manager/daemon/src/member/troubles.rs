@@ -235,7 +235,7 @@ impl Storage {
             match check.await {
                 Ok(Err(error)) => {
                     self.failures += 1;
-                    self.why = super::chain(&error);
+                    self.why = crate::error_chain::chain(&error);
                 }
                 Ok(Ok(free)) => {
                     self.failures = 0;

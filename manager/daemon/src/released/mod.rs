@@ -2,7 +2,7 @@
 //! takes, made by its binary's own help (`commands.py path/to/pgstead`); `node.toml` has every key that its configuration knew.
 
 use crate::Cli;
-use crate::config::NodeConfig;
+use crate::host::config::NodeConfig;
 use clap::CommandFactory;
 use std::collections::BTreeSet;
 

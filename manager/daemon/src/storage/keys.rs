@@ -1,41 +1,39 @@
 //! When the driver is asked to bring what is encrypted up to the newest key: every minute, and at once again while there is more to do.
 
-use super::Storage;
 use pgstead_types::{Finding, Tick};
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 
 /// It costs a run of LVM's program.
 const EVERY: Duration = Duration::from_secs(60);
 /// A volume that is being made or removed is another one a minute later.
-const FAILS_TOLD: usize = 5;
+pub(super) const FAILS_TOLD: usize = 5;
 /// More than a pool has volumes and snapshots: what changes for ever is not to be run for ever.
-const ROUNDS_MAX: usize = 10_000;
+pub(super) const ROUNDS_MAX: usize = 10_000;
 
 /// Of this run of the daemon.
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
-    tried: Option<Tick>,
-    seen: Seen,
+    pub(super) tried: Option<Tick>,
+    pub(super) seen: Seen,
 }
 
 /// What the driver said last, in words.
 #[derive(Clone, Debug, Default)]
-struct Seen {
-    encrypted: usize,
-    newest: Option<u32>,
-    pending: usize,
-    fails: Vec<String>,
-    locked: Vec<String>,
+pub(super) struct Seen {
+    pub(super) encrypted: usize,
+    pub(super) newest: Option<u32>,
+    pub(super) pending: usize,
+    pub(super) fails: Vec<String>,
+    pub(super) locked: Vec<String>,
     /// Why the driver said nothing.
-    failed: Option<String>,
-    headers_fail: Option<String>,
-    not_needed: Vec<PathBuf>,
+    pub(super) failed: Option<String>,
+    pub(super) headers_fail: Option<String>,
+    pub(super) not_needed: Vec<PathBuf>,
 }
 
 impl Keys {
-    fn is_due(&self, now: Tick) -> bool {
+    pub(super) fn is_due(&self, now: Tick) -> bool {
         self.tried.is_none_or(|tried| now.since(tried) >= EVERY)
     }
 
@@ -74,49 +72,6 @@ impl Keys {
             Finding::info("key_not_needed", text)
         });
         locked.chain(failed).chain(fails_text).chain(headers).chain(goes_on).chain(not_needed).collect()
-    }
-}
-
-impl Storage {
-    pub(super) fn tend_keys_when_due(&self, task: &mut Option<JoinHandle<()>>) {
-        let runs = task.as_ref().is_some_and(|task| !task.is_finished());
-        if !runs && self.held().keys.is_due(Tick::now()) {
-            self.held().keys.tried = Some(Tick::now());
-            let storage = self.clone();
-            *task = Some(tokio::spawn(async move { storage.tend_keys().await }));
-        }
-    }
-
-    async fn tend_keys(&self) {
-        let headers = self.backups.join("headers");
-        for _ in 0..ROUNDS_MAX {
-            let (seen, goes_on) = match self.volumes.tend_keys(&headers).await {
-                Ok(seen) => {
-                    let fails = seen.fails.iter().take(FAILS_TOLD);
-                    let told = Seen {
-                        encrypted: seen.encrypted,
-                        newest: seen.newest,
-                        pending: seen.pending,
-                        fails: fails.map(|(name, error)| format!("{name}: {}", crate::member::chain(error))).collect(),
-                        locked: seen.locked.iter().take(FAILS_TOLD).map(|error| crate::member::chain(error)).collect(),
-                        failed: None,
-                        headers_fail: seen.headers_fail.as_ref().map(|error| crate::member::chain(error)),
-                        not_needed: seen.not_needed,
-                    };
-                    (told, seen.changed)
-                }
-                Err(error) => {
-                    let why = crate::member::chain(&error);
-                    tracing::warn!(pool = %self.pool, %why, "cannot look after the keys of the pool");
-                    let before = self.held().keys.seen.clone();
-                    (Seen { failed: Some(why), not_needed: Vec::new(), ..before }, false)
-                }
-            };
-            self.held().keys.seen = seen;
-            if !goes_on {
-                return;
-            }
-        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! A pool that is not open yet. After a power failure LVM checks what it knows of a pool, which takes minutes where that is much; and a pool
 //! that cannot be used is tried again by itself. Nobody waits for either, and nobody may take what is in it for lost meanwhile.
 
-use crate::config::Pool;
-use crate::member::chain;
+use crate::error_chain::chain;
+use crate::host::config::Pool;
 use async_trait::async_trait;
 use pgstead_types::{Bytes, SnapshotId, Tick, VolumeId};
 use pgstead_volumes::{

@@ -1,7 +1,8 @@
 //! All pools of this node: which of them a volume is in, and which one a new volume goes to. A volume is in one of them for as long as
 //! it is there; what cannot be read may have it.
 
-use super::{RemoveError, SnapshotError, SnapshotRequest, Storage};
+use super::snapshots::SnapshotError;
+use super::{RemoveError, SnapshotRequest, Storage};
 use pgstead_types::record::MemberRecord;
 use pgstead_types::report::PostgresSeen;
 use pgstead_types::storage::{SnapshotSeen, StorageSeen};

@@ -1,11 +1,11 @@
 //! Snapshots of this node's volumes: asked for, by schedule, and for forks; taken by the storage, or as a copy of a running Postgres
 //! where the storage takes none. What the storage takes of data and log one after the other is kept only if the two fit together.
 
-use super::{Storage, orphans};
+use super::{Copying, Storage, orphans};
 use pgstead_types::record::{ClusterRecord, EpochConfig, MemberRecord, Record};
 use pgstead_types::schedule::SnapshotSchedule;
 use pgstead_types::storage::{PoolState, SnapshotSeen, SnapshotWhy, StorageSeen};
-use pgstead_types::{ClusterId, Finding, MemberId, NodeId, SnapshotId, VolumeId, WallTime};
+use pgstead_types::{ClusterId, MemberId, NodeId, SnapshotId, VolumeId, WallTime};
 use pgstead_volumes::{Capability, NewSnapshot, Snapshot, Snapshotted, Support, ToFill, VolumeError, VolumeTags};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -43,21 +43,6 @@ pub enum SnapshotError {
     Refused(String),
     #[error(transparent)]
     Volume(#[from] VolumeError),
-}
-
-/// A copy under way, for those who wait for it.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Copying {
-    cluster: ClusterId,
-    member: MemberId,
-    percent: u8,
-}
-
-impl Copying {
-    pub fn finding(self) -> Finding {
-        let text = format!("its data is being copied, since its storage takes no snapshot at once: {} %", self.percent);
-        Finding::info("copying", text).on_cluster(self.cluster).on_member(self.member)
-    }
 }
 
 /// Nobody is told of a copy that has ended, however it has.
@@ -138,7 +123,7 @@ impl Storage {
             };
             match self.taken(new, due.member).await {
                 Ok(snapshot) => self.change_seen(|seen| seen.snapshots.push(snapshot)),
-                Err(why) => not_taken.push((due.cluster, due.member, crate::member::chain(&why))),
+                Err(why) => not_taken.push((due.cluster, due.member, crate::error_chain::chain(&why))),
             }
         }
         self.held().not_taken = not_taken;
@@ -209,7 +194,7 @@ impl Storage {
                     self.volumes.remove_snapshot(id).await?;
                     return Err(SnapshotError::Refused(format!(
                         "it cannot be copied: {}",
-                        crate::member::chain(&error)
+                        crate::error_chain::chain(&error)
                     )));
                 }
                 Ok(self.volumes.finish_snapshot(id).await?)
@@ -298,7 +283,7 @@ impl Storage {
                     self.instances.copy_running(member, &into, free, &progress).await
                 };
                 let finished = match copied {
-                    Ok(()) => self.volumes.finish_snapshot(id).await.map_err(|error| crate::member::chain(&error)),
+                    Ok(()) => self.volumes.finish_snapshot(id).await.map_err(|error| crate::error_chain::chain(&error)),
                     Err(why) => Err(why),
                 };
                 match finished {
@@ -345,7 +330,7 @@ impl Storage {
             Ok(true) => self.change_seen(|seen| seen.snapshots.retain(|snapshot| snapshot.id != id)),
             Ok(false) => {}
             Err(error) => {
-                let why = crate::member::chain(&error);
+                let why = crate::error_chain::chain(&error);
                 tracing::warn!(snapshot = %id, %why, "cannot remove the snapshot that a fork was made from");
             }
         }

@@ -1,76 +1,14 @@
 //! Repositories, and clusters that begin with a backup. What a repository holds is not recorded: the repository says it.
 
-use super::apply::not_found;
-use super::{ClusterChange, ClusterRecord, Record, Refusal, conflict};
-use crate::backups::{Location, Moment, RestoreEnd};
+use super::refusal::{conflict, not_found};
+use super::repository::{Drilled, Proven, RepositoryRecord, Restored};
+use super::{ClusterChange, ClusterRecord, Record, Refusal};
+use crate::backups::RestoreEnd;
 use crate::spec::{ClusterSpec, check_name};
-use crate::{BackupId, Bytes, ClusterId, OperationId, Position, RepositoryId, Secret, Timeline, WallTime};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use crate::{ClusterId, OperationId, WallTime};
 
 /// Repositories of a deployment; one answer of the API lists all of them.
 const RECORDED_MAX: usize = 100;
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RepositoryRecord {
-    pub id: RepositoryId,
-    pub name: String,
-    pub location: Location,
-    /// The key of its objects, in Base64.
-    pub key: Secret,
-    /// The repository holds that key only wrapped by a recovery key.
-    pub encrypted: bool,
-}
-
-/// Where the data of a restored cluster comes from.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Restored {
-    pub repository: String,
-    /// The cluster that was backed up. It may be gone, or belong to another deployment.
-    pub cluster: ClusterId,
-    pub name: String,
-    pub backup: BackupId,
-    /// Replay must end exactly here.
-    pub stop: Position,
-    /// The time of that position, for people.
-    pub moment: Moment,
-    /// The greatest timeline that the source is known to have been given.
-    pub last_timeline: Timeline,
-    /// Of the backup's files, and of the WAL that is replayed.
-    pub size: Bytes,
-    pub wal: Bytes,
-    /// As for a fork.
-    pub keeps_passwords: bool,
-    pub verifiers: Option<BTreeMap<String, Secret>>,
-    /// The data is checked and deleted; it never serves.
-    pub drill: bool,
-    /// A user's query that the drill runs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sql: Option<String>,
-}
-
-impl Restored {
-    /// The space that the restore is expected to take: the files, the WAL, and as much again for what replay adds.
-    pub fn room(&self) -> Bytes {
-        Bytes(self.size.0 + 2 * self.wal.0)
-    }
-}
-
-/// The restore drills of one cluster from one repository.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Drilled {
-    pub last_at: WallTime,
-    /// Of the last drill.
-    pub failure: Option<String>,
-    /// The last drill that succeeded.
-    pub proven: Option<Proven>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Proven {
-    pub at: WallTime,
-    pub took_ms: u64,
-}
 
 impl ClusterRecord {
     /// Its data began as another cluster's, with that one's passwords and subscriptions.

@@ -5,9 +5,11 @@
 //! names lives of data, so that a member that is made anew begins at the leader; one that is new, or is to leave the cluster,
 //! streams from there too, and feeds nobody.
 
+use super::Refusal;
 use super::cluster::{ClusterRecord, Lifecycle};
-use super::members::Standing;
-use super::{Outcome, Refusal, conflict};
+use super::member::Standing;
+use super::outcome::Outcome;
+use super::refusal::conflict;
 use crate::ids::{Incarnation, MemberId};
 use crate::position::Epoch;
 use crate::spec::Cascade;

@@ -1,13 +1,12 @@
 //! The entries of the replicated log. Each is stored as `{version, kind, body}` with named fields; a voter that meets a
 //! kind it does not know stops rather than skips it.
 
-use super::backups::{RepositoryRecord, Restored};
-use super::cluster::{ClusterPorts, ClusterSecrets, EpochReason, Forked, PossibleLoss, is_false};
-use super::fetch::LogFetch;
-use super::operator::{ForcedLoss, ScheduledSwitchover};
-use super::place::TakesPlace;
-use super::sync_set::SyncSet;
-use super::trash::Deleted;
+use super::cluster::{ClusterPorts, Forked};
+use super::leadership::{EpochReason, ForcedLoss, LogFetch, PossibleLoss, SyncSet};
+use super::member::is_false;
+use super::pending::{Deleted, ScheduledSwitchover, TakesPlace};
+use super::repository::{RepositoryRecord, Restored};
+use super::secrets::ClusterSecrets;
 use super::{Deployment, JoinToken, MemberRecord, NodeRecord, NodeService};
 use crate::backups::RestoreEnd;
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, TokenId};

@@ -1,8 +1,9 @@
 //! Clusters that begin: from nothing, or with the data of others, as forks or from backups.
 
-use super::apply::{Refusal, conflict, not_found};
-use super::cluster::{ClusterRecord, EpochConfig, Forked, Leadership, Lifecycle};
+use super::cluster::{ClusterRecord, Forked, Lifecycle};
 use super::command::NewCluster;
+use super::leadership::{EpochConfig, Leadership};
+use super::refusal::{Refusal, conflict, not_found};
 use super::{OperationKind, Record, Restored, SyncSet};
 use crate::ids::{MemberId, NodeId, SnapshotId};
 use crate::position::{Epoch, Position, Timeline};

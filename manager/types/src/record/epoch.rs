@@ -1,8 +1,10 @@
 //! How one epoch comes to be: begun, its leader chosen once, promoted, confirmed.
 
-use super::apply::{Outcome, Refusal, conflict, not_found};
-use super::cluster::{ClusterRecord, EpochConfig, EpochReason, HistoryEntry, Leadership};
-use super::members::Standing;
+use super::cluster::ClusterRecord;
+use super::leadership::{EpochConfig, EpochReason, HistoryEntry, Leadership};
+use super::member::Standing;
+use super::outcome::Outcome;
+use super::refusal::{Refusal, conflict, not_found};
 use crate::ids::{Incarnation, MemberId};
 use crate::position::{Epoch, Timeline};
 use std::collections::BTreeSet;

@@ -1,21 +1,11 @@
 //! Log that one promiser fetches from another before a leader is chosen: the one that holds most of it should not lead.
 
-use super::cluster::{ClusterRecord, Leadership};
-use super::{Outcome, Refusal, conflict};
+use super::Refusal;
+use super::cluster::ClusterRecord;
+use super::leadership::{Leadership, LogFetch};
+use super::outcome::Outcome;
+use super::refusal::conflict;
 use crate::ids::Incarnation;
-use crate::position::{Epoch, Position};
-use serde::{Deserialize, Serialize};
-
-/// An order that stands while the election of `epoch` is open. One is given per epoch.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct LogFetch {
-    pub epoch: Epoch,
-    /// Holds most of the log, and is not well.
-    pub from: Incarnation,
-    pub to: Incarnation,
-    /// Where the log of `from` ends, by its answer. `to` is on the same timeline.
-    pub upto: Position,
-}
 
 impl ClusterRecord {
     /// The fetch that is ordered in the open election.

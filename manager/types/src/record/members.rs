@@ -2,48 +2,17 @@
 //! those that are too many each is marked first, leaves the sync set like any other, is a member no more once it counts
 //! nowhere, and is remembered until its node says that the volume is gone.
 
-use super::cluster::{ClusterRecord, Lifecycle, MemberRecord, is_false};
-use super::{OperationKind, OperationState, Outcome, Record, Refusal, conflict};
+use super::cluster::{ClusterRecord, Lifecycle};
+use super::member::{Departed, MemberRecord, Standing};
+use super::outcome::Outcome;
+use super::refusal::conflict;
+use super::{OperationKind, OperationState, Record, Refusal};
 use crate::ids::{MemberId, NodeId};
 use crate::time::WallTime;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// Departed members whose volume is still somewhere. A cluster that has so many waits for their nodes, or for them to be removed.
 pub const DEPARTED_MAX: usize = 16;
-
-/// Whether a member is to stay.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Standing {
-    #[default]
-    Settled,
-    /// Added by the change of the spec that is under way. It is a member like any other; the operation waits for it.
-    Joining,
-    /// To go: it leaves the sync set while enough others stream, and leads only where nobody else could.
-    Leaving,
-}
-
-impl Standing {
-    pub(super) fn is_settled(&self) -> bool {
-        *self == Self::Settled
-    }
-}
-
-/// A member that has left.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Departed {
-    pub member: MemberRecord,
-    /// The cluster's revision with which it left. What its node said by an older one may be of a time before its volume was made.
-    pub revision: u64,
-    /// Its data is of no use to anyone, said to this session of its node's daemon while a leader that is well was here: whoever
-    /// comes back much later does not take with it what may be the last copy by then.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub released: Option<u64>,
-    /// It left while its node was not here. What it has may be all that is left of something, and is for a person to remove.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub lost: bool,
-}
 
 impl ClusterRecord {
     /// A member, or one that has left and whose volume is still there.
@@ -161,7 +130,7 @@ impl ClusterRecord {
         if !self.is_confirmed() || self.leadership.leader() == Some(member) {
             return Err(conflict("the leader does not leave, and nobody does before the epoch is confirmed"));
         }
-        let held = self.members.get_mut(&member).ok_or_else(|| super::apply::not_found("member", member))?;
+        let held = self.members.get_mut(&member).ok_or_else(|| super::refusal::not_found("member", member))?;
         if held.standing == Standing::Leaving {
             return Err(conflict(format!("{} is leaving already", held.name)));
         }
@@ -246,7 +215,7 @@ impl ClusterRecord {
                 format!("the data of {}, which has left, is removed", departed.member.name),
             );
         } else if matches!(self.lifecycle, Lifecycle::Deleting { .. }) {
-            self.members.remove(&member).ok_or_else(|| super::apply::not_found("member", member))?;
+            self.members.remove(&member).ok_or_else(|| super::refusal::not_found("member", member))?;
         } else {
             return Err(conflict("only members that have left, or of a cluster that is being deleted, are forgotten"));
         }

@@ -6,6 +6,7 @@
 //! those of Postgres change.
 
 mod apply;
+mod apply_change;
 mod backups;
 mod cascade;
 mod cluster;
@@ -13,36 +14,51 @@ mod command;
 mod create;
 mod epoch;
 mod fetch;
+mod leadership;
+mod member;
 mod members;
 mod moves;
+mod operations;
 mod operator;
+mod outcome;
 mod passwords;
+mod pending;
 mod place;
 mod recovery;
+mod refusal;
+mod repository;
+mod secrets;
 mod settings;
 mod sync_set;
 mod trash;
 mod update;
 
-pub use apply::{Applied, Refusal};
-pub use backups::{Drilled, Proven, RepositoryRecord, Restored};
-pub use cluster::{
-    ClusterPorts, ClusterRecord, ClusterSecrets, EpochConfig, EpochReason, Forked, HistoryEntry, Leadership, Lifecycle,
-    MemberRecord, PossibleLoss, Restart, Seed, Switchover,
-};
-pub use members::{DEPARTED_MAX, Departed, Standing};
-pub use moves::Moving;
-pub use sync_set::{SetChange, SyncSet};
+pub use apply::Applied;
+pub use cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, Seed};
+pub use leadership::{EpochConfig, EpochReason, HistoryEntry, Leadership, PossibleLoss};
+pub use leadership::{SetChange, SyncSet};
+pub use member::MemberRecord;
+pub use member::Moving;
+pub use member::{Departed, Standing};
+pub use members::DEPARTED_MAX;
+pub use pending::{Restart, Switchover};
+pub use refusal::Refusal;
+pub use repository::{Drilled, Proven, RepositoryRecord, Restored};
+pub use secrets::ClusterSecrets;
 
-use apply::{Outcome, conflict};
 pub use command::{ClusterChange, Command, NewCluster};
-pub use fetch::LogFetch;
-pub use operator::{ASKED_BY_MAX, ForcedEpoch, ForcedLoss, PastSwitchover, Planned, ScheduledSwitchover};
-pub use passwords::{PasswordHeld, RolePasswords};
-pub use place::{Aside, TakesPlace};
-pub use recovery::Recovered;
-pub use settings::Unproven;
-pub use trash::{Deleted, KEEP_MAX};
+pub use leadership::LogFetch;
+pub use leadership::Recovered;
+pub use leadership::{ForcedEpoch, ForcedLoss};
+pub use operations::{EventRecord, OperationKind, OperationRecord, OperationState};
+pub use operator::ASKED_BY_MAX;
+pub use passwords::PasswordHeld;
+pub use pending::Deleted;
+pub use pending::Unproven;
+pub use pending::{Aside, TakesPlace};
+pub use pending::{PastSwitchover, Planned, ScheduledSwitchover};
+pub use secrets::RolePasswords;
+pub use trash::KEEP_MAX;
 
 use crate::ids::{ClusterId, DeploymentId, NodeId, OperationId, TokenId};
 use crate::secret::Secret;
@@ -177,54 +193,6 @@ pub struct JoinToken {
     pub expires_at: WallTime,
     /// The node that used it, if any.
     pub used_by: Option<NodeId>,
-}
-
-/// A long piece of work as people see it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct OperationRecord {
-    pub id: OperationId,
-    pub kind: OperationKind,
-    pub cluster: ClusterId,
-    pub cluster_name: String,
-    pub started_at: WallTime,
-    pub state: OperationState,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum OperationKind {
-    CreateCluster,
-    DeleteCluster,
-    RestartCluster,
-    UpdateCluster,
-    Switchover,
-    ForcedFailover,
-    MoveMember,
-    RollBackCluster,
-    UndeleteCluster,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", tag = "state")]
-pub enum OperationState {
-    Running,
-    Succeeded { at: WallTime },
-    Failed { at: WallTime, why: String },
-}
-
-/// Something that happened, for people and for programs that follow along.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct EventRecord {
-    /// Place in the sequence of all events; a reader resumes after the last one that it has seen.
-    pub sequence: u64,
-    pub at: WallTime,
-    /// In snake case, such as `epoch_began` or `leader_confirmed`.
-    pub kind: String,
-    pub message: String,
-    #[serde(default)]
-    pub cluster: Option<ClusterId>,
-    #[serde(default)]
-    pub node: Option<NodeId>,
 }
 
 impl Record {

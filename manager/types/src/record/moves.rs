@@ -2,19 +2,13 @@
 //! more than one host is lost: a set that needs two acknowledgements, and has lost two of its standbys, lets neither of them go before
 //! both of their successors acknowledge.
 
-use super::cluster::{ClusterRecord, MemberRecord};
-use super::members::{DEPARTED_MAX, Standing};
-use super::{OperationKind, Outcome, Refusal, conflict};
+use super::cluster::ClusterRecord;
+use super::member::{MemberRecord, Moving, Standing};
+use super::members::DEPARTED_MAX;
+use super::outcome::Outcome;
+use super::refusal::conflict;
+use super::{OperationKind, Refusal};
 use crate::ids::{MemberId, OperationId};
-use serde::{Deserialize, Serialize};
-
-/// A member and the one that takes its place. Both are members until the new one counts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Moving {
-    pub operation: OperationId,
-    pub member: MemberId,
-    pub to: MemberId,
-}
 
 impl ClusterRecord {
     /// Members that are being replaced, in the order in which that began.
@@ -100,7 +94,7 @@ impl ClusterRecord {
         added: &MemberRecord,
         outcome: &mut Outcome,
     ) -> Result<Moving, Refusal> {
-        let from = self.members.get(&member).ok_or_else(|| super::apply::not_found("member", member))?;
+        let from = self.members.get(&member).ok_or_else(|| super::refusal::not_found("member", member))?;
         if self.leadership.leader() == Some(member) {
             let (name, cluster) = (&from.name, &self.spec.name);
             return Err(conflict(format!(

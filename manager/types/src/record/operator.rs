@@ -1,79 +1,16 @@
 //! What people have asked of a cluster beyond its spec: a switchover for later, the last one that was done, and changes of
 //! leader that they have forced.
 
-use super::apply::{Outcome, conflict, not_found};
-use super::cluster::{ClusterRecord, EpochReason, Leadership};
+use super::cluster::ClusterRecord;
+use super::leadership::{EpochReason, ForcedEpoch, ForcedLoss, Leadership};
+use super::outcome::Outcome;
+use super::pending::{PastSwitchover, ScheduledSwitchover};
+use super::refusal::{conflict, not_found};
 use super::{OperationKind, Refusal};
 use crate::ids::{Incarnation, MemberId, OperationId};
-use crate::position::{Bytes, Epoch, Position};
+use crate::position::Epoch;
 use crate::time::WallTime;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// Planned changes of leader that are not under way.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Planned {
-    #[serde(default)]
-    pub scheduled: Option<ScheduledSwitchover>,
-    /// The last planned change that went as asked; what undoing goes back on.
-    #[serde(default)]
-    pub last: Option<PastSwitchover>,
-    /// Every member is restarted in the next maintenance window, by this operation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restart: Option<OperationId>,
-}
-
-/// A switchover that begins by itself at some time of day. The time decides when, and never whether it is safe.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ScheduledSwitchover {
-    pub operation: OperationId,
-    /// The closest standby at that time if absent.
-    pub to: Option<MemberId>,
-    pub not_before: WallTime,
-    /// From here on it is too late, and said to be missed.
-    pub not_after: WallTime,
-}
-
-/// A switchover that was done.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct PastSwitchover {
-    pub from: MemberId,
-    pub to: MemberId,
-    /// The epoch that it made.
-    pub epoch: Epoch,
-}
-
-/// A change of leader that a person has forced. Kept for as long as the cluster is.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ForcedEpoch {
-    pub epoch: Epoch,
-    pub at: WallTime,
-    pub operation: OperationId,
-    /// Who asked, as they said.
-    pub by: String,
-    /// Whom they asked for.
-    pub to: MemberId,
-    pub loss: ForcedLoss,
-    /// Lives of data that were declared lost by the choice; empty while it is not made, or when enough promised after all.
-    #[serde(default)]
-    pub retired: BTreeSet<Incarnation>,
-    /// The epoch is confirmed, or another one took its place.
-    #[serde(default)]
-    pub ended: bool,
-}
-
-/// What may be lost by a forced change, as far as it was known when it was asked for.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct ForcedLoss {
-    /// Members that do not answer, and whose disks may hold what was acknowledged.
-    pub missing: BTreeSet<MemberId>,
-    /// How far any log of the cluster was ever seen to reach.
-    pub known_end: Option<Position>,
-    /// How far the log of the member that was asked for reaches.
-    pub best: Option<Position>,
-    /// Bytes of log between the two, where both are known and on one timeline.
-    pub bytes: Option<Bytes>,
-}
 
 /// More than anyone needs to say who they are.
 pub const ASKED_BY_MAX: usize = 100;

@@ -1,33 +1,16 @@
 //! Passwords of a cluster's roles. One that has changed here waits for the leader, which gives it to the role. Where a role has another one and
 //! none waits, somebody has changed it by SQL, and it stays.
 
-use super::apply::{Outcome, Refusal, conflict};
 use super::cluster::ClusterRecord;
+use super::outcome::Outcome;
+use super::refusal::{Refusal, conflict};
 use crate::objects::{Kind, check_object};
 use crate::secret::Secret;
 use crate::spec::CONSUMER_ROLE;
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Roles whose passwords are kept.
 const KNOWN_MAX: usize = 1000;
-
-/// Passwords beyond the owner's and the consumers'.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct RolePasswords {
-    /// Of roles that were made by pgstead, or whose password it was told.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub known: BTreeMap<String, Secret>,
-    /// Roles, the owner too, that are to get theirs, whatever they have now.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub waiting: BTreeSet<String>,
-}
-
-impl RolePasswords {
-    pub(super) fn are_none(&self) -> bool {
-        *self == Self::default()
-    }
-}
 
 /// One role's, as recorded.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -5,33 +5,16 @@
 //! aside, so that its leader lets no client in; only when that leader is seen to do so, the two exchange what clients know them by.
 //! The name by which the other one is to be kept is nobody else's from the beginning.
 
-use super::apply::{conflict, not_found};
 use super::cluster::{ClusterRecord, Lifecycle};
 use super::create::Origin;
-use super::{ClusterChange, NewCluster, OperationKind, Outcome, Record, Refusal};
+use super::outcome::Outcome;
+use super::pending::{Aside, TakesPlace};
+use super::refusal::{conflict, not_found};
+use super::{ClusterChange, NewCluster, OperationKind, Record, Refusal};
 use crate::ids::{ClusterId, OperationId};
 use crate::schedule::SnapshotSchedule;
 use crate::spec::{ClusterSpec, check_name};
 use crate::time::WallTime;
-use serde::{Deserialize, Serialize};
-
-/// Whose place a cluster is to take.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct TakesPlace {
-    pub operation: OperationId,
-    pub of: ClusterId,
-    /// What the other one is called from then on.
-    pub kept_as: String,
-}
-
-/// A cluster that takes no clients.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Aside {
-    /// Who takes its place, or has taken it.
-    pub to: ClusterId,
-    /// The cluster's revision with which that began.
-    pub revision: u64,
-}
 
 impl Record {
     /// Some cluster is to take another one's place, or is kept aside by one that has.

@@ -1,33 +1,20 @@
 //! What changes in the record when it goes on from one survivor's copy.
 
-use super::apply::{Outcome, conflict, not_found};
-use super::cluster::{ClusterRecord, EpochReason, Leadership, Lifecycle, MemberRecord};
+use super::cluster::{ClusterRecord, Lifecycle};
+use super::leadership::{EpochReason, Leadership, Recovered};
+use super::member::MemberRecord;
+use super::outcome::Outcome;
+use super::refusal::{conflict, not_found};
 use super::{Record, Refusal};
 use crate::ids::{Incarnation, MemberId, NodeId, RecoveryId};
 use crate::position::{Epoch, Timeline};
 use crate::report::MemberReport;
 use crate::time::WallTime;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The entries that are lost may have opened epochs, given timelines, and given members new incarnations. So many numbers of
 /// each are skipped, more of them than anyone loses, that none is ever given twice.
 const NUMBERS_SKIPPED: u32 = 1000;
-
-/// A cluster's record went on from one survivor's copy: configurations, promotions and lives of data that were recorded last
-/// may be unknown to it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Recovered {
-    pub recovery: RecoveryId,
-    /// The epoch that it opened. Whoever is chosen in it or later was chosen with everything that is left.
-    pub epoch: Epoch,
-    /// The nodes that a person has given up. Nobody waits for the members there.
-    pub lost: BTreeSet<NodeId>,
-    /// Lives of data on those nodes, as far as they were known. They are not the cluster's any more.
-    pub retired: BTreeSet<Incarnation>,
-    /// An epoch was confirmed since, so every configuration that counts is known again.
-    pub ended: bool,
-}
 
 impl Record {
     /// Whatever comes back from a lost node is not the cluster's any more, and nobody is believed to lead: an election among

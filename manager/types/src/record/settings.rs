@@ -1,41 +1,23 @@
 //! Postgres settings change while a cluster runs. What they were before is kept until every member has been started with the new ones:
 //! where one of them does not start, the record goes back to that.
 
-use super::apply::Outcome;
-use super::cluster::{ClusterRecord, Restart};
-use super::{MemberRecord, OperationKind, Record, Refusal, conflict};
+use super::cluster::ClusterRecord;
+use super::outcome::Outcome;
+use super::pending::{Restart, Unproven};
+use super::refusal::conflict;
+use super::{MemberRecord, OperationKind, Record, Refusal};
 use crate::ids::{MemberId, NodeId, OperationId};
 use crate::memory::MemorySize;
 use crate::position::Bytes;
 use crate::secret::Secret;
-use crate::settings::{RestartWhen, Settings, changed};
+use crate::settings::{RestartWhen, changed};
 use crate::spec::ClusterSpec;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Of a value in an event.
 const VALUE_SHOWN_MAX: usize = 60;
 /// Of the settings in an event.
 const SETTINGS_SHOWN_MAX: usize = 20;
-
-/// Settings that not every member has been started with yet.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Unproven {
-    /// What they were when all members last ran with the same.
-    pub before: Settings,
-    /// The same of the spec's memory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub memory: Option<MemorySize>,
-    /// The revision of the cluster that has the present ones. An older report says nothing of them.
-    pub revision: u64,
-}
-
-impl Unproven {
-    /// What members ran with before.
-    pub fn effective(&self, spec: &ClusterSpec) -> Settings {
-        ClusterSpec { settings: self.before.clone(), memory: self.memory, ..spec.clone() }.effective_settings()
-    }
-}
 
 /// What is asked for together with other settings.
 pub(super) struct SettingsAsked<'a> {

@@ -5,54 +5,15 @@
 //! can elect meets everyone who can acknowledge: with `q` promises of the recorded set `S_r` and `k_p` acknowledgements
 //! of a loaded set `S_p`, as long as `q + k_p > |S_r ∪ S_p|`.
 
-use super::cluster::{ClusterRecord, EpochReason, Leadership};
-use super::{MemberRecord, Outcome, Refusal, conflict};
+use super::cluster::ClusterRecord;
+use super::leadership::{EpochReason, Leadership, SetChange, SyncSet};
+use super::outcome::Outcome;
+use super::refusal::conflict;
+use super::{MemberRecord, Refusal};
 use crate::ids::Incarnation;
 use crate::position::Epoch;
 use crate::spec::Durability;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// Standbys whose acknowledgement counts, and how many of them are needed. The leader is not counted.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct SyncSet {
-    /// `S`; `n` is its length. Empty only where nobody else is needed.
-    pub members: BTreeSet<Incarnation>,
-    /// `k`. With 0 the leader acknowledges alone, and only its own promise says what it acknowledged.
-    pub needed: u8,
-}
-
-impl SyncSet {
-    /// `n - k + 1`: so many promises that no commit can be acknowledged without one of the promisers. More than `n`
-    /// (and so never reached) only for a set that could acknowledge with nobody.
-    pub fn promises_needed(&self) -> usize {
-        (self.members.len() + 1).saturating_sub(usize::from(self.needed))
-    }
-
-    /// Whether an election by this set finds every commit that is acknowledged by `loaded`.
-    pub fn covers(&self, loaded: &SyncSet) -> bool {
-        let union = self.members.union(&loaded.members).count();
-        // With 0 the election hears the leader itself, whose log has everything.
-        self.needed == 0 || self.promises_needed() + usize::from(loaded.needed) > union
-    }
-
-    /// What an election must go by from before Postgres hears of `next` until nobody goes by `self` any more. It covers
-    /// both, and whatever `self` covers of the same or fewer members: so a change may be replaced by another at any time.
-    pub fn widened(&self, next: &SyncSet) -> SyncSet {
-        let members = self.members.union(&next.members).copied().collect();
-        SyncSet { members, needed: self.needed.min(next.needed) }
-    }
-}
-
-/// A change of the set that is under way.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct SetChange {
-    /// What Postgres is to go by.
-    pub set: SyncSet,
-    /// The cluster's revision with which it was recorded. What was observed by an older record may be of an older change
-    /// to the same set, with another one in between.
-    pub revision: u64,
-}
 
 impl ClusterRecord {
     /// Whether the set can change under the leader that there is. A leader that acknowledges alone under a lease, now or by

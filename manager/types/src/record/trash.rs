@@ -1,38 +1,16 @@
 //! A cluster is deleted and kept for a while: its members are stopped, and all of it can be asked back.
 
-use super::apply::{Outcome, Refusal, conflict};
-use super::cluster::{ClusterRecord, EpochReason, Lifecycle};
+use super::cluster::{ClusterRecord, Lifecycle};
+use super::leadership::EpochReason;
+use super::outcome::Outcome;
+use super::pending::Deleted;
+use super::refusal::{Refusal, conflict};
 use super::{OperationKind, OperationRecord, Record};
 use crate::ids::OperationId;
-use crate::time::WallTime;
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Longer than that nobody means to have it back, and its room is not free all that time.
 pub const KEEP_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Deleted {
-    /// The operation that deleted it, until every member is seen stopped.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub operation: Option<OperationId>,
-    /// The operation that removes it when its time is over.
-    pub removal: OperationId,
-    /// By the clock of the node that was asked.
-    pub until: WallTime,
-    /// A controller counts it itself as well, so that a clock that is put forward removes nothing.
-    pub keep_ms: u64,
-}
-
-impl Deleted {
-    pub fn new(removal: OperationId, at: WallTime, keep: Duration) -> Self {
-        let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
-        Self { operation: None, removal, until: at.plus(keep), keep_ms }
-    }
-    pub fn keep(&self) -> Duration {
-        Duration::from_millis(self.keep_ms)
-    }
-}
 
 impl ClusterRecord {
     pub fn deleted(&self) -> Option<&Deleted> {

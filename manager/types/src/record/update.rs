@@ -2,7 +2,9 @@
 //! to it, and the operation ends when it has.
 
 use super::cluster::ClusterRecord;
-use super::{MemberRecord, OperationKind, Outcome, Refusal, conflict};
+use super::outcome::Outcome;
+use super::refusal::conflict;
+use super::{MemberRecord, OperationKind, Refusal};
 use crate::ids::OperationId;
 use crate::secret::Secret;
 use crate::size::VolumeSize;

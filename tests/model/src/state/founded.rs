@@ -1,6 +1,7 @@
 //! Where every search begins.
 
-use super::{Bounds, CLUSTER, node_id};
+use super::Bounds;
+use super::bounds::{CLUSTER, node_id};
 use crate::member::{REVISION, first_promotion, lsn, member_id};
 use pgstead_types::record::{
     ClusterChange, ClusterPorts, ClusterSecrets, Command, Deployment, MemberRecord, NewCluster, NodeRecord, Record,

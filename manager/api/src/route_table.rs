@@ -1,0 +1,30 @@
+//! Which routes the controller answers, and which every node answers itself.
+
+use crate::app::App;
+use crate::routes;
+use utoipa_axum::router::OpenApiRouter;
+
+/// Routes that the controller answers: writes, and reads with observations in them.
+pub(crate) fn controller_routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new()
+        .merge(routes::nodes::routes())
+        .merge(routes::tokens::routes())
+        .merge(routes::clusters::routes())
+        .merge(routes::members::routes())
+        .merge(routes::moves::routes())
+        .merge(routes::rollback::routes())
+        .merge(routes::objects::routes())
+        .merge(routes::placement::routes())
+        .merge(routes::volumes::routes())
+        .merge(routes::snapshots::routes())
+        .merge(routes::repositories::routes())
+        .merge(routes::backups::routes())
+}
+
+/// Routes that every node answers from its copy of the record.
+pub(crate) fn local_routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new()
+        .merge(routes::connection::routes())
+        .merge(routes::operations::routes())
+        .merge(routes::events::routes())
+}

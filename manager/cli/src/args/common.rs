@@ -1,0 +1,35 @@
+//! The options that many commands share.
+
+use clap::{Args, ValueEnum};
+use pgstead_api::parse_duration;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Options of every command.
+#[derive(Args, Clone, Debug, Default)]
+pub struct GlobalArgs {
+    /// The file with the servers, the CA and the admin token [default: ~/.config/pgstead/profile.json]
+    #[arg(long, global = true, env = "PGSTEAD_PROFILE", value_name = "FILE", help_heading = "Global options")]
+    pub profile: Option<PathBuf>,
+    /// Tables for people, or the API's JSON for programs
+    #[arg(long, global = true, value_enum, default_value_t, value_name = "FORM", help_heading = "Global options")]
+    pub output: Output,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Output {
+    #[default]
+    Table,
+    Json,
+}
+
+/// Whether and how long to wait for long work.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct WaitArgs {
+    /// Begin the work and do not wait for its end
+    #[arg(long, conflicts_with = "timeout")]
+    pub no_wait: bool,
+    /// Wait at most so long, such as 30s or 1h; the work goes on after that
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "15m")]
+    pub timeout: Duration,
+}

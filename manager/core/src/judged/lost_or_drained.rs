@@ -1,0 +1,133 @@
+//! Nodes that members have to leave, because a person drains them or because they are lost, and which member may begin to.
+//!
+//! One member of a cluster moves at a time, but for those of lost nodes: a set that has lost more standbys than it can do without
+//! lets none of them go before each of them is replaced.
+
+use crate::observed::{Connection, Observed};
+use crate::timeouts::Policy;
+use pgstead_types::NodeId;
+use pgstead_types::record::{ClusterRecord, Lifecycle, MemberRecord, NodeRecord, NodeService};
+use pgstead_types::report::SenderSeen;
+use std::time::Duration;
+
+/// Why a node is to have no members.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Emptied {
+    Drained,
+    /// It has not been heard for so long.
+    Lost {
+        silent: Duration,
+    },
+}
+
+pub fn emptied(node: &NodeRecord, observed: &Observed, policy: &Policy) -> Option<Emptied> {
+    match node.service {
+        NodeService::Draining => Some(Emptied::Drained),
+        // Somebody knows of it, and waits for it.
+        NodeService::Cordoned => None,
+        NodeService::Open => silence(node.id, observed, policy).map(|silent| Emptied::Lost { silent }),
+    }
+}
+
+/// Whether a member may begin to leave its node now: by handing over, where it leads, else by a move.
+pub fn may_leave(
+    cluster: &ClusterRecord,
+    member: &MemberRecord,
+    why: Emptied,
+    observed: &Observed,
+    policy: &Policy,
+) -> bool {
+    let is_busy = cluster.lifecycle != Lifecycle::Active
+        || !cluster.is_confirmed()
+        || cluster.switchover.is_some()
+        || cluster.restart.is_some();
+    // Whatever else comes or goes is seen to its end first.
+    if is_busy || !cluster.only_moves() {
+        return false;
+    }
+    let leads = cluster.leadership.leader() == Some(member.id);
+    let silent = silence(member.node, observed, policy).filter(|_| !leads && !is_fed(cluster, member, observed));
+    if let Emptied::Lost { .. } = why {
+        // A leader is replaced by an election, and the only member by nobody.
+        let replaced = cluster.spec.replace_after.0.zip(silent).is_some_and(|(after, silent)| silent >= after);
+        if !replaced || cluster.spec.members == 1 {
+            return false;
+        }
+    }
+    let moves = cluster.moves().any(|moving| [moving.member, moving.to].contains(&member.id));
+    cluster.moving.is_none() || (!moves && silent.is_some_and(|silent| silent >= policy.shrink_after))
+}
+
+/// A new member is being copied to take the place of this one.
+pub fn is_being_copied(cluster: &ClusterRecord, member: &MemberRecord) -> bool {
+    let counts = |life| cluster.config().is_some_and(|config| config.sync_set.members.contains(&life));
+    let new = cluster.moves().find(|moving| moving.member == member.id).and_then(|it| cluster.members.get(&it.to));
+    new.is_some_and(|new| !counts(new.current()))
+}
+
+/// For how long nothing was heard of a node; `None` while it is heard.
+fn silence(node: NodeId, observed: &Observed, policy: &Policy) -> Option<Duration> {
+    let heard = match observed.nodes.get(&node) {
+        Some(seen) if seen.connection == Connection::Open && observed.now.since(seen.heard) < policy.suspicion => {
+            return None;
+        }
+        // Before this controller began nobody listened.
+        Some(seen) => seen.heard.max(observed.elected),
+        None => observed.elected,
+    };
+    Some(observed.now.since(heard))
+}
+
+/// Its Postgres goes on though its daemon is not heard. Where the leader does not say, it may.
+fn is_fed(cluster: &ClusterRecord, member: &MemberRecord, observed: &Observed) -> bool {
+    let leader = cluster.leader().and_then(|leader| observed.last(cluster, leader.id));
+    let Some(primary) = leader.and_then(|report| report.as_primary()) else { return true };
+    let streams = |sender: &SenderSeen| sender.incarnation == Some(member.current()) && sender.streaming;
+    cluster.relay_of(member.id).is_some() || primary.senders.iter().any(streams)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observed::testing::{World, lag, member, world};
+    use pgstead_types::OperationId;
+    use pgstead_types::record::{Moving, Standing};
+
+    /// `a` leads `b`, `c` and `d`, of which `d` takes the place of `b`. The nodes of `b` and `c` are lost.
+    fn two_lost() -> World {
+        let moving = Moving { operation: OperationId::from_u128(9), member: member("b"), to: member("d") };
+        let all = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).standby("d", lag(0));
+        let all = all.recorded(|record| {
+            record.spec.members = 3;
+            record.moving = Some(moving);
+            record.members.get_mut(&member("d")).unwrap().standing = Standing::Joining;
+        });
+        all.with_primary(|primary| {
+            let lost = [member("b"), member("c")];
+            primary.senders.retain(|sender| sender.incarnation.is_none_or(|life| !lost.contains(&life.member)));
+        })
+        .gone("b")
+        .gone("c")
+    }
+    fn may(world: &World, name: &str, why: Emptied) -> bool {
+        may_leave(&world.record, &world.record.members[&member(name)], why, &world.observed, &world.policy)
+    }
+
+    #[test]
+    fn a_second_lost_member_is_replaced_while_the_first_one_is() {
+        let after = world().record.spec.replace_after.0.unwrap();
+        let lost = two_lost().later(after);
+        let why = Emptied::Lost { silent: after };
+        assert!(may(&lost, "c", why) && may(&lost, "c", Emptied::Drained));
+        assert!(!may(&lost, "b", why), "it is being replaced");
+        assert!(!may(&two_lost(), "c", why), "it may come back");
+        // Of those that are here one moves after the other.
+        let here = lost.returned("c").later(Duration::ZERO);
+        assert!(!may(&here, "c", Emptied::Drained));
+        let free = here.recorded(|record| {
+            record.moving = None;
+            record.spec.members = 4;
+        });
+        assert!(may(&free, "c", Emptied::Drained));
+    }
+}

@@ -1,0 +1,76 @@
+//! Which members could take part in an election, and which are missing.
+
+use crate::observed::Observed;
+use crate::quorum::Missing;
+use crate::timeouts::Policy;
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::report::{DataSeen, PromiseAnswer};
+use pgstead_types::{Finding, Incarnation, MemberId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Promises of the present epoch by incarnations that the record knows, from members that are here.
+pub(crate) type Promises = BTreeMap<Incarnation, PromiseAnswer>;
+
+/// Present incarnations with complete data whose nodes are here: those who would answer.
+pub(crate) fn could_promise(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> BTreeSet<Incarnation> {
+    let refuses = |life: &Incarnation| {
+        observed.fresh(cluster, life.member, policy).is_some_and(|report| report.refusing.is_some())
+    };
+    here_with_data(cluster, observed, policy).into_iter().filter(|life| !refuses(life)).collect()
+}
+
+/// The same with those who refuse elections for a moment yet: they answer as soon as their word is over.
+pub(crate) fn here_with_data(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> BTreeSet<Incarnation> {
+    let has_data = |life: &Incarnation| {
+        observed.fresh(cluster, life.member, policy).is_some_and(|report| report.incarnation() == Some(*life))
+    };
+    cluster.members.values().map(|member| member.current()).filter(has_data).collect()
+}
+
+/// By its node's fresh word, the present incarnation's data is gone.
+pub(crate) fn has_lost_data(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    member: MemberId,
+) -> Option<Incarnation> {
+    let current = cluster.members.get(&member)?.current();
+    match &observed.fresh(cluster, member, policy)?.data {
+        DataSeen::Lost { incarnation } if *incarnation == current => Some(current),
+        // A life that a recovered record never knew is gone as well.
+        DataSeen::Lost { incarnation }
+            if cluster.recovered.is_some()
+                && incarnation.member == current.member
+                && incarnation.number > current.number =>
+        {
+            Some(current)
+        }
+        _ => None,
+    }
+}
+
+pub(crate) fn missing_finding(cluster: &ClusterRecord, missing: Option<Missing>) -> Finding {
+    let name = |life: &Incarnation| {
+        cluster.members.get(&life.member).map_or_else(|| life.to_string(), |member| member.name.clone())
+    };
+    let text = match missing {
+        None if cluster.configs.is_empty() => {
+            "no configuration was ever recorded, so nobody can be elected".to_string()
+        }
+        None => "no failover: no member with its data is here that is free to promise; bring one back".to_string(),
+        Some(missing) if missing.absent.is_empty() => {
+            format!("no failover: only {} itself can say what was acknowledged; bring it back", name(&missing.leader))
+        }
+        Some(missing) => {
+            let absent: Vec<String> = missing.absent.iter().map(name).collect();
+            format!(
+                "no failover without losing what may be acknowledged: missing the promise of {} of {} (or of the leader of epoch {}, {}); bring one back",
+                missing.more,
+                absent.join(", "),
+                missing.epoch,
+                name(&missing.leader)
+            )
+        }
+    };
+    Finding::error("promise_missing", text).on_cluster(cluster.id)
+}

@@ -1,0 +1,78 @@
+//! Whether a leader is cut off from its standbys, and whether one of them could lead instead.
+
+use super::health;
+use super::promising::could_promise;
+use super::rebuild::why_rebuild;
+use super::streaming::CAUGHT_UP;
+use crate::observed::{Observed, hears};
+use crate::quorum::electable;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, MemberRecord, SyncSet};
+use pgstead_types::report::{PrimarySeen, StandbySeen, Upstream};
+use pgstead_types::{Finding, Incarnation, MemberId};
+use std::collections::BTreeSet;
+
+/// Standbys of `set` that are here, were told to stream from this leader, and hear nothing. A receiver that is still
+/// trying to connect hears nothing either, and what the leader's senders say of a cut connection is old.
+pub(crate) fn deaf<'a>(
+    cluster: &'a ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    leader: MemberId,
+    set: &'a SyncSet,
+) -> impl Iterator<Item = &'a MemberRecord> {
+    let told = Upstream::of(leader, cluster.epoch);
+    let is_deaf = move |standby: &StandbySeen, member: MemberId| {
+        let age = observed.report_age(cluster, member);
+        standby.upstream == Some(told) && !is_replaying(standby) && hears(standby, told, age, policy).is_none()
+    };
+    let members = set.members.iter().filter_map(|life| cluster.members.get(&life.member));
+    members.filter(move |member| {
+        let standby = observed.fresh(cluster, member.id, policy).and_then(|report| report.as_standby());
+        standby.is_some_and(|standby| is_deaf(standby, member.id))
+    })
+}
+
+/// Postgres asks its upstream for more only when it has replayed what it has.
+fn is_replaying(standby: &StandbySeen) -> bool {
+    standby.position.is_some_and(|position| position.lsn.bytes_since(standby.replayed) > CAUGHT_UP)
+}
+
+/// Whom Postgres counts now. A member is recorded before it is loaded, and until then it lets no commit through.
+pub(crate) fn counted<'a>(cluster: &'a ClusterRecord, primary: &'a PrimarySeen) -> Option<&'a SyncSet> {
+    Some(primary.sync_set.as_ref().unwrap_or(cluster.config()?.loaded()))
+}
+
+pub(crate) fn finding(cluster: &ClusterRecord, leader: MemberId) -> Finding {
+    let text = "the leader runs and its standbys, which are well, cannot reach it".to_string();
+    Finding::error("cut_from_standbys", text).on_cluster(cluster.id).on_member(leader)
+}
+
+/// A member that could lead in this one's place: others that are well are enough to elect, and one of them has not led since
+/// an epoch was confirmed. Where replication is cut both ways, another leader is no better, and every one is tried once.
+pub(crate) fn another_could_lead(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    leader: MemberId,
+) -> bool {
+    let unfit = health::unfit(cluster, observed);
+    let is_other = |life: &Incarnation| life.member != leader && !unfit.contains(&life.member);
+    let others: BTreeSet<Incarnation> = could_promise(cluster, observed, policy).into_iter().filter(is_other).collect();
+    let tried = |life: &Incarnation| cluster.configs.iter().any(|config| config.leader.member == life.member);
+    cluster.configs.len() <= cluster.members.len()
+        && others.iter().any(|life| !tried(life))
+        && electable(&cluster.configs, &others).is_ok()
+}
+
+pub(crate) fn well_and_deaf(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    leader: MemberId,
+    set: &SyncSet,
+) -> usize {
+    deaf(cluster, observed, policy, leader, set)
+        .filter(|member| why_rebuild(cluster, observed, policy, member).is_none())
+        .count()
+}

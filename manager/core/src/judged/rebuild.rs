@@ -1,0 +1,37 @@
+//! Why a member needs a new copy of the data.
+
+use super::promising::has_lost_data;
+use super::{health, recovered};
+use crate::observed::Observed;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, MemberRecord};
+
+/// Why a member cannot go on with the data that it has.
+pub(crate) fn why_rebuild(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    member: &MemberRecord,
+) -> Option<String> {
+    if has_lost_data(cluster, observed, policy, member.id).is_some() {
+        return Some("its data is gone".to_string());
+    }
+    if recovered::unknown_life(cluster, observed, policy, member).is_some() {
+        return Some("its data is of a life that the recovered record does not know".to_string());
+    }
+    let report = observed.fresh(cluster, member.id, policy)?;
+    if report.incarnation() != Some(member.current()) {
+        return None;
+    }
+    if let Some(why) = health::lacks_log(cluster, observed, policy, member.id) {
+        return Some(why);
+    }
+    if let Some(why) = health::wants_other_data(cluster, observed, member.id) {
+        return Some(why);
+    }
+    let position = report.as_standby().filter(|standby| standby.upstream.is_none())?.position?;
+    match cluster.may_follow(position) {
+        Some(false) => Some(format!("its log ends at {position}, outside the leader's history")),
+        Some(true) | None => None,
+    }
+}

@@ -1,0 +1,132 @@
+//! Extensions, libraries and locales that a cluster uses and some member's host lacks. Its Postgres streams all the same, and queries
+//! or logins fail as soon as it leads: so another one is elected where one can be, and people are told what to install.
+
+use super::{health, lease};
+use crate::observed::{Observed, Presence};
+use crate::timeouts::Policy;
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::software::{self, Lacking, SoftwareSeen, SoftwareUsed};
+use pgstead_types::{ClusterId, Finding, MemberId, NodeId};
+use std::collections::BTreeSet;
+
+fn of_node(observed: &Observed, node: NodeId) -> Option<&SoftwareSeen> {
+    observed.nodes.get(&node)?.report.software.as_deref()
+}
+
+/// By the last one that looked: the leader's node, or that of the leader before it while the new one has not looked yet.
+pub(crate) fn used<'a>(told: impl Iterator<Item = &'a SoftwareSeen>, cluster: ClusterId) -> Option<&'a SoftwareUsed> {
+    told.filter_map(|seen| seen.used.get(&cluster)).max_by_key(|used| used.epoch)
+}
+
+fn lacks(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Vec<Lacking> {
+    let used = used(observed.nodes.values().filter_map(|seen| seen.report.software.as_deref()), cluster.id);
+    let has = cluster.members.get(&member).and_then(|member| of_node(observed, member.node));
+    used.zip(has).map_or_else(Vec::new, |(used, has)| has.lacks(cluster.postgres_major, used))
+}
+
+/// Who should not lead for want of something that is used.
+pub(crate) fn lacking(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
+    cluster.members.keys().copied().filter(|member| !lacks(cluster, observed, *member).is_empty()).collect()
+}
+
+/// With those that should not for what is wrong with them.
+pub(crate) fn passed_over(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
+    let mut all = health::unfit(cluster, observed);
+    all.extend(lacking(cluster, observed));
+    all
+}
+
+/// Whom an election passes over where the others are enough without them. Where a leader acknowledges alone they may have what it
+/// told its clients of, and that is worth more than an extension.
+pub(crate) fn not_elected(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
+    match lease::acknowledged_alone(cluster) {
+        Some(_) => health::unfit(cluster, observed),
+        None => passed_over(cluster, observed),
+    }
+}
+
+/// What `member` lacks, in words; `None` where that is nothing.
+pub(crate) fn named(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Option<String> {
+    software::named(&lacks(cluster, observed, member))
+}
+
+pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Vec<Finding> {
+    let here = |node| observed.presence(node, policy) == Presence::Fresh;
+    let members = cluster.members.values().filter(|member| here(member.node));
+    let about = members.filter_map(|member| {
+        let text = format!(
+            "the host of {} lacks what the cluster uses: {}. Queries or logins that need it fail there, and another member is elected where \
+             one can be; install the packages that the leader's host has",
+            member.name,
+            named(cluster, observed, member.id)?
+        );
+        Some(Finding::error("software_missing", text).on_cluster(cluster.id).on_member(member.id).on_node(member.node))
+    });
+    about.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observed::testing::{END, World, at, lag, member, node, world};
+    use crate::situations::switchover_check::{Overrule, check_switchover, closest_standby};
+    use pgstead_types::record::{ClusterChange, EpochReason};
+    use pgstead_types::software::Installation;
+    use std::sync::Arc;
+
+    fn host(extensions: &[&str]) -> SoftwareSeen {
+        let extensions = extensions.iter().map(|name| (name.to_string(), "1.0".to_string())).collect();
+        let installation = Installation { extensions, ..Installation::default() };
+        SoftwareSeen { postgres: [(15, installation)].into(), ..SoftwareSeen::default() }
+    }
+
+    /// `a` leads and uses `vector`, which the host of `b` lacks.
+    fn lacking_on_b() -> World {
+        let mut world = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
+        let cluster = world.record.id;
+        let mut tell = |name: &str, seen: SoftwareSeen| {
+            world.observed.nodes.get_mut(&node(name)).unwrap().report.software = Some(Arc::new(seen));
+        };
+        let extensions = [("vector".to_string(), "1.0".to_string())].into();
+        let used = [(cluster, SoftwareUsed { extensions, ..SoftwareUsed::default() })].into();
+        tell("a", SoftwareSeen { used, ..host(&["vector", "hstore"]) });
+        tell("b", host(&["hstore"]));
+        tell("c", host(&["vector"]));
+        world
+    }
+
+    #[test]
+    fn a_host_that_lacks_an_extension_is_named_with_it() {
+        let found = lacking_on_b().decide().findings;
+        let [finding] = &found[..] else { panic!("{found:?}") };
+        assert_eq!((finding.code.as_str(), finding.member), ("software_missing", Some(member("b"))));
+        assert!(finding.message.contains("extension vector 1.0"), "{finding}");
+    }
+
+    #[test]
+    fn whoever_lacks_something_is_not_elected_where_another_can_be_and_is_where_none_can() {
+        let electing = || lacking_on_b().electing(EpochReason::PostgresEnded, None).gone("a");
+        let chosen = |mut world: World| {
+            let patience = world.policy.promise_patience;
+            world.decide();
+            match world.later(patience).decide().change {
+                Some(ClusterChange::Choose { leader, .. }) => Some(leader.member),
+                _ => None,
+            }
+        };
+        // As much log, and the first in order.
+        let both = || electing().promised("b", 2, at(2, END)).promised("c", 2, at(2, END));
+        assert_eq!(chosen(both()), Some(member("c")));
+        assert_eq!(chosen(electing().promised("b", 2, at(2, END + 8)).promised("c", 2, at(2, END))), Some(member("b")));
+    }
+
+    #[test]
+    fn a_switchover_goes_to_another_one_or_says_what_is_missing() {
+        let world = lacking_on_b();
+        assert_eq!(closest_standby(&world.record, &world.observed, &world.policy), Some(member("c")));
+        let check = check_switchover(&world.record, &world.observed, &world.policy, Some(member("b")));
+        let [finding] = &check.findings[..] else { panic!("{:?}", check.findings) };
+        assert!(finding.code == "target_lacks_software" && finding.message.contains("vector"), "{finding}");
+        assert!(!check.is_clear(Overrule::Nothing) && check.is_clear(Overrule::Warnings));
+    }
+}

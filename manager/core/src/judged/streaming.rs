@@ -1,0 +1,58 @@
+//! Which standbys stream, from which member, and how far they have come.
+
+use crate::observed::Observed;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, EpochConfig, MemberRecord};
+use pgstead_types::report::{PrimarySeen, StandbySeen, Upstream};
+use pgstead_types::{Bytes, Incarnation, Lsn, MemberId};
+
+/// Whether a member receives the log of the present epoch's leader by the way that the record names. The leader's word on its
+/// senders counts where it is fed by the leader.
+pub(crate) fn is_fed(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    primary: &PrimarySeen,
+    member: &MemberRecord,
+) -> bool {
+    match cluster.relay_of(member.id) {
+        None => streams(primary, member),
+        Some(relay) => observed
+            .fresh(cluster, member.id, policy)
+            .and_then(|report| report.as_standby())
+            .is_some_and(|standby| receives(cluster, standby, Some(relay))),
+    }
+}
+
+pub(crate) fn receives(cluster: &ClusterRecord, standby: &StandbySeen, relay: Option<MemberId>) -> bool {
+    let Some(leader) = cluster.leadership.leader() else { return false };
+    let told = Upstream { leader, epoch: cluster.epoch, relay };
+    standby.upstream == Some(told) && standby.receiver.is_some_and(|receiver| receiver.streaming)
+}
+
+pub(crate) fn streams(primary: &PrimarySeen, member: &MemberRecord) -> bool {
+    primary.senders.iter().any(|sender| sender.incarnation == Some(member.current()) && sender.streaming)
+}
+
+/// How many of the set stream.
+pub(crate) fn acknowledging(primary: &PrimarySeen, config: &EpochConfig) -> usize {
+    let streams = |life: &&Incarnation| primary.senders.iter().any(|s| s.incarnation == Some(**life) && s.streaming);
+    config.sync_set.members.iter().filter(streams).count()
+}
+
+/// A standby within this of the leader's log has caught up: it flushes the rest in a moment.
+pub(crate) const CAUGHT_UP: Bytes = Bytes(1 << 20);
+
+pub(crate) fn flushed_past(primary: &PrimarySeen, life: Incarnation, lsn: Lsn) -> bool {
+    primary.senders.iter().any(|sender| {
+        sender.incarnation == Some(life) && sender.streaming && sender.flushed.is_some_and(|flushed| flushed >= lsn)
+    })
+}
+
+pub(crate) fn caught_up(primary: &PrimarySeen, life: Incarnation) -> bool {
+    primary.senders.iter().any(|sender| {
+        sender.incarnation == Some(life)
+            && sender.streaming
+            && sender.flushed.is_some_and(|flushed| primary.flushed.bytes_since(flushed) <= CAUGHT_UP)
+    })
+}

@@ -1,0 +1,130 @@
+//! Commits that wait: a leader that runs, takes clients, and acknowledges nothing, because too few standbys have on disk what it
+//! writes. Nothing is decided by it; it is said aloud, and the health of the cluster goes by it.
+
+use crate::memory::Stands;
+use crate::observed::Observed;
+use crate::plan::Plan;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, SyncSet};
+use pgstead_types::report::PrimarySeen;
+use pgstead_types::{Finding, Incarnation, Lsn, MemberId};
+
+/// Says so once it has lasted. A standby that restarts, or a slow disk, makes commits wait for a moment.
+pub(crate) fn plan(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    held: &mut Option<Stands>,
+    primary: &PrimarySeen,
+    leader: MemberId,
+) -> Plan {
+    let Some(set) = primary.sync_set.as_ref().or_else(|| Some(cluster.config()?.loaded())) else {
+        return Plan::default();
+    };
+    let reached = reached(set, primary);
+    if set.needed == 0 || reached.is_some_and(|reached| reached >= primary.flushed) {
+        *held = None;
+        return Plan::default();
+    }
+    let before = held.filter(|before| (before.epoch, before.reached) == (cluster.epoch, reached));
+    let since = before.map_or(observed.now, |before| before.since).max(observed.since);
+    *held = Some(Stands { epoch: cluster.epoch, reached, since });
+    let until = since + policy.commits_patience;
+    if observed.now < until {
+        return Plan::default().until(until);
+    }
+    Plan::wait(Finding::error("commits_wait", describe(cluster, set, primary)).on_cluster(cluster.id).on_member(leader))
+}
+
+/// What as many of the set as must acknowledge have on disk.
+fn reached(set: &SyncSet, primary: &PrimarySeen) -> Option<Lsn> {
+    let mut flushed: Vec<Lsn> = set.members.iter().filter_map(|life| flushed_by(*life, primary)).collect();
+    flushed.sort_unstable_by(|a, b| b.cmp(a));
+    flushed.get(usize::from(set.needed).checked_sub(1)?).copied()
+}
+
+fn flushed_by(life: Incarnation, primary: &PrimarySeen) -> Option<Lsn> {
+    primary.senders.iter().find(|sender| sender.incarnation == Some(life) && sender.streaming)?.flushed
+}
+
+fn describe(cluster: &ClusterRecord, set: &SyncSet, primary: &PrimarySeen) -> String {
+    let name = |life: &Incarnation| {
+        let member = cluster.members.get(&life.member);
+        member.map_or_else(|| life.to_string(), |member| member.name.clone())
+    };
+    let names = |missing: &dyn Fn(Option<Lsn>) -> bool| {
+        let those = set.members.iter().filter(|life| missing(flushed_by(**life, primary)));
+        those.map(name).collect::<Vec<_>>().join(", ")
+    };
+    let (away, stuck) = (
+        names(&|flushed| flushed.is_none()),
+        names(&|flushed| flushed.is_some_and(|flushed| flushed < primary.flushed)),
+    );
+    let (needed, app) = (set.needed, &cluster.spec.name);
+    let why = match (away.as_str(), stuck.as_str()) {
+        ("", stuck) => format!("{stuck} receives WAL and writes none of it to disk: look at the disk there"),
+        (away, _) => {
+            let replaced = match cluster.spec.replace_after.0 {
+                Some(_) => format!(
+                    ", or wait: members of a lost host are replaced on another one after {}",
+                    cluster.spec.replace_after
+                ),
+                None => {
+                    ", or drain a host that is lost (`pgstead node drain`): its members are replaced on others".into()
+                }
+            };
+            format!("Not streaming: {away}. Bring these back{replaced}")
+        }
+    };
+    format!(
+        "no commit is acknowledged: {needed} of the standbys must have it on disk, and fewer do. {why}. To go on with fewer copies: \
+         `pgstead cluster update {app} --durability available`"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::observed::testing::{END, World, lag, world};
+    use pgstead_types::Lsn;
+    use std::time::Duration;
+
+    fn said(world: &mut World) -> Option<String> {
+        let findings = world.decide().findings;
+        findings.into_iter().find(|finding| finding.code == "commits_wait").map(|finding| finding.message)
+    }
+
+    #[test]
+    fn commits_that_wait_for_standbys_are_an_error_after_a_while() {
+        let three = || world().leader("a").standby("b", lag(0)).standby("c", lag(0));
+        assert_eq!(said(&mut three()), None);
+        let mut away = three().gone("b").gone("c").with_primary(|primary| primary.senders.clear());
+        assert_eq!(said(&mut away), None, "it may be a restart");
+        let patience = away.policy.commits_patience;
+        let mut away = away.later(patience);
+        let text = said(&mut away).expect("writes stand still");
+        assert!(text.contains("Not streaming: b, c.") && text.contains("10m"), "{text}");
+        // One of two is enough.
+        let mut one = three().gone("c").with_primary(|primary| primary.senders.truncate(1));
+        one.decide();
+        assert_eq!(said(&mut one.later(patience)), None);
+    }
+
+    #[test]
+    fn a_standby_that_writes_nothing_to_disk_acknowledges_nothing() {
+        let behind = || world().leader("a").standby("b", lag(100));
+        let mut stuck = behind();
+        assert_eq!(said(&mut stuck), None);
+        let patience = stuck.policy.commits_patience;
+        let mut stuck = stuck.later(patience);
+        assert!(said(&mut stuck).is_some_and(|text| text.contains("b receives WAL")));
+        // It is slow, and gets on.
+        let mut slow = behind();
+        slow.decide();
+        let mut slow = slow.later(patience / 2).with_primary(|primary| {
+            primary.flushed = Lsn(END + 500);
+            primary.senders[0].flushed = Some(Lsn(END - 50));
+        });
+        slow.decide();
+        assert_eq!(said(&mut slow.later(patience / 2 + Duration::from_millis(1))), None);
+    }
+}

@@ -1,0 +1,94 @@
+//! A cluster is being deleted, or members have left it: they leave the record as their nodes say that the volume is gone.
+
+use crate::memory::Memory;
+use crate::observed::Observed;
+use crate::plan::Plan;
+use crate::timeouts::Policy;
+use pgstead_types::Finding;
+use pgstead_types::record::{ClusterChange, ClusterRecord, Departed, MemberRecord};
+use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
+
+pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Plan {
+    // A node that has not heard of the deletion may be about to make the volume, or at it.
+    let since = *memory.deleting.get_or_insert(cluster.revision);
+    let mut plan = departed(cluster, observed, policy);
+    if plan.change.is_some() {
+        return plan;
+    }
+    for member in cluster.members.values() {
+        match removal(cluster, observed, policy, member, since) {
+            Ok(change) => return Plan::change(change),
+            Err(finding) => plan = plan.with(finding),
+        }
+    }
+    plan
+}
+
+/// Members that have left: forgotten once their nodes say that the volume is gone, or, where it is left there, that nothing runs on it.
+pub(crate) fn departed(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Plan {
+    let mut plan = Plan::default();
+    for departed in cluster.departed.values() {
+        let member = departed.member.id;
+        let left = observed.fresh(cluster, member, policy).filter(|report| leaves_volume(departed, report));
+        // By an older record its node may start it once more.
+        let rests = |report: &MemberReport| is_down(report) && report.revision >= departed.revision;
+        if left.is_some_and(|report| rests(report) && !cluster.holds_given_up(report))
+            && !cluster.lifecycle.is_deleting()
+        {
+            return Plan::change(ClusterChange::LeaveVolume { member });
+        }
+        match removal(cluster, observed, policy, &departed.member, departed.revision) {
+            Ok(change) => return Plan::change(change),
+            Err(finding) => plan = plan.with(finding),
+        }
+    }
+    plan
+}
+
+/// Whether it is back with data that only a person may remove.
+pub(crate) fn leaves_volume(departed: &Departed, report: &MemberReport) -> bool {
+    // What cannot be read may be on its way out: a person removes data that was given up file by file.
+    let has_data = matches!(report.data, DataSeen::Present(_) | DataSeen::Partial);
+    departed.lost && report.volume_present && has_data
+}
+
+fn is_down(report: &MemberReport) -> bool {
+    matches!(report.postgres, PostgresSeen::Down { .. })
+}
+
+/// `since`: a report by an older revision may be of before the volume was made.
+fn removal(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    member: &MemberRecord,
+    since: u64,
+) -> Result<ClusterChange, Finding> {
+    let finding = match observed.fresh(cluster, member.id, policy) {
+        // Processes that still run may write it again, and a daemon that is killed then would know nothing of them.
+        Some(report) if !report.volume_present && is_down(report) && report.revision >= since => {
+            return Ok(ClusterChange::NoteRemoved { member: member.id });
+        }
+        Some(report) if !cluster.lifecycle.is_deleting() && cluster.holds_given_up(report) => {
+            let text = format!(
+                "{} has left, and data of it that was given up stays on its node until somebody has removed that",
+                member.name
+            );
+            Finding::warning("removal_waits", text)
+        }
+        Some(report) if cluster.departed.get(&member.id).is_some_and(|left| left.released != Some(report.session)) => {
+            let text = format!(
+                "{} has left; its data stays until the leader and the others are seen to have it all in good order",
+                member.name
+            );
+            Finding::info("removal_waits", text)
+        }
+        Some(_) => Finding::info("removing", format!("{} is being removed", member.name)),
+        None => {
+            let text =
+                format!("the volume of {} waits for its node to come back before it can be removed", member.name);
+            Finding::warning("removal_waits", text)
+        }
+    };
+    Err(finding.on_cluster(cluster.id).on_member(member.id))
+}

@@ -1,0 +1,233 @@
+//! An epoch is open: collect promises until they are enough, then choose once. With too few, the plan names the missing members.
+
+use super::new_epoch::{begin, hold};
+use super::{fetch, forced};
+use crate::judged::candidate::{choice, rank};
+use crate::judged::promising::{Promises, could_promise, has_lost_data};
+use crate::judged::{health, lease, recovered, software};
+use crate::memory::Memory;
+use crate::observed::{Observed, Presence};
+use crate::plan::Plan;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, EpochReason};
+use pgstead_types::report::{MemberReport, PostgresSeen, PromiseAnswer};
+use pgstead_types::{Finding, Incarnation, MemberId, Tick};
+use std::collections::BTreeSet;
+
+/// So many times as long is a leader waited for that is to lead again after its restart.
+const RESTART_PATIENCE: u32 = 5;
+
+fn promises(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Promises {
+    let fetching = fetch::under_way(cluster, observed, policy, memory);
+    let answers = cluster.members.values().filter_map(|member| {
+        let answer = observed.fresh(cluster, member.id, policy)?.answer?;
+        let counts = answer.incarnation == member.current() && Some(answer.incarnation) != fetching;
+        (answer.epoch == cluster.epoch && counts).then_some((answer.incarnation, answer))
+    });
+    answers.collect()
+}
+
+pub(crate) fn plan(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &mut Memory,
+    reason: EpochReason,
+    preferred: Option<MemberId>,
+) -> Plan {
+    if let Some(change) = recovered::adoption(cluster, observed, policy) {
+        return Plan::change(change);
+    }
+    let leases = lease::leases(cluster, observed, policy, memory);
+    let promises = promises(cluster, observed, policy, memory);
+    let lacking = recovered::waits_for(cluster, observed, policy, &promises.keys().copied().collect());
+    if reason == EpochReason::Forced && (lacking.is_some() || !forced::is_needless(cluster, observed, &promises)) {
+        return forced::plan(cluster, observed, policy, memory, &promises, preferred, &leases);
+    }
+    if lacking.is_some() {
+        memory.electable = None;
+        let here = could_promise(cluster, observed, policy);
+        return match recovered::waits_for(cluster, observed, policy, &here) {
+            Some(finding) => Plan::wait(finding),
+            None => Plan::wait(arriving(cluster)),
+        };
+    }
+    let chosen = match rank(cluster, &promises, preferred, &software::not_elected(cluster, observed), &leases.over) {
+        Ok(chosen) => chosen,
+        Err(missing) => {
+            memory.electable = None;
+            let promised = promises.keys().copied().collect();
+            if let Some(until) = leases.until
+                && lease::has_prospect(cluster, &promised).is_ok()
+            {
+                return Plan::wait(lease::waiting(cluster, until, observed.now)).until(until);
+            }
+            if let Some(plan) = fetch::awaited(cluster, observed, policy, memory, None) {
+                return plan;
+            }
+            if let Some(finding) = only_seeds(cluster, &promises) {
+                return Plan::wait(finding);
+            }
+            if lease::has_prospect(cluster, &could_promise(cluster, observed, policy)).is_ok() {
+                return Plan::wait(arriving(cluster));
+            }
+            return hold(cluster, observed, policy, missing);
+        }
+    };
+    if let Some(plan) = fetch::awaited(cluster, observed, policy, memory, Some(chosen)) {
+        return plan;
+    }
+    if health::is_corrupted(cluster, observed, chosen.incarnation.member) && cluster.members.len() > 1 {
+        memory.electable = None;
+        if let Some(plan) = fetch::order(cluster, observed, &promises, chosen) {
+            return plan;
+        }
+        let hold = Plan::wait(health::only_corrupted(cluster, chosen.incarnation.member));
+        return match fetch::again(cluster, policy, memory, observed.now) {
+            Some((at, _)) if observed.now >= at => begin(cluster, observed, policy, reason, preferred),
+            Some((at, finding)) => hold.with(finding).until(at),
+            None => hold,
+        };
+    }
+    if let Some(leader) =
+        lease::stopped_leader(cluster, observed, policy).filter(|leader| !promises.contains_key(leader))
+    {
+        return Plan::wait(lease::awaits_stopped(cluster, leader));
+    }
+    let since = *memory.electable.get_or_insert(observed.now);
+    let awaited = Awaited { reason, preferred, chosen: chosen.incarnation };
+    if let Some(until) = worth_waiting(cluster, observed, policy, &promises, &awaited, since) {
+        let text = "enough members have promised; waiting a moment for the others that are here";
+        return Plan::wait(Finding::info("promises_arriving", text).on_cluster(cluster.id)).until(until);
+    }
+    if let Some(until) = lease::awaits_old_leader(cluster, observed, policy, &promises, since) {
+        let text = "enough members have promised; the old leader, which acknowledged alone, may be back in a moment";
+        return Plan::wait(Finding::info("promises_arriving", text).on_cluster(cluster.id)).until(until);
+    }
+    if let Some((until, finding)) = lease::awaits_better(cluster, policy, &promises, chosen, (since, observed.now))
+        && observed.now < until
+    {
+        return Plan::wait(finding).until(until);
+    }
+    if let Some(plan) = fetch::order(cluster, observed, &promises, chosen) {
+        return plan;
+    }
+    let rebuild = must_rebuild(cluster, observed, policy, &promises, chosen.incarnation.member);
+    let loss = lease::possible_loss(cluster, memory, &promises, chosen);
+    Plan::change(choice(cluster, &promises, chosen, &rebuild, loss))
+}
+
+/// Those who have promised would be enough, and all of them have an older state than the one that was forked.
+fn only_seeds(cluster: &ClusterRecord, promises: &Promises) -> Option<Finding> {
+    let precedes = |(life, answer): (&Incarnation, &PromiseAnswer)| cluster.precedes_fork(*life, answer.position);
+    if promises.is_empty() || !promises.iter().all(precedes) {
+        return None;
+    }
+    let first = cluster.forked.as_ref().and_then(|forked| cluster.members.get(&forked.first));
+    let first = first.map_or("its first leader", |member| member.name.as_str());
+    let text = format!(
+        "nobody who is here has what was forked, only an older state of it: bring {first} back, or delete the cluster and fork again"
+    );
+    Some(Finding::error("precedes_fork", text).on_cluster(cluster.id))
+}
+
+fn arriving(cluster: &ClusterRecord) -> Finding {
+    let text = format!("epoch {} is open: promises are arriving", cluster.epoch);
+    Finding::info("promises_arriving", text).on_cluster(cluster.id)
+}
+
+/// What an election that could end now is about.
+struct Awaited {
+    reason: EpochReason,
+    preferred: Option<MemberId>,
+    /// Who would be chosen.
+    chosen: Incarnation,
+}
+
+/// Until when to wait for promises beyond the necessary ones: the preferred leader's, or a standby's that streams and is
+/// about to answer anyway, so that the new set starts larger. The old leader's is waited for only in a planned change,
+/// where it is well, and only if the set would be too small without it: it has to be started first, and clients wait. Where
+/// only the leader that has just been lost could be chosen, a standby that would do instead gets longer.
+fn worth_waiting(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    promises: &Promises,
+    about: &Awaited,
+    since: Tick,
+) -> Option<Tick> {
+    let Awaited { reason, preferred, chosen } = *about;
+    let suspect = cluster.configs.last().map(|config| config.leader.member);
+    let here = could_promise(cluster, observed, policy);
+    let others = promises.keys().filter(|life| Some(life.member) != suspect).count();
+    let suspect_counts = reason.is_planned() && others <= usize::from(cluster.spec.needed());
+    let awaited = |life: &Incarnation| {
+        (Some(life.member) != suspect || suspect_counts)
+            && !promises.contains_key(life)
+            && observed.last(cluster, life.member).is_some_and(|report| {
+                matches!(report.postgres, PostgresSeen::Standby(_)) || (suspect_counts && Some(life.member) == suspect)
+            })
+    };
+    let is_preferred = |life: &Incarnation| Some(life.member) == preferred && !promises.contains_key(life);
+    let same_again = Some(chosen.member) == suspect
+        && !reason.is_planned()
+        && preferred != suspect
+        && lease::acknowledged_alone(cluster).is_none();
+    // Whoever is waited for by name may also be one whose node has not been heard for a moment.
+    let named = |life: &Incarnation| is_preferred(life) || (same_again && Some(life.member) != suspect);
+    let doubtful = cluster.members.values().filter_map(|member| match observed.presence(member.node, policy) {
+        Presence::Doubtful { until } if named(&member.current()) => Some(until),
+        _ => None,
+    });
+    let leads_again = reason == EpochReason::Restart && preferred == suspect && here.iter().any(is_preferred);
+    let until = if leads_again {
+        // It is stopped and started twice.
+        since + policy.preferred_patience * RESTART_PATIENCE
+    } else if here.iter().any(|life| is_preferred(life) || (same_again && awaited(life))) {
+        since + policy.preferred_patience
+    } else if let Some(until) = doubtful.min() {
+        until.min(since + policy.preferred_patience)
+    } else if here.iter().any(awaited) {
+        since + policy.promise_patience
+    } else {
+        return None;
+    };
+    (observed.now < until).then_some(until)
+}
+
+/// Members that cannot be in a set as they are: their data is gone, or of no use to them, or the chosen one no longer has
+/// the log that they lack. The old leader, if it is away, stays as it is: where its log has left the history, that is
+/// seen when it comes back, and until then its data may yet be needed.
+fn must_rebuild(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    promises: &Promises,
+    chosen: MemberId,
+) -> BTreeSet<MemberId> {
+    let oldest = observed.fresh(cluster, chosen, policy).and_then(|report| report.oldest_log);
+    cluster
+        .members
+        .values()
+        .filter(|member| match promises.get(&member.current()) {
+            // One that is here and does not come to answer, its recovery being stuck or its pages broken, would be as little
+            // use to the next set.
+            None => {
+                has_lost_data(cluster, observed, policy, member.id).is_some()
+                    || recovered::unknown_life(cluster, observed, policy, member).is_some()
+                    || (observed.fresh(cluster, member.id, policy).is_some_and(|report| !accepts(report))
+                        && health::wants_other_data(cluster, observed, member.id).is_some())
+            }
+            Some(answer) => {
+                answer.incarnation.member != chosen
+                    && (oldest.is_some_and(|oldest| answer.position.lsn < oldest)
+                        || health::wants_other_data(cluster, observed, member.id).is_some())
+            }
+        })
+        .map(|member| member.id)
+        .collect()
+}
+
+fn accepts(report: &MemberReport) -> bool {
+    report.as_primary().is_some() || report.as_standby().is_some()
+}

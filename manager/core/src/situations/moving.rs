@@ -1,0 +1,81 @@
+//! A member moves: a new one on another node is copied and counts beside it, and only then does the old one leave, as any member
+//! does that is too many. Until then everything is as safe as it was, and the move can be taken back. Several move at once where
+//! more than one host is lost.
+
+use crate::judged::lease;
+use crate::judged::streaming::caught_up;
+use crate::memory::Memory;
+use crate::observed::Observed;
+use crate::plan::Plan;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterChange, ClusterRecord, Moving, Standing};
+use pgstead_types::report::PrimarySeen;
+use pgstead_types::{Finding, MemberId, OperationId};
+use std::collections::BTreeSet;
+
+/// How far the moves of a cluster are.
+#[derive(Default)]
+pub(crate) struct Moves {
+    /// Members whose successors count: they may leave.
+    pub ready: Vec<MemberId>,
+    /// Old and new members of the moves that wait. None of these is too many yet.
+    pub waiting: BTreeSet<MemberId>,
+    /// What they wait for, or the end of one that came to nothing.
+    pub plan: Plan,
+}
+
+impl Moves {
+    /// So many members are there beside those that they are to replace.
+    pub fn beside(&self) -> usize {
+        self.waiting.len() / 2
+    }
+}
+
+pub(crate) fn look(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &Memory,
+    primary: &PrimarySeen,
+    leader: MemberId,
+) -> Moves {
+    let mut moves = Moves::default();
+    for moving in cluster.moves() {
+        let (Some(from), Some(to)) = (cluster.members.get(&moving.member), cluster.members.get(&moving.to)) else {
+            continue;
+        };
+        if from.standing == Standing::Leaving || to.standing == Standing::Leaving {
+            continue;
+        }
+        let cancel = |why: String| Plan::change(ClusterChange::CancelMove { operation: moving.operation, why });
+        if leader == moving.member {
+            // Whoever wants it elsewhere has another one lead first. Waiting for that would keep everybody else from coming and going.
+            return Moves { plan: cancel(format!("{} has come to lead", from.name)), ..moves };
+        }
+        let counts = match lease::is_asynchronous(cluster) {
+            _ if leader == moving.to => true,
+            true => caught_up(primary, to.current()),
+            false => cluster.config().is_some_and(|config| config.sync_set.members.contains(&to.current())),
+        };
+        if counts {
+            moves.ready.push(moving.member);
+            continue;
+        }
+        let gives_up = memory.missed.get(&moving.to).map(|since| (*since).max(observed.since) + policy.shrink_after);
+        if gives_up.is_some_and(|at| observed.now >= at) {
+            return Moves { plan: cancel(format!("{} is lost, or not well, and has not caught up", to.name)), ..moves };
+        }
+        moves.waiting.extend([moving.member, moving.to]);
+        let text = format!("{} is to take the place of {} and has not caught up yet", to.name, from.name);
+        let finding = Finding::info("member_moving", text).on_cluster(cluster.id).on_member(moving.member);
+        moves.plan = gives_up.into_iter().fold(moves.plan.with(finding), Plan::until);
+    }
+    moves
+}
+
+/// One whose old member is a member no more, with nothing left to do.
+pub(crate) fn done(cluster: &ClusterRecord) -> Option<OperationId> {
+    let settled = cluster.config().is_some_and(|config| config.target.is_none());
+    let is_done = |moving: &&Moving| settled && !cluster.members.contains_key(&moving.member);
+    cluster.moves().find(is_done).map(|moving| moving.operation)
+}

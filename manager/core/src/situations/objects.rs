@@ -1,0 +1,110 @@
+//! Roles, databases and passwords that the record names: whether the leader has made them, and what it could not.
+
+use crate::observed::Observed;
+use crate::plan::Plan;
+use crate::timeouts::Policy;
+use pgstead_types::objects::ObjectsSeen;
+use pgstead_types::record::{ClusterChange, ClusterRecord};
+use pgstead_types::{Finding, MemberId};
+
+/// What the leader's node says of the record as it is now.
+fn seen<'a>(
+    cluster: &ClusterRecord,
+    observed: &'a Observed,
+    policy: &Policy,
+    leader: MemberId,
+) -> Option<&'a ObjectsSeen> {
+    let objects = observed.fresh(cluster, leader, policy)?.objects.as_ref()?;
+    (objects.revision >= cluster.revision).then_some(objects)
+}
+
+/// Notes that every role has its new password, and tells what is not as recorded.
+pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> Plan {
+    let Some(seen) = seen(cluster, observed, policy, leader) else { return Plan::default() };
+    if !cluster.secrets.roles.waiting.is_empty() {
+        return Plan::change(ClusterChange::SettlePasswords);
+    }
+    let mut plan = Plan::default();
+    let name = &cluster.spec.name;
+    if !seen.refused.is_empty() {
+        let text = format!("Postgres refuses what the spec asks for: {}", seen.refused.join("; "));
+        plan.findings.push(Finding::warning("objects_refused", text).on_cluster(cluster.id));
+    }
+    for role in &seen.other_passwords {
+        let text = format!(
+            "the password of role {role} was changed by SQL, and `pgstead cluster connection` prints an earlier one. `pgstead cluster \
+             password {name} --role {role} --take-over` records the present one, `--rotate` makes a new one"
+        );
+        plan.findings.push(Finding::warning("password_changed_by_sql", text).on_cluster(cluster.id));
+    }
+    plan
+}
+
+/// Whether all that the spec asks for is there; the error says what Postgres refuses. `None`: the leader has not said yet.
+pub(crate) fn are_made(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    leader: MemberId,
+) -> Option<Result<(), String>> {
+    if cluster.spec.roles.is_empty() && cluster.spec.databases.is_empty() {
+        return Some(Ok(()));
+    }
+    let seen = seen(cluster, observed, policy, leader)?;
+    Some(match seen.refused.is_empty() {
+        true => Ok(()),
+        false => Err(format!("Postgres refuses what the spec asks for: {}", seen.refused.join("; "))),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observed::testing::{World, lag, world};
+    use pgstead_types::OperationId;
+    use pgstead_types::objects::RoleSpec;
+
+    const OPERATION: OperationId = OperationId::from_u128(9);
+
+    /// A cluster whose spec asks for a role; its leader says this of the present record.
+    fn asked(said: Option<ObjectsSeen>) -> World {
+        let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).recorded(|record| {
+            record.spec.roles.insert("reporter".to_string(), RoleSpec::default());
+            record.updating = Some(OPERATION);
+        });
+        let revision = world.record.revision;
+        let said = said.map(|said| ObjectsSeen { revision, ..said });
+        world.report("a", |report| report.objects = said)
+    }
+
+    #[test]
+    fn a_change_of_the_spec_ends_when_its_roles_are_there_and_fails_by_what_postgres_refuses() {
+        assert_eq!(asked(None).decide().ended, None);
+        assert_eq!(asked(Some(ObjectsSeen::default())).decide().ended, Some((OPERATION, None)));
+        let refused = vec!["role reporter: no such role as x".to_string()];
+        let plan = asked(Some(ObjectsSeen { refused, ..ObjectsSeen::default() })).decide();
+        assert!(plan.findings.iter().any(|finding| finding.code == "objects_refused"), "{:?}", plan.findings);
+        let (ended, why) = plan.ended.unwrap();
+        assert_eq!(ended, OPERATION);
+        assert!(why.unwrap().contains("no such role as x"));
+    }
+
+    #[test]
+    fn a_password_waits_until_the_leader_has_given_it() {
+        let rotated = |said: Option<ObjectsSeen>| {
+            let mut world = asked(said);
+            world.record.secrets.roles.waiting = ["app".to_string()].into();
+            world.decide().change
+        };
+        assert_eq!(rotated(None), None);
+        assert_eq!(rotated(Some(ObjectsSeen::default())), Some(ClusterChange::SettlePasswords));
+    }
+
+    #[test]
+    fn a_password_that_was_changed_by_sql_is_told_with_what_to_do() {
+        let other_passwords = ["app".to_string()].into();
+        let found = asked(Some(ObjectsSeen { other_passwords, ..ObjectsSeen::default() })).decide().findings;
+        let finding = found.iter().find(|finding| finding.code == "password_changed_by_sql").unwrap();
+        assert!(finding.message.contains("--role app --take-over"), "{finding}");
+    }
+}

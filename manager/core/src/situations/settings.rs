@@ -1,0 +1,168 @@
+//! Postgres settings that have changed while a cluster runs: gone back on where a member does not start with them, settled once every
+//! member runs with them, and restarts that wait for the maintenance window.
+
+use crate::observed::Observed;
+use crate::plan::Plan;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, Unproven};
+use pgstead_types::report::{MemberReport, StandbySeen};
+use pgstead_types::settings::SettingsSeen;
+use pgstead_types::{Finding, OperationId, Tick};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The time of day may be set meanwhile, so it is looked at again after this.
+const LOOK_AGAIN: Duration = Duration::from_secs(10);
+
+/// In a confirmed epoch, before the next member is restarted: it must not come to one that was seen to fail.
+pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Plan {
+    let mut plan = Plan::default();
+    if let Some(unproven) = &cluster.unproven {
+        let reports: Vec<_> = cluster
+            .members
+            .values()
+            .map(|member| (member, seen(cluster, observed, policy, unproven, member)))
+            .collect();
+        let refused = |(member, seen): &(&MemberRecord, Option<&SettingsSeen>)| {
+            Some((member.id, seen.as_ref()?.refused.clone()?))
+        };
+        if let Some((member, why)) = reports.iter().find_map(refused) {
+            return Plan::change(ClusterChange::RevertSettings { member, why });
+        }
+        let runs_with_them =
+            |seen: Option<&SettingsSeen>| seen.is_some_and(|seen| seen.loaded && seen.waiting.is_empty());
+        if reports.iter().all(|(_, seen)| runs_with_them(*seen)) {
+            return Plan::change(ClusterChange::SettleSettings { settings: unproven.revision });
+        }
+        plan.findings.extend(waiting(cluster, &reports));
+    }
+    plan
+}
+
+/// What a member's node says of the present settings.
+pub(crate) fn seen<'a>(
+    cluster: &ClusterRecord,
+    observed: &'a Observed,
+    policy: &Policy,
+    unproven: &Unproven,
+    member: &MemberRecord,
+) -> Option<&'a SettingsSeen> {
+    let report: &MemberReport = observed.fresh(cluster, member.id, policy)?;
+    report.settings.as_ref().filter(|_| report.revision >= unproven.revision)
+}
+
+fn waiting(cluster: &ClusterRecord, reports: &[(&MemberRecord, Option<&SettingsSeen>)]) -> Option<Finding> {
+    let waits = |seen: &Option<&SettingsSeen>| seen.is_some_and(|seen| !seen.waiting.is_empty());
+    let members: Vec<&str> =
+        reports.iter().filter(|(_, seen)| waits(seen)).map(|(member, _)| member.name.as_str()).collect();
+    let names: BTreeSet<&str> =
+        reports.iter().filter_map(|(_, seen)| *seen).flat_map(|seen| &seen.waiting).map(String::as_str).collect();
+    if names.is_empty() || cluster.restart.is_some() {
+        return None;
+    }
+    let names: Vec<&str> = names.into_iter().collect();
+    let when = match cluster.planned.restart {
+        Some(_) => "it is planned for the next maintenance window".to_string(),
+        None => format!("`pgstead cluster restart {}` does it one by one", cluster.spec.name),
+    };
+    let text =
+        format!("{} changed and take effect when {} are restarted; {when}", names.join(", "), members.join(", "));
+    Some(Finding::info("restart_needed", text).on_cluster(cluster.id))
+}
+
+/// Every member that is here has read them. One that is down reads them when it starts.
+pub(crate) fn are_loaded(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> bool {
+    let Some(unproven) = &cluster.unproven else { return true };
+    let mut reports = cluster.members.keys().filter_map(|member| observed.fresh(cluster, *member, policy));
+    let runs = |report: &MemberReport| {
+        let streams = |standby: &StandbySeen| standby.receiver.is_some_and(|receiver| receiver.streaming);
+        report.as_primary().is_some() || report.as_standby().is_some_and(streams)
+    };
+    reports.all(|report| {
+        let loaded = report.settings.as_ref().map_or_else(|| !runs(report), |settings| settings.loaded);
+        report.revision >= unproven.revision && loaded
+    })
+}
+
+/// A restart that waits for the maintenance window, with nothing else to do.
+pub(crate) fn planned_restart(cluster: &ClusterRecord, observed: &Observed, operation: OperationId) -> Plan {
+    let again: Tick = observed.now + LOOK_AGAIN;
+    let Some(window) = cluster.spec.window().ok().flatten() else {
+        let text = "a restart waits for a maintenance window, and the cluster has none any more; set one, or take the restart back \
+                    with `pgstead cluster restart --cancel`";
+        return Plan::wait(Finding::warning("restart_planned", text).on_cluster(cluster.id));
+    };
+    let (from, _) = window.next(observed.wall);
+    if observed.wall >= from {
+        return Plan::change(ClusterChange::BeginPlannedRestart { operation });
+    }
+    let text = format!("every member is restarted in the maintenance window that begins at {from}");
+    Plan::wait(Finding::info("restart_planned", text).on_cluster(cluster.id)).until(again)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observed::testing::{World, lag, member, world};
+    use pgstead_types::WallTime;
+    use pgstead_types::settings::Settings;
+
+    const OPERATION: OperationId = OperationId::from_u128(9);
+
+    /// Three members, whose nodes say this of the settings that changed with the present revision.
+    fn changed(said: [Option<SettingsSeen>; 3]) -> World {
+        let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).recorded(|record| {
+            record.unproven = Some(Unproven { before: Settings::new(), memory: None, revision: record.revision });
+        });
+        let revision = world.record.revision;
+        ["a", "b", "c"].into_iter().zip(said).fold(world, |world, (name, settings)| {
+            world.report(name, |report| (report.settings, report.revision) = (settings, revision))
+        })
+    }
+    fn loaded(waiting: &[&str]) -> Option<SettingsSeen> {
+        let waiting = waiting.iter().map(|name| name.to_string()).collect();
+        Some(SettingsSeen { loaded: true, waiting, ..SettingsSeen::default() })
+    }
+    fn refused() -> Option<SettingsSeen> {
+        Some(SettingsSeen { loaded: true, refused: Some("no memory".to_string()), ..SettingsSeen::default() })
+    }
+
+    #[test]
+    fn they_are_settled_once_every_member_runs_with_them() {
+        let settled = changed([loaded(&[]), loaded(&[]), loaded(&[])]).decide().change;
+        assert!(matches!(settled, Some(ClusterChange::SettleSettings { .. })), "{settled:?}");
+        for other in [None, loaded(&["max_connections"])] {
+            assert_eq!(changed([loaded(&[]), loaded(&[]), other]).decide().change, None);
+        }
+    }
+
+    #[test]
+    fn what_waits_for_a_restart_is_told_by_name() {
+        let mut world = changed([loaded(&["shared_buffers"]), loaded(&["max_connections"]), loaded(&[])]);
+        let found = world.decide().findings.into_iter().find(|finding| finding.code == "restart_needed").unwrap();
+        assert!(found.message.contains("max_connections, shared_buffers changed"), "{}", found.message);
+    }
+
+    #[test]
+    fn one_that_does_not_start_with_them_takes_them_back_before_another_is_restarted() {
+        let waits = loaded(&["shared_buffers"]);
+        let mut world = changed([waits.clone(), refused(), waits]).restart(&["a", "b", "c"], Some("b"));
+        let back = ClusterChange::RevertSettings { member: member("b"), why: "no memory".to_string() };
+        assert_eq!(world.decide().change, Some(back));
+    }
+
+    #[test]
+    fn a_planned_restart_begins_in_its_window_and_not_before() {
+        let planned = |wall: i64| {
+            let mut world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).recorded(|record| {
+                record.spec.maintenance_window = Some("daily 02:00-03:00".to_string());
+                record.planned.restart = Some(OPERATION);
+            });
+            world.observed.wall = WallTime(wall * 60_000);
+            world.decide().change
+        };
+        assert_eq!(planned(119), None);
+        assert_eq!(planned(121), Some(ClusterChange::BeginPlannedRestart { operation: OPERATION }));
+        assert_eq!(planned(181), None);
+    }
+}

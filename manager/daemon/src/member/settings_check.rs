@@ -1,0 +1,87 @@
+//! Postgres settings are asked of the Postgres that is to run with them, on its own node, before they are recorded.
+
+use super::instances::Instances;
+use pgstead_replication::RunAs;
+use pgstead_replication::instance::{PostgresAt, SettingsRefused};
+use pgstead_types::settings::Settings;
+use pgstead_types::{Bytes, MemberId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// What a node is asked.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SettingsQuestion {
+    pub major: u16,
+    /// On that node, if the cluster is there already.
+    pub member: Option<MemberId>,
+    pub settings: Settings,
+}
+
+/// A Postgres starts with them.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct SettingsAnswer {
+    /// Names of all settings that take effect only when it is restarted, but for those of libraries.
+    pub at_start: BTreeSet<String>,
+    /// What it would ask for. Nodes of an earlier version do not say.
+    #[serde(default)]
+    pub shared_memory: Option<Bytes>,
+}
+
+/// The Postgres installations of this node.
+#[derive(Clone)]
+pub struct SettingsCheck {
+    postgres: Arc<BTreeMap<u16, PathBuf>>,
+    run_as: Option<RunAs>,
+    scratch: Arc<Path>,
+    instances: Instances,
+    /// One check at a time: each takes a folder of that name.
+    turn: Arc<Mutex<()>>,
+}
+
+impl SettingsCheck {
+    pub fn new(postgres: &BTreeMap<u16, PathBuf>, run_as: Option<RunAs>, scratch: &Path, instances: Instances) -> Self {
+        let (postgres, scratch) = (Arc::new(postgres.clone()), Arc::from(scratch));
+        Self { postgres, run_as, scratch, instances, turn: Arc::default() }
+    }
+
+    /// Whether this node has that Postgres.
+    pub fn has(&self, major: u16) -> bool {
+        self.postgres.contains_key(&major)
+    }
+
+    /// The error is for the person who wrote the settings.
+    pub async fn check(&self, asked: &SettingsQuestion) -> Result<SettingsAnswer, String> {
+        let major = asked.major;
+        let bin_dir = self.postgres.get(&major).cloned().ok_or_else(|| format!("this node has no Postgres {major}"))?;
+        let _turn = self.turn.lock().await;
+        let control = match asked.member {
+            Some(member) => self.instances.control_file(member).await,
+            None => None,
+        };
+        let postgres = PostgresAt { bin_dir, major, run_as: self.run_as };
+        let checked = postgres.check_settings(&asked.settings, &self.scratch, control).await;
+        let checked = checked.map_err(|why| match why {
+            SettingsRefused::Refused(said) => format!("Postgres {major} refuses the settings: {said}"),
+            SettingsRefused::Failed(error) => {
+                format!("the settings could not be checked: {}", crate::error_chain::chain(&error))
+            }
+        })?;
+        match memory_of_host() {
+            Some(memory) if checked.shared_memory > memory => Err(format!(
+                "Postgres would ask for {} of shared memory, and the host has {memory}; lower shared_buffers",
+                checked.shared_memory
+            )),
+            _ => Ok(SettingsAnswer { at_start: checked.at_start, shared_memory: Some(checked.shared_memory) }),
+        }
+    }
+}
+
+pub fn memory_of_host() -> Option<Bytes> {
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    Some(Bytes(kibibytes << 10))
+}

@@ -1,0 +1,207 @@
+//! Where this node is. When `node.toml` names another host or port than the record, the address changes whole: the node signs
+//! itself a certificate for it, and tells every node that it knows, until the record has it. Raft's membership, clusters'
+//! certificates and connection strings follow the record.
+//!
+//! It announces itself as well while it hears no controller: the others may look for it where it was.
+
+use super::greeting::Greeted;
+use super::peers::{Lane, PeerAddress, Peers};
+use super::pki;
+use super::pki::Pair;
+use super::presence::Presence;
+use super::tls::Shown;
+use crate::host::config::NodeConfig;
+use crate::host::files::Layout;
+use crate::host::identity::NodeIdentity;
+use crate::host::{files, identity};
+use anyhow::{Context, bail};
+use futures::future::join_all;
+use pgstead_api::client::Profile;
+use pgstead_api::servers::authority;
+use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_types::WallTime;
+use pgstead_types::record::{Command, NodeRecord, Record};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+pub struct Address {
+    pub config: NodeConfig,
+    pub layout: Layout,
+    pub identity: NodeIdentity,
+    pub consensus: Consensus<TokioRuntime>,
+    pub peers: Peers,
+    pub shown: Arc<Shown>,
+    pub presence: Presence,
+}
+
+impl Address {
+    pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
+        // Looking at the versions of Postgres takes a process each, and they do not change while the daemon runs.
+        let mut about = None;
+        let mut said = String::new();
+        loop {
+            let told = self.keep(&mut about).await;
+            // Once for each reason: it may last for days.
+            let why = told.err().map(|error| format!("{error:#}")).unwrap_or_default();
+            if why != said && !why.is_empty() {
+                tracing::warn!("the deployment does not know yet where this node is: {why}");
+            }
+            said = why;
+            tokio::select! {
+                () = crate::stop::stopped(&mut stop) => return,
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+        }
+    }
+
+    async fn keep(&mut self, about: &mut Option<NodeRecord>) -> anyhow::Result<()> {
+        self.certify()?;
+        let record = self.consensus.record();
+        self.forget_moves(&record);
+        let held = record.nodes.get(&self.identity.node);
+        let now = match about {
+            Some(now) => now,
+            None => about.insert(identity::describe(&self.config, self.identity.node, WallTime(0))?),
+        };
+        // What the node itself does not know: since when it is one, and what a person has said of it.
+        let now = held.map_or_else(
+            || now.clone(),
+            |held| NodeRecord { joined_at: held.joined_at, service: held.service, ..now.clone() },
+        );
+        let is_recorded = held == Some(&now);
+        // One that has just joined is told of itself first.
+        if (is_recorded || held.is_none()) && self.presence.hears_controller() {
+            return Ok(());
+        }
+        if let Some(held) = held {
+            self.correct_profile(held)?;
+        }
+        self.tell(&record, now, is_recorded).await
+    }
+
+    /// A certificate that names the present host. Every node holds the deployment's CA, so none has to be asked, and it works without a
+    /// quorum.
+    pub fn certify(&mut self) -> anyhow::Result<()> {
+        let record = self.consensus.record();
+        let Some(deployment) = &record.deployment else { return Ok(()) };
+        if pki::names_host(&self.identity.cert_pem, &self.config.host)? {
+            return Ok(());
+        }
+        let ca = Pair { cert_pem: deployment.ca_cert_pem.clone(), key_pem: deployment.ca_key_pem.clone() };
+        // An older daemon looks for the recorded name until the record has the new one.
+        let before = record.nodes.get(&self.identity.node).map(|held| held.host.as_str());
+        let hosts: BTreeSet<&str> = before.into_iter().chain([self.config.host.as_str()]).collect();
+        let pair = pki::make_node(&ca, self.identity.node, hosts)?;
+        self.identity.cert_pem = pair.cert_pem.clone();
+        self.identity.key_pem = pair.key_pem.clone();
+        files::write_json(&self.layout.identity(), &self.identity)
+            .context("cannot keep this node's new certificate")?;
+        self.shown.replace(&pair)?;
+        tracing::info!(host = %self.config.host, "this node has another address, and a certificate for it");
+        Ok(())
+    }
+
+    /// The operator's credentials on the first node name it by its address.
+    fn correct_profile(&self, held: &NodeRecord) -> anyhow::Result<()> {
+        let url = |host: &str, port| format!("https://{}", authority(host, port));
+        let (before, now) = (url(&held.host, held.port), url(&self.config.host, self.config.port));
+        let path = self.layout.admin_profile();
+        if before == now || !path.exists() {
+            return Ok(());
+        }
+        let mut profile = Profile::load(&path)?;
+        if profile.servers.contains(&before) {
+            profile.servers.iter_mut().filter(|server| **server == before).for_each(|server| server.clone_from(&now));
+            profile.save(&path)?;
+        }
+        Ok(())
+    }
+
+    async fn tell(&self, record: &Record, now: NodeRecord, is_recorded: bool) -> anyhow::Result<()> {
+        if self.consensus.leadership().am_leader {
+            self.consensus.propose(Command::UpdateNode { at: WallTime::now(), node: now }, PROPOSE_TIMEOUT).await??;
+            return Ok(());
+        }
+        let joined_by = self.identity.peers.iter();
+        let mut known: BTreeMap<_, _> = joined_by
+            .map(|peer| (peer.node, PeerAddress { node: peer.node, host: peer.host.clone(), port: peer.port }))
+            .chain(record.nodes.values().map(|node| (node.id, PeerAddress::from(node))))
+            .collect();
+        known.remove(&self.identity.node);
+        // Where it is recorded, only those may look elsewhere who could elect a controller.
+        let voters = self.consensus.membership().voters;
+        known.retain(|node, _| !record.removed_nodes.contains(node) && (!is_recorded || voters.contains(node)));
+        // All at once: some may be gone, and any may know the controller.
+        let answers = join_all(known.values().map(|peer| self.greet(peer, &now))).await;
+        let mut failures = Vec::new();
+        for answer in answers {
+            match answer {
+                Ok(Greeted { recorded: true, .. }) => return Ok(()),
+                Ok(Greeted { controller: Some(controller), .. }) if !known.values().any(|peer| *peer == controller) => {
+                    // It has moved as well.
+                    match self.greet(&controller, &now).await {
+                        Ok(Greeted { recorded: true, .. }) => return Ok(()),
+                        Ok(_) => {}
+                        Err(why) => failures.push(format!("{why:#}")),
+                    }
+                }
+                Ok(_) => {}
+                Err(why) => failures.push(format!("{why:#}")),
+            }
+        }
+        if failures.is_empty() { bail!("no controller has been heard") } else { bail!("{}", failures.join("; ")) }
+    }
+
+    async fn greet(&self, peer: &PeerAddress, now: &NodeRecord) -> anyhow::Result<Greeted> {
+        let post = async |path: &'static str| {
+            let body = serde_json::to_vec(now)?;
+            let answer = self.peers.post_json(peer, Lane::Api, path, body, PROPOSE_TIMEOUT).await?;
+            anyhow::Ok(answer)
+        };
+        let mut answer = post("/internal/greeting").await?;
+        // An older daemon, which takes the date of joining from here as well.
+        if answer.status() == http::StatusCode::NOT_FOUND && now.joined_at != WallTime(0) {
+            answer = post("/internal/node").await?;
+        }
+        match answer.status() {
+            http::StatusCode::NO_CONTENT => Ok(Greeted { recorded: true, controller: None }),
+            status if status.is_success() => Ok(serde_json::from_slice(answer.body())?),
+            status => {
+                let text = String::from_utf8_lossy(answer.body()).into_owned();
+                bail!("{}:{} answered {status}: {text}", peer.host, peer.port)
+            }
+        }
+    }
+
+    /// Where others were said to be, once the record and Raft's membership say so too.
+    fn forget_moves(&self, record: &Record) {
+        let members = self.consensus.membership().addresses;
+        self.peers.forget_moved(|to| {
+            let recorded = record.nodes.get(&to.node).is_some_and(|node| PeerAddress::from(node) == *to);
+            recorded && members.get(&to.node).is_some_and(|at| at.host == to.host && at.port == to.port)
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::network::greeting::only_here;
+    use std::net::IpAddr;
+
+    #[test]
+    fn an_address_that_only_this_host_has_is_refused_unless_all_are_on_one_machine() {
+        let at = |text: &str| vec![text.parse::<IpAddr>().unwrap()];
+        let refused = only_here("db4", &at("127.0.1.1"), false).unwrap();
+        assert!(refused.contains("127.0.1.1") && refused.contains("/etc/hosts") && refused.contains("node.toml"));
+        assert!(only_here("::1", &at("::1"), false).is_some());
+        assert!(only_here("LocalHost", &at("127.0.0.1"), true).is_some(), "it is another node's name too");
+        assert_eq!(only_here("127.0.4.1", &at("127.0.4.1"), true), None);
+        assert_eq!(only_here("db4", &at("10.0.0.4"), false), None);
+        assert_eq!(only_here("db4", &[], false), None, "whoever listens there says what is wrong");
+    }
+}

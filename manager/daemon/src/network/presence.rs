@@ -1,0 +1,205 @@
+//! Whether the control plane is whole: which nodes the controller reaches by Raft, and whether enough voters answer for anything to be
+//! recorded. Each change is logged once.
+//!
+//! A node that reports is not reached by that: its reports come on connections that it makes itself.
+
+use super::peers::{PeerAddress, Peers};
+use futures::future::join_all;
+use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_types::record::Record;
+use pgstead_types::{NodeId, Tick};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::watch;
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// An answer so old is none. Longer than several heartbeats and a slow disk, and an election of Raft's is over by then.
+const SILENCE: Duration = Duration::from_secs(1);
+/// Silence for so long counts, beyond `SILENCE`. Less, and a busy host would come and go in the log.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Between two questions to the voters, by each node that hears no controller.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+
+/// The latest look. All clones are the same.
+#[derive(Clone, Default)]
+pub struct Presence(Arc<Mutex<Seen>>);
+
+#[derive(Clone, Default)]
+struct Seen {
+    /// On the controller: nodes that do not answer it, and why.
+    unreached: BTreeMap<NodeId, String>,
+    /// Nobody leads Raft, or not this node.
+    leaderless: bool,
+    /// Why nothing can be recorded, as this node sees it.
+    lost: Option<String>,
+    /// The same, as the controller has said with its last answer.
+    told: Option<String>,
+}
+
+impl Presence {
+    pub fn unreached(&self) -> BTreeMap<NodeId, String> {
+        self.seen(|seen| seen.unreached.clone())
+    }
+    pub fn hears_controller(&self) -> bool {
+        self.seen(|seen| !seen.leaderless)
+    }
+    /// Why nothing can be recorded now, with whom it takes.
+    pub fn no_quorum(&self) -> Option<String> {
+        self.seen(|seen| seen.lost.clone().or_else(|| seen.told.clone()))
+    }
+    pub fn note_told(&self, no_quorum: Option<String>) {
+        self.seen(|seen| seen.told = no_quorum);
+    }
+    fn seen<T>(&self, of: impl FnOnce(&mut Seen) -> T) -> T {
+        of(&mut self.0.lock().expect("nothing panics while it holds what was seen"))
+    }
+
+    pub async fn run(self, consensus: Consensus<TokioRuntime>, peers: Peers, mut stop: watch::Receiver<bool>) {
+        let mut silence = Silence::default();
+        loop {
+            let record = consensus.record();
+            match consensus.leadership().am_leader {
+                true => self.look_as_controller(&consensus, &peers, &record, &mut silence),
+                false => self.look_as_another(&consensus, &peers, &record, &mut silence).await,
+            }
+            tokio::select! {
+                () = crate::stop::stopped(&mut stop) => return,
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+        }
+    }
+
+    fn look_as_controller(
+        &self,
+        consensus: &Consensus<TokioRuntime>,
+        peers: &Peers,
+        record: &Record,
+        silence: &mut Silence,
+    ) {
+        let (now, me) = (Tick::now(), consensus.node());
+        silence.of_controller = None;
+        let heard = consensus.peers();
+        let answers = |node: &NodeId| heard.get(node).and_then(|peer| peer.heard_ago).is_some_and(|ago| ago < SILENCE);
+        let silent = silence.look(record.nodes.keys().filter(|node| **node != me), answers, now);
+        let before = self.unreached();
+        let why = |node: &NodeId| peers.trouble(*node).unwrap_or_else(|| "it does not answer".to_string());
+        let unreached: BTreeMap<NodeId, String> = silent.iter().map(|node| (*node, why(node))).collect();
+        for (node, why) in unreached.iter().filter(|(node, _)| !before.contains_key(*node)) {
+            tracing::warn!(node = %name(record, *node), %why, "a node cannot be reached");
+        }
+        for node in before.keys().filter(|node| !unreached.contains_key(*node) && record.nodes.contains_key(*node)) {
+            tracing::info!(node = %name(record, *node), "a node can be reached again");
+        }
+        let membership = consensus.membership();
+        let lost = (!membership.has_quorum_without(&silent)).then(|| no_quorum(record, &membership.voters, &silent));
+        self.note(Seen { unreached, leaderless: false, lost, told: None });
+    }
+
+    async fn look_as_another(
+        &self,
+        consensus: &Consensus<TokioRuntime>,
+        peers: &Peers,
+        record: &Record,
+        silence: &mut Silence,
+    ) {
+        let now = Tick::now();
+        silence.of_nodes.clear();
+        let told = self.seen(|seen| seen.told.clone());
+        let heard =
+            consensus.leadership().leader.is_some() && consensus.leader_heard_ago().is_some_and(|ago| ago < SILENCE);
+        if heard {
+            silence.of_controller = None;
+            return self.note(Seen { told, ..Seen::default() });
+        }
+        let since = *silence.of_controller.get_or_insert(now);
+        if now.since(since) < PATIENCE {
+            return;
+        }
+        if record.deployment.is_none() {
+            // It has just joined, and knows no voter yet.
+            return self.note(Seen { leaderless: true, ..Seen::default() });
+        }
+        if silence.probed.is_some_and(|at| now.since(at) < PROBE_EVERY) {
+            return;
+        }
+        silence.probed = Some(now);
+        let membership = consensus.membership();
+        let silent = silent_of(consensus.node(), peers, record, &membership.voters).await;
+        let lost = match membership.has_quorum_without(&silent) {
+            false => no_quorum(record, &membership.voters, &silent),
+            true => {
+                "no node leads the Raft group, or none that reaches this one; an election takes a second".to_string()
+            }
+        };
+        self.note(Seen { unreached: BTreeMap::new(), leaderless: true, lost: Some(lost), told: None });
+    }
+
+    fn note(&self, now: Seen) {
+        let before = self.seen(|seen| std::mem::replace(seen, now.clone()));
+        match (&before.lost, &now.lost) {
+            (None, Some(why)) => tracing::error!("nothing can be recorded: {why}"),
+            (Some(_), None) => tracing::info!("changes can be recorded again"),
+            _ => {}
+        }
+    }
+}
+
+/// Since when nothing was heard.
+#[derive(Default)]
+struct Silence {
+    of_nodes: BTreeMap<NodeId, Tick>,
+    of_controller: Option<Tick>,
+    /// When the voters were asked last, for want of a controller.
+    probed: Option<Tick>,
+}
+
+impl Silence {
+    /// Those that have been silent for long enough to count.
+    fn look<'a>(
+        &mut self,
+        nodes: impl Iterator<Item = &'a NodeId>,
+        answers: impl Fn(&NodeId) -> bool,
+        now: Tick,
+    ) -> BTreeSet<NodeId> {
+        let before = std::mem::take(&mut self.of_nodes);
+        let silent = nodes.filter(|node| !answers(node));
+        self.of_nodes = silent.map(|node| (*node, before.get(node).copied().unwrap_or(now))).collect();
+        self.of_nodes.iter().filter(|(_, since)| now.since(**since) >= PATIENCE).map(|(node, _)| *node).collect()
+    }
+}
+
+/// Voters whose daemons do not answer this node.
+async fn silent_of(me: NodeId, peers: &Peers, record: &Record, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let others = voters.iter().filter(|node| **node != me);
+    let probes = others.map(|node| async move {
+        let Some(at) = record.nodes.get(node) else { return Some(*node) };
+        (!peers.answers(&PeerAddress::from(at)).await).then_some(*node)
+    });
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
+fn name(record: &Record, node: NodeId) -> String {
+    record.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.name.clone())
+}
+
+fn no_quorum(record: &Record, voters: &BTreeSet<NodeId>, silent: &BTreeSet<NodeId>) -> String {
+    let missing: Vec<String> = voters.intersection(silent).map(|node| name(record, *node)).collect();
+    format!("{} of {} voters do not answer: {}", missing.len(), voters.len(), missing.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silence_counts_after_a_while_and_begins_anew_after_an_answer() {
+        let nodes = [NodeId::from_u128(1), NodeId::from_u128(2)];
+        let mut silence = Silence::default();
+        let mut look = |answers: bool, ms| {
+            silence.look(nodes.iter(), |node| *node == nodes[0] || answers, Tick::from_millis(ms)).len()
+        };
+        assert_eq!([look(false, 0), look(false, 2900), look(false, 3000)], [0, 0, 1]);
+        assert_eq!([look(true, 3100), look(false, 3200), look(false, 6100), look(false, 6200)], [0, 0, 0, 1]);
+    }
+}

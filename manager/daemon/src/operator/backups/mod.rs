@@ -1,0 +1,134 @@
+//! What an operator asks about backups, as the controller answers it. The work itself is done by `backups` on the members' nodes.
+
+pub mod drills;
+mod restores;
+mod sources;
+
+use super::context::NodeBackend;
+use crate::backups::calls::Call;
+use crate::backups::jobs::{ANSWER_AFTER, JobState};
+use crate::backups::status::archive_view;
+use crate::backups::thread::blocking;
+use async_trait::async_trait;
+use pgstead_api::backend::Rejected;
+use pgstead_api::backups::{BackupService, JobAsked, RestoreBody};
+use pgstead_api::view::{ArchiveView, ClusterRef, JobView, ReachView, RestoreView};
+use pgstead_backups::Repository;
+use pgstead_types::backups::{Location, RecoveryKey, Target};
+use pgstead_types::record::{BACKUPS, Command, NodeRecord};
+use pgstead_types::{BackupId, ClusterId, Lsn, WallTime};
+
+fn refused(why: impl std::fmt::Display) -> Rejected {
+    Rejected::Conflict { why: format!("{why:#}") }
+}
+
+/// Less than a client waits for the answer to a deletion.
+const LAST_WAL_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
+impl NodeBackend {
+    /// Before a cluster is deleted. A repository that is down does not prevent the deletion.
+    pub(crate) async fn send_last_wal(&self, cluster: ClusterId) {
+        let Some(held) = self.cluster(cluster).ok().filter(|held| held.check_active().is_ok()) else { return };
+        let flushes =
+            held.spec.repositories.iter().map(|name| self.backups.nodes.flush(cluster, name, LAST_WAL_TIME_MAX));
+        if futures::future::join_all(flushes).await.contains(&false) {
+            tracing::warn!(cluster = %held.spec.name, "a repository may lack the last WAL of the cluster that is deleted");
+        }
+    }
+
+    async fn reach(&self, nodes: Vec<&NodeRecord>, call: &Call) -> Vec<ReachView> {
+        let answers =
+            futures::future::join_all(nodes.iter().map(|node| self.backups.nodes.ask::<()>(node.id, call))).await;
+        let view = |(node, answer): (&NodeRecord, anyhow::Result<()>)| ReachView {
+            node: node.name.clone(),
+            failure: answer.err().map(|why| format!("{why:#}")),
+        };
+        nodes.into_iter().zip(answers).map(view).collect()
+    }
+}
+
+#[async_trait]
+impl BackupService for NodeBackend {
+    async fn add_repository(&self, name: String, location: Location, key: Option<RecoveryKey>) -> Result<(), Rejected> {
+        self.check_known(BACKUPS, "a repository")?;
+        let (record, facts) = (self.consensus.record(), self.facts()?);
+        let is_new = !record.repositories.contains_key(&name);
+        let unlock = move || {
+            // A repository that is recorded and not found is never made again.
+            if is_new {
+                Repository::ensure(&location, key.as_ref())?;
+            }
+            let repository = Repository::unlock(&name, &location, key.as_ref())?;
+            // Others may be read-only, for restores alone.
+            if location.append_only {
+                Repository::check(&repository)?;
+            }
+            Ok(repository)
+        };
+        let repository = blocking(unlock).await.map_err(refused)?;
+        let reachable = record.nodes.values().filter(|node| facts.is_reachable(node.id)).collect();
+        for ReachView { node, failure } in self.reach(reachable, &Call::Find(repository.clone())).await {
+            if let Some(why) = failure {
+                return Err(refused(format!(
+                    "{node} cannot use the repository: {why}. Every host needs it. Add it again with the same recovery key"
+                )));
+            }
+        }
+        self.propose(Command::AddRepository { at: WallTime::now(), repository }).await.map(drop)
+    }
+
+    async fn remove_repository(&self, name: String) -> Result<(), Rejected> {
+        // Before anything is proposed that an older voter would stop at.
+        self.consensus.record().repository(&name)?;
+        self.propose(Command::RemoveRepository { at: WallTime::now(), name }).await.map(drop)
+    }
+
+    async fn check_repository(&self, name: &str) -> Result<Vec<ReachView>, Rejected> {
+        let record = self.consensus.record();
+        Ok(self.reach(record.nodes.values().collect(), &Call::Check(record.repository(name)?.clone())).await)
+    }
+
+    async fn clusters_in(&self, repository: &str) -> Result<Vec<ClusterRef>, Rejected> {
+        let repository = self.consensus.record().repository(repository)?.clone();
+        let held = blocking(move || Repository::open(&repository)?.clusters()).await.map_err(refused)?;
+        Ok(held.into_iter().map(|(id, name)| ClusterRef { id, name }).collect())
+    }
+
+    async fn archives(&self, source: &str, repository: Option<&str>) -> Result<Vec<ArchiveView>, Rejected> {
+        let record = self.consensus.record();
+        let view = |(repository, found): (String, anyhow::Result<sources::Source>)| match found {
+            Ok(found) => archive_view(&record, found.archive.cluster, &repository, &found.catalog),
+            Err(why) => ArchiveView { repository, failure: Some(format!("{why:#}")), ..ArchiveView::default() },
+        };
+        Ok(sources::find(&self.backups.nodes, source, repository).await?.into_iter().map(view).collect())
+    }
+
+    async fn run_job(
+        &self,
+        cluster: ClusterId,
+        repository: String,
+        id: BackupId,
+        job: JobAsked,
+    ) -> Result<JobView, Rejected> {
+        let (progress, result) =
+            match self.backups.nodes.ask_leader(cluster, &Call::Job { cluster, repository, id, job }).await {
+                Ok(JobState::Running(done)) => (done.to_string(), None),
+                Ok(JobState::Ended(archive)) => ("done".to_string(), Some(archive)),
+                Ok(JobState::Failed(why)) => return Err(refused(why)),
+                // The next leader begins it again when it is asked.
+                Err(why) => {
+                    tokio::time::sleep(ANSWER_AFTER).await;
+                    (format!("waiting for the leader: {why:#}"), None)
+                }
+            };
+        Ok(JobView { id, progress, result })
+    }
+
+    async fn create_restore_point(&self, cluster: ClusterId, name: String) -> Result<Lsn, Rejected> {
+        self.backups.nodes.ask_leader(cluster, &Call::Mark { cluster, name }).await.map_err(refused)
+    }
+
+    async fn restore(&self, source: &str, target: Option<Target>, asked: RestoreBody) -> Result<RestoreView, Rejected> {
+        self.begin_restore(source, target, asked).await
+    }
+}

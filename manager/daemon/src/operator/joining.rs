@@ -1,0 +1,102 @@
+//! Hosts that become nodes: a token that works once, and a certificate for whoever shows it.
+
+use super::context::{NodeBackend, internal};
+use crate::network::pki::Pair;
+use crate::network::{greeting, pki};
+use crate::programs::founding::{ca_sha256, token_parts, token_text};
+use pgstead_api::backend::{JoinAnswer, JoinRequest, NewJoinToken, Peer, Rejected};
+use pgstead_api::servers::servers_of;
+use pgstead_types::record::{Command, JoinToken, NodeRecord, Record};
+use pgstead_types::spec::check_name;
+use pgstead_types::{NodeId, TokenId, WallTime};
+use std::time::Duration;
+use subtle::ConstantTimeEq;
+use uuid::Uuid;
+
+/// A token that lives longer is a password.
+const TOKEN_TTL_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+
+impl NodeBackend {
+    /// Whether a node at that address would be reached there, and nobody else.
+    async fn check_address(&self, record: &Record, request: &JoinRequest) -> Result<(), Rejected> {
+        let (me, new) = (self.consensus.node(), NodeId::default());
+        let own = record.nodes.get(&me).map(|node| node.host.as_str()).unwrap_or_default();
+        let taken = greeting::taken_by(me, &self.peers, record, new, &request.host, request.port).await;
+        let refused = match taken {
+            Some(taken) => Some(taken),
+            None => {
+                let on_loopback = greeting::is_loopback(own).await;
+                greeting::only_here(&request.host, &greeting::resolve(&request.host).await, on_loopback)
+            }
+        };
+        refused.map_or(Ok(()), |why| Err(Rejected::Invalid { why }))
+    }
+
+    pub(crate) async fn new_join_token(&self, ttl: Duration) -> Result<NewJoinToken, Rejected> {
+        if ttl.is_zero() || ttl > TOKEN_TTL_MAX {
+            return Err(Rejected::Invalid { why: "a join token lives for more than 0 s and at most 7 days".into() });
+        }
+        let record = self.consensus.record();
+        let ca = ca(&record)?;
+        let (id, secret) = (TokenId::from_uuid(Uuid::now_v7()), pki::random_secret());
+        let expires_at = WallTime::now().plus(ttl);
+        let secret_sha256 = pki::sha256_hex(secret.expose().as_bytes());
+        let token = JoinToken { id, secret_sha256, expires_at, used_by: None };
+        self.propose(Command::AddJoinToken { at: WallTime::now(), token }).await?;
+        let token = token_text(id, &secret, ca_sha256(&ca.cert_pem).map_err(internal)?, servers_of(&record));
+        Ok(NewJoinToken { id, token, expires_at })
+    }
+
+    pub(crate) async fn admit(&self, request: JoinRequest) -> Result<JoinAnswer, Rejected> {
+        let bad_token = |why: &str| Rejected::BadToken { why: why.to_string() };
+        let (id, secret) = token_parts(&request.token).ok_or_else(|| bad_token("not one"))?;
+        let record = self.consensus.record();
+        let held = record.join_tokens.get(&id).ok_or_else(|| bad_token("unknown"))?;
+        let shown = pki::sha256_hex(secret.expose().as_bytes());
+        if !bool::from(shown.as_bytes().ct_eq(held.secret_sha256.as_bytes())) {
+            return Err(bad_token("unknown"));
+        }
+        check_join(&request)?;
+        self.check_address(&record, &request).await?;
+        let ca = ca(&record)?;
+        let node = NodeId::from_uuid(Uuid::now_v7());
+        // Signed before the token is used up: a request that cannot be signed leaves everything as it was.
+        let cert_pem = pki::sign_node(&ca, &request.csr_pem, node, &request.host)
+            .map_err(|error| Rejected::Invalid { why: format!("the signing request cannot be signed: {error}") })?;
+        let joining = NodeRecord {
+            id: node,
+            name: request.name,
+            host: request.host,
+            port: request.port,
+            region: request.region,
+            zone: request.zone,
+            postgres_majors: request.postgres_majors,
+            pools: request.pools,
+            joined_at: WallTime::now(),
+            service: Default::default(),
+        };
+        self.propose(Command::AdmitNode { at: WallTime::now(), token: id, node: joining }).await?;
+        let deployment = record.deployment.as_ref().map(|deployment| deployment.id).unwrap_or_default();
+        let peer = |node: &NodeRecord| Peer { node: node.id, host: node.host.clone(), port: node.port };
+        let peers = record.nodes.values().map(peer).collect();
+        Ok(JoinAnswer { node, deployment, ca_pem: ca.cert_pem, cert_pem, peers, recovery: self.consensus.recovery() })
+    }
+}
+
+/// The deployment's CA, from the record.
+fn ca(record: &Record) -> Result<Pair, Rejected> {
+    let deployment =
+        record.deployment.as_ref().ok_or(Rejected::Internal { why: "no deployment is recorded".into() })?;
+    Ok(Pair { cert_pem: deployment.ca_cert_pem.clone(), key_pem: deployment.ca_key_pem.clone() })
+}
+
+fn check_join(request: &JoinRequest) -> Result<(), Rejected> {
+    check_name("node name", &request.name)?;
+    check_name("region", &request.region)?;
+    check_name("zone", &request.zone)?;
+    let bounded = request.host.len() <= 253 && request.postgres_majors.len() <= 20 && request.pools.len() <= 100;
+    if request.host.is_empty() || request.port == 0 || !bounded {
+        return Err(Rejected::Invalid { why: "host and port must say where the new node can be reached".into() });
+    }
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! Why members have not left their nodes yet, and when each move is tried again.
+
+use pgstead_types::record::{NodeRecord, NodeService, Record};
+use pgstead_types::{ClusterId, Finding, NodeId, Tick};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// Before a cluster is asked again that refused.
+const AGAIN: Duration = Duration::from_secs(10);
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// What keeps members from leaving nodes that are drained or lost. Only the controller knows.
+#[derive(Clone, Debug, Default)]
+pub struct Draining {
+    waits: Arc<Mutex<BTreeMap<Key, Waits>>>,
+}
+
+/// A member that is to leave its node, or first to hand over.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Key {
+    pub(crate) node: NodeId,
+    pub(crate) cluster: ClusterId,
+    pub(crate) leads: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Waits {
+    /// Why nothing could be begun.
+    why: Option<String>,
+    until: Tick,
+    /// What was begun and came to nothing is begun again after a longer time each time.
+    pause: Duration,
+}
+
+/// Members of clusters that are deleted and kept: they move nowhere.
+fn kept_on<'a>(record: &'a Record, node: &'a NodeRecord) -> impl Iterator<Item = Finding> + 'a {
+    record.clusters_on(node.id).filter_map(|(cluster, _)| {
+        let deleted = cluster.deleted()?;
+        let (name, host) = (&cluster.spec.name, &node.name);
+        let text = format!(
+            "cluster {name} is deleted and its member stays on {host}, which is being drained, until {}; give it back \
+             (`pgstead cluster undelete {name}`), or remove it (`pgstead cluster delete {name} --now`)",
+            deleted.until
+        );
+        Some(Finding::warning("drain_blocked", text).on_cluster(cluster.id).on_node(node.id))
+    })
+}
+
+impl Draining {
+    fn held(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, Waits>> {
+        // Each change of it is whole.
+        self.waits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+    pub(crate) fn retain(&self, keep: impl Fn(&Key) -> bool) {
+        self.held().retain(|key, _| keep(key));
+    }
+    pub(crate) fn waits_still(&self, key: Key, now: Tick) -> bool {
+        self.held().get(&key).is_some_and(|waits| now < waits.until)
+    }
+    /// What was in the way before says nothing of now.
+    pub(crate) fn is_not_due(&self, key: Key) {
+        self.held().entry(key).and_modify(|waits| waits.why = None);
+    }
+    pub(crate) fn refused(&self, key: Key, why: String, now: Tick) {
+        let mut held = self.held();
+        let pause = held.get(&key).map_or(AGAIN, |waits| waits.pause);
+        held.insert(key, Waits { why: Some(why), until: now + AGAIN, pause });
+    }
+    pub(crate) fn begun(&self, key: Key, now: Tick) {
+        let mut held = self.held();
+        let pause = held.get(&key).map_or(AGAIN, |waits| (waits.pause * 2).min(PAUSE_MAX));
+        held.insert(key, Waits { why: None, until: now + pause, pause });
+    }
+
+    /// How far nodes are that are being drained, and what is in the way.
+    pub fn findings(&self, record: &Record) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for node in record.nodes.values().filter(|node| node.service == NodeService::Draining) {
+            let (members, held) = (record.clusters_on(node.id).count(), record.held_on(node.id).count());
+            let text = match (members, held) {
+                (0, 0) => format!("{} is drained: it holds nothing any more, and takes no new members", node.name),
+                (0, left) => {
+                    format!(
+                        "{} is drained but for {left} volumes of members that have left, which go by themselves",
+                        node.name
+                    )
+                }
+                (members, _) => format!("{} is being drained: {members} members are still on it", node.name),
+            };
+            findings.push(Finding::info("draining", text).on_node(node.id));
+            findings.extend(kept_on(record, node));
+        }
+        for (key, waits) in self.held().iter() {
+            let Some(why) = waits.why.as_ref().filter(|_| record.clusters.contains_key(&key.cluster)) else { continue };
+            let held = record.nodes.get(&key.node);
+            let name = held.map_or("?", |node| node.name.as_str());
+            let finding = match held.is_some_and(|node| node.service == NodeService::Draining) {
+                true => {
+                    let text = format!("the member on {name}, which is being drained, cannot leave it now: {why}");
+                    Finding::warning("drain_blocked", text)
+                }
+                false => {
+                    let text = format!("the member on {name}, which is lost, is not replaced: {why}");
+                    Finding::error("member_not_replaced", text)
+                }
+            };
+            findings.push(finding.on_cluster(key.cluster).on_node(key.node));
+        }
+        findings
+    }
+}

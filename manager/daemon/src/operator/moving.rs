@@ -1,0 +1,211 @@
+//! Members that move to other nodes: because a person says so, or because their node is being drained, or is lost. What is recorded is one move;
+//! that a node is to be empty is recorded as well, and whoever is the controller begins the moves that it needs.
+
+use super::context::NodeBackend;
+use super::memory::drains::Key;
+use crate::controller::View;
+use pgstead_api::backend::{Accepted, Rejected, SwitchoverAsked};
+use pgstead_core::{Emptied, Facts, Who, emptied, is_being_copied, may_leave, place};
+use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, NodeRecord, Record, SEVERAL_MOVES, Standing};
+use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, Tick, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+/// Between two looks at nodes that are being drained.
+const LOOK: Duration = Duration::from_secs(1);
+/// Copies from one node at a time: each reads all of a cluster's data, from its leader.
+const MOVES_MAX: usize = 2;
+
+impl NodeBackend {
+    pub(crate) async fn begin_move(
+        &self,
+        cluster: ClusterId,
+        member: MemberId,
+        to: Option<NodeId>,
+        revision: Option<u64>,
+    ) -> Result<Accepted, Rejected> {
+        let instead = |record: &Record, facts: &Facts, cluster: &ClusterRecord| {
+            place(record, facts, &cluster.spec, Who::Instead { cluster, member, to })
+        };
+        self.await_nodes(|record, facts| {
+            let held = record.clusters.get(&cluster);
+            held.is_none_or(|held| instead(record, facts, held).refused.is_none())
+        })
+        .await;
+        let record = self.consensus.record();
+        let held =
+            record.clusters.get(&cluster).ok_or(Rejected::NotFound { what: "cluster", id: cluster.to_string() })?;
+        if !held.members.contains_key(&member) {
+            return Err(Rejected::NotFound { what: "member", id: member.to_string() });
+        }
+        if held.spec.members == 1 {
+            return Err(Rejected::Conflict { why: single(held) });
+        }
+        let placed = instead(&record, &self.facts()?, held).nodes();
+        let (nodes, _) = placed.map_err(|error| Rejected::Conflict { why: error.to_string() })?;
+        let operation = OperationId::from_uuid(Uuid::now_v7());
+        let also = self.moves_beside(held, member)?;
+        for added in new_members(held, nodes) {
+            let change = match also {
+                true => ClusterChange::AlsoMoveMember { operation, member, added },
+                false => ClusterChange::MoveMember { operation, member, added },
+            };
+            self.change(cluster, revision, change).await?;
+        }
+        Ok(Accepted { operation, cluster })
+    }
+
+    /// Whether others are being replaced already, and a lost one is as well.
+    fn moves_beside(&self, cluster: &ClusterRecord, member: MemberId) -> Result<bool, Rejected> {
+        let Some(held) = cluster.members.get(&member).filter(|_| cluster.moving.is_some()) else { return Ok(false) };
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        if !may_leave(cluster, held, Emptied::Drained, &view.observed, &self.policy) {
+            // The record says what is in the way.
+            return Ok(false);
+        }
+        self.check_known(SEVERAL_MOVES, "to replace several members of a cluster at once")?;
+        Ok(true)
+    }
+
+    /// `member`: only if that one is being moved.
+    pub(crate) async fn take_back_move(
+        &self,
+        cluster: ClusterId,
+        member: Option<MemberId>,
+    ) -> Result<Accepted, Rejected> {
+        let held = self.cluster(cluster)?;
+        let name = |id: MemberId| held.members.get(&id).map_or("another member", |member| member.name.as_str());
+        let Some(first) = held.moving else {
+            return Err(Rejected::Conflict { why: "no member is being moved".into() });
+        };
+        let asked = held.moves().find(|moving| member.is_none_or(|member| member == moving.member));
+        let Some(moving) = asked else {
+            return Err(Rejected::Conflict { why: format!("{} is being moved, and not that one", name(first.member)) });
+        };
+        let (operation, why) = (moving.operation, "it was cancelled".to_string());
+        self.change(cluster, None, ClusterChange::CancelMove { operation, why }).await?;
+        Ok(Accepted { operation, cluster })
+    }
+
+    /// Begins what nodes that are being drained or are lost need, as long as this node is the controller, until `stop`.
+    pub async fn drain(self, mut stop: watch::Receiver<bool>) {
+        loop {
+            tokio::select! {
+                () = crate::stop::stopped(&mut stop) => return,
+                () = self.empty_all() => {}
+            }
+            tokio::select! {
+                () = crate::stop::stopped(&mut stop) => return,
+                () = tokio::time::sleep(LOOK) => {}
+            }
+        }
+    }
+
+    async fn empty_all(&self) {
+        let record = self.consensus.record();
+        let leaving = self.leaving(&record);
+        self.draining.retain(|key| {
+            leaving.contains_key(&key.node) && record.clusters_on(key.node).any(|(held, _)| held.id == key.cluster)
+        });
+        for node in leaving.into_keys() {
+            let clusters: Vec<ClusterId> = record.clusters_on(node).map(|(cluster, _)| cluster.id).collect();
+            for cluster in clusters {
+                self.empty_one(node, cluster).await;
+            }
+        }
+    }
+
+    /// By what is so now: what came before this one may have taken a while.
+    async fn empty_one(&self, node: NodeId, cluster: ClusterId) {
+        let record = self.consensus.record();
+        let Some(why) = self.leaving(&record).remove(&node) else { return };
+        let Some((cluster, member)) = record.clusters_on(node).find(|(held, _)| held.id == cluster) else { return };
+        let leads = cluster.leadership.leader() == Some(member.id);
+        let key = Key { node, cluster: cluster.id, leads };
+        let may_leave = |view: View| may_leave(cluster, member, why, &view.observed, &self.policy);
+        if !self.controller.view().is_some_and(may_leave) {
+            self.draining.is_not_due(key);
+            return;
+        }
+        if self.draining.waits_still(key, Tick::now()) {
+            return;
+        }
+        let copied = record.clusters_on(node).filter(|(cluster, member)| is_being_copied(cluster, member));
+        if copied.count() >= MOVES_MAX {
+            return;
+        }
+        let revision = Some(cluster.revision);
+        let begun = match leads && cluster.spec.members > 1 {
+            true => self.hand_over(&record, cluster, member).await,
+            false => self.begin_move(cluster.id, member.id, None, revision).await,
+        };
+        match begun {
+            Ok(_) => {
+                let (cluster, member) = (&cluster.spec.name, &member.name);
+                tracing::info!(%cluster, %member, ?why, leads, "it is to leave its node");
+                self.draining.begun(key, Tick::now());
+            }
+            Err(why) => self.draining.refused(key, why.to_string(), Tick::now()),
+        }
+    }
+
+    /// To one on a node that stays.
+    async fn hand_over(
+        &self,
+        record: &Record,
+        cluster: &ClusterRecord,
+        leader: &MemberRecord,
+    ) -> Result<Accepted, Rejected> {
+        let facts = self.facts()?;
+        let stays = |node: &NodeId| {
+            facts.is_reachable(*node) && record.nodes.get(node).is_some_and(|node| node.service.is_open())
+        };
+        let others = cluster.members.values().filter(|member| member.id != leader.id && stays(&member.node));
+        let mut refused = None;
+        for member in others {
+            let asked = SwitchoverAsked { to: Some(member.id), when: None, overrule: false };
+            match self.begin_switchover(cluster.id, asked, Some(cluster.revision)).await {
+                Err(why) => refused = Some(why),
+                begun => return begun,
+            }
+        }
+        let none = || {
+            Rejected::Conflict { why: "it leads, and no other member is on a node that is reachable and takes members; bring one back, or uncordon one".into() }
+        };
+        Err(refused.unwrap_or_else(none))
+    }
+
+    /// Nodes that members have to leave. Only the controller knows any.
+    fn leaving(&self, record: &Record) -> BTreeMap<NodeId, Emptied> {
+        let Some(view) = self.controller.view() else { return BTreeMap::new() };
+        let why = |node: &NodeRecord| Some((node.id, emptied(node, &view.observed, &self.policy)?));
+        record.nodes.values().filter_map(why).collect()
+    }
+}
+
+fn single(cluster: &ClusterRecord) -> String {
+    let name = &cluster.spec.name;
+    format!(
+        "{name} has one member, which cannot be replaced while it leads; ask for a second one (`pgstead cluster update {name} --members 2`), \
+         and for one again when that one leads"
+    )
+}
+
+/// New members of a cluster on these nodes, each with the lowest number that is free.
+pub(crate) fn new_members(cluster: &ClusterRecord, nodes: Vec<NodeId>) -> Vec<MemberRecord> {
+    let departed = cluster.departed.values().map(|departed| &departed.member);
+    let taken: BTreeSet<&str> = cluster.members.values().chain(departed).map(|member| member.name.as_str()).collect();
+    let free = (1u32..).map(|n| format!("{}-{n}", cluster.spec.name)).filter(|name| !taken.contains(name.as_str()));
+    let member = |(node, name)| MemberRecord {
+        id: MemberId::from_uuid(Uuid::now_v7()),
+        name,
+        node,
+        volume: VolumeId::from_uuid(Uuid::now_v7()),
+        incarnation: 1,
+        restarts: 0,
+        standing: Standing::Joining,
+    };
+    nodes.into_iter().zip(free).map(member).collect()
+}

@@ -1,0 +1,53 @@
+//! The ports and secrets of a new cluster.
+
+use crate::controller::certificates::server_hosts;
+use crate::network::pki;
+use pgstead_api::backend::Rejected;
+use pgstead_types::Secret;
+use pgstead_types::record::{ClusterPorts, ClusterSecrets, Record, RolePasswords};
+use pgstead_types::spec::ClusterSpec;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Three neighbouring ports that no cluster has.
+pub(crate) fn free_ports(record: &Record) -> Result<ClusterPorts, Rejected> {
+    let deployment =
+        record.deployment.as_ref().ok_or(Rejected::Internal { why: "no deployment is recorded".into() })?;
+    let taken: BTreeSet<u16> = record
+        .clusters
+        .values()
+        .flat_map(|cluster| [cluster.ports.postgres, cluster.ports.read_write, cluster.ports.read_only])
+        .collect();
+    let (first, last) = (u32::from(deployment.port_first), u32::from(deployment.port_last));
+    (first..=last.saturating_sub(2))
+        .step_by(3)
+        .map(|port| port as u16)
+        .find(|port| (*port..*port + 3).all(|port| !taken.contains(&port)))
+        .map(|port| ClusterPorts { read_write: port, read_only: port + 1, postgres: port + 2 })
+        .ok_or_else(|| Rejected::Conflict {
+            why: format!("no three ports are left between {first} and {last}; delete a cluster to free its ports"),
+        })
+}
+
+/// A new cluster's CA, its server certificate for every node, and its passwords.
+pub(crate) fn make_secrets(record: &Record, spec: &ClusterSpec) -> Result<ClusterSecrets, pki::PkiError> {
+    let name = &spec.name;
+    let ca = pki::make_ca(&format!("pgstead cluster {name}"))?;
+    let hosts = server_hosts(record);
+    let server = pki::make_server(&ca, name, &hosts)?;
+    Ok(ClusterSecrets {
+        ca_cert_pem: ca.cert_pem,
+        ca_key_pem: ca.key_pem,
+        server_cert_pem: server.cert_pem,
+        server_key_pem: server.key_pem,
+        server_hosts: hosts,
+        owner_password: pki::random_secret(),
+        consumer_password: spec.logical_replication.then(pki::random_secret),
+        roles: RolePasswords { known: passwords_for(spec), ..RolePasswords::default() },
+    })
+}
+
+/// For roles that the spec asks for and that have no password yet.
+pub(crate) fn passwords_for(spec: &ClusterSpec) -> BTreeMap<String, Secret> {
+    let log_in = spec.roles.iter().filter(|(name, role)| role.logs_in() && **name != spec.owner);
+    log_in.map(|(name, _)| (name.clone(), pki::random_secret())).collect()
+}

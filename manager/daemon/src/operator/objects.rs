@@ -1,0 +1,260 @@
+//! Databases, roles, extensions and passwords that a person asks for: the leader's Postgres does it, and the record keeps the passwords.
+
+use super::context::{NodeBackend, internal, node_of};
+use crate::network::pki;
+use pgstead_api::backend::{PasswordAsked, Rejected};
+use pgstead_types::objects::{Kind, ObjectsAnswer, ObjectsAsked, check_form, check_object};
+use pgstead_types::record::{ClusterChange, ClusterRecord, SETTINGS_CHANGE};
+use pgstead_types::software::{self, SoftwareUsed};
+use pgstead_types::spec::{CONSUMER_ROLE, ClusterSpec};
+use pgstead_types::{ClusterId, MemberId, Secret};
+use std::collections::BTreeMap;
+
+/// For the leader to report a new password. It tries again after 5 s where its first attempt has failed.
+const SETTLE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+
+impl NodeBackend {
+    pub(crate) async fn asked_of_leader(
+        &self,
+        cluster: ClusterId,
+        asked: ObjectsAsked,
+    ) -> Result<ObjectsAnswer, Rejected> {
+        let held = self.cluster(cluster)?;
+        held.check_active()?;
+        check(&held, &asked)?;
+        match asked {
+            ObjectsAsked::CreateRole { name, role, .. } if role.logs_in() => {
+                self.check_known(SETTINGS_CHANGE, "to create a role with a password")?;
+                let ObjectsAnswer::Roles(there) = self.ask_leader(&held, ObjectsAsked::ListRoles).await? else {
+                    return Err(internal("the leader's node did not answer what was asked"));
+                };
+                if there.iter().any(|one| one.name == name) {
+                    return Ok(ObjectsAnswer::Done { changed: false });
+                }
+                // Recorded first: whatever ends this now, no role has a password that nobody knows.
+                let password = pki::random_secret();
+                self.record_password(cluster, name.clone(), Some(password.clone()), false).await?;
+                let made = ObjectsAsked::CreateRole { name: name.clone(), role, password: Some(password) };
+                let made = self.ask_leader(&held, made).await;
+                if made.is_err() && self.is_without(&held, &name).await {
+                    self.forget_password(cluster, name).await;
+                }
+                made
+            }
+            ObjectsAsked::CreateDatabase { name, mut database } => {
+                self.check_installed(&held, database.extensions.iter())?;
+                database.owner.get_or_insert_with(|| held.spec.owner.clone());
+                self.ask_leader(&held, ObjectsAsked::CreateDatabase { name, database }).await
+            }
+            ObjectsAsked::CreateExtension { name, database } => {
+                self.check_installed(&held, std::iter::once(&name))?;
+                self.ask_leader(&held, ObjectsAsked::CreateExtension { name, database }).await
+            }
+            ObjectsAsked::DropRole { name } => {
+                let dropped = self.ask_leader(&held, ObjectsAsked::DropRole { name: name.clone() }).await?;
+                self.forget_password(cluster, name).await;
+                Ok(dropped)
+            }
+            other => self.ask_leader(&held, other).await,
+        }
+    }
+
+    /// The leader says that it has no such role. What took too long may still come.
+    async fn is_without(&self, held: &ClusterRecord, role: &str) -> bool {
+        let all = self.ask_leader(held, ObjectsAsked::ListRoles).await;
+        matches!(all, Ok(ObjectsAnswer::Roles(all)) if all.iter().all(|one| one.name != role))
+    }
+
+    async fn record_password(
+        &self,
+        cluster: ClusterId,
+        role: String,
+        password: Option<Secret>,
+        has_it: bool,
+    ) -> Result<(), Rejected> {
+        self.change(cluster, None, ClusterChange::ChangePassword { role, password, has_it }).await
+    }
+
+    /// Where one is recorded. It opens nothing any more.
+    async fn forget_password(&self, cluster: ClusterId, role: String) {
+        let is_recorded = self.cluster(cluster).is_ok_and(|held| held.secrets.roles.known.contains_key(&role));
+        if is_recorded && let Err(why) = self.record_password(cluster, role, None, false).await {
+            tracing::info!(%cluster, %why, "the password of a role that is gone is still recorded");
+        }
+    }
+
+    async fn ask_leader(&self, cluster: &ClusterRecord, asked: ObjectsAsked) -> Result<ObjectsAnswer, Rejected> {
+        let leader = cluster.leadership.leader().filter(|_| cluster.is_confirmed()).ok_or_else(|| {
+            Rejected::Conflict { why: format!("{} has no leader now; ask again when it has one", cluster.spec.name) }
+        })?;
+        let node = node_of(cluster, leader)?;
+        if node == self.consensus.node() {
+            return self.instances.objects(leader, &asked).await.map_err(|why| Rejected::Conflict { why });
+        }
+        let body = serde_json::to_vec(&asked).map_err(internal)?;
+        let older = || Rejected::Conflict {
+            why: "the leader's host runs an earlier version of pgstead, which cannot do that; upgrade it first".into(),
+        };
+        let answer = self.ask_node(node, &format!("/internal/members/{leader}/objects"), body).await?;
+        serde_json::from_slice(&answer.ok_or_else(older)?).map_err(internal)
+    }
+
+    /// Those that another spec asks for.
+    pub(crate) fn check_extensions(&self, held: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
+        match held.spec.databases == spec.databases {
+            true => Ok(()),
+            false => self.check_installed(held, spec.databases.values().flat_map(|database| &database.extensions)),
+        }
+    }
+
+    /// An extension that a member's host lacks would stop working when that member leads.
+    pub(crate) fn check_installed<'a>(
+        &self,
+        cluster: &ClusterRecord,
+        extensions: impl Iterator<Item = &'a String>,
+    ) -> Result<(), Rejected> {
+        let extensions: BTreeMap<String, String> = extensions.map(|name| (name.clone(), String::new())).collect();
+        let used = SoftwareUsed { extensions, ..SoftwareUsed::default() };
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        let lacking: Vec<String> = cluster
+            .members
+            .values()
+            .filter_map(|member| {
+                let host = view.observed.nodes.get(&member.node)?.report.software.as_ref()?;
+                let lacks = software::named(&host.lacks(cluster.postgres_major, &used))?;
+                Some(format!("{} lacks {lacks}", member.name))
+            })
+            .collect();
+        match lacking.is_empty() {
+            true => Ok(()),
+            false => Err(Rejected::Conflict {
+                why: format!(
+                    "not every member's host has it: {}. Install the package there first; pgstead sees it within 30 s",
+                    lacking.join("; ")
+                ),
+            }),
+        }
+    }
+
+    /// Whether the leader has it already; else it gets it as soon as there is one.
+    pub(crate) async fn new_password(
+        &self,
+        cluster: ClusterId,
+        role: String,
+        asked: PasswordAsked,
+    ) -> Result<bool, Rejected> {
+        let held = self.cluster(cluster)?;
+        self.check_known(SETTINGS_CHANGE, "to change a password")?;
+        let taken_over = matches!(asked, PasswordAsked::TakeOver(_));
+        let password = match asked {
+            PasswordAsked::Rotate => {
+                if role != held.spec.owner && role != CONSUMER_ROLE {
+                    self.check_role(&held, &role).await?;
+                }
+                pki::random_secret()
+            }
+            PasswordAsked::TakeOver(password) => {
+                let question = ObjectsAsked::CheckPassword { role: role.clone(), password: password.clone() };
+                match self.ask_leader(&held, question).await? {
+                    ObjectsAnswer::Password { fits: true } => password,
+                    _ => {
+                        return Err(Rejected::Conflict {
+                            why: format!("role {role} has another password than this one; nothing was changed"),
+                        });
+                    }
+                }
+            }
+        };
+        self.record_password(cluster, role.clone(), Some(password.clone()), taken_over).await?;
+        if taken_over {
+            return Ok(true);
+        }
+        // At once where it can be; else the leader's node finds that the role waits for it.
+        let given = self.ask_leader(&held, ObjectsAsked::GivePassword { role: role.clone(), password }).await.is_ok();
+        if role == CONSUMER_ROLE || !held.is_confirmed() {
+            return Ok(given);
+        }
+        // While the role waits, the leader overwrites whatever password it has, also one that is set by SQL after this answer.
+        let mut record = self.consensus.watch_record();
+        let settled = record.wait_until(|record| {
+            record.clusters.get(&cluster).is_some_and(|now| !now.secrets.roles.waiting.contains(&role))
+        });
+        Ok(matches!(tokio::time::timeout(SETTLE_PATIENCE, settled).await, Ok(Ok(_))) || given)
+    }
+
+    async fn check_role(&self, held: &ClusterRecord, role: &str) -> Result<(), Rejected> {
+        match self.ask_leader(held, ObjectsAsked::ListRoles).await? {
+            ObjectsAnswer::Roles(all) if all.iter().any(|one| one.name == role && one.login) => Ok(()),
+            _ => Err(Rejected::NotFound { what: "role that can log in", id: role.to_string() }),
+        }
+    }
+
+    /// What the leader keeps of passwords, for a cluster that takes this one's place. `None` where it cannot say, or where a host is here that
+    /// would not know what to do with them: then the recorded ones hold.
+    pub(crate) async fn present_passwords(&self, cluster: &ClusterRecord) -> Option<BTreeMap<String, Secret>> {
+        self.check_known(SETTINGS_CHANGE, "").ok()?;
+        match self.ask_leader(cluster, ObjectsAsked::Verifiers).await {
+            Ok(ObjectsAnswer::Verifiers(all)) => Some(all),
+            _ => None,
+        }
+    }
+}
+
+/// Names that cannot be, and what the spec would have made again.
+fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> {
+    let spec = &cluster.spec;
+    let in_spec = |what: &str, name: &str| {
+        Err(Rejected::Conflict {
+            why: format!(
+                "{what} {name} is in the spec of {}, which would make it again; take it out of the spec first",
+                spec.name
+            ),
+        })
+    };
+    match asked {
+        ObjectsAsked::CreateRole { name, role, .. } => {
+            let one = [(name.clone(), role.clone())].into();
+            pgstead_types::objects::check_objects(&one, &BTreeMap::new())?;
+        }
+        ObjectsAsked::CreateDatabase { name, database } => {
+            let one = [(name.clone(), database.clone())].into();
+            pgstead_types::objects::check_objects(&BTreeMap::new(), &one)?;
+        }
+        ObjectsAsked::CreateExtension { name, database } => {
+            check_object(Kind::Extension, name)?;
+            check_form(Kind::Database, database)?;
+        }
+        ObjectsAsked::DropRole { name } => {
+            check_object(Kind::Role, name)?;
+            if *name == spec.owner || spec.roles.contains_key(name) {
+                return in_spec("role", name);
+            }
+        }
+        ObjectsAsked::DropDatabase { name, .. } => {
+            check_object(Kind::Database, name)?;
+            if *name == spec.database || spec.databases.contains_key(name) {
+                return in_spec("database", name);
+            }
+        }
+        ObjectsAsked::DropExtension { name, database, .. } => {
+            if spec.databases.get(database).is_some_and(|held| held.extensions.contains(name)) {
+                return in_spec("extension", name);
+            }
+        }
+        ObjectsAsked::ListRoles
+        | ObjectsAsked::ListDatabases
+        | ObjectsAsked::ListExtensions { .. }
+        | ObjectsAsked::CheckPassword { .. }
+        | ObjectsAsked::GivePassword { .. }
+        | ObjectsAsked::Verifiers => {}
+    }
+    Ok(())
+}
+
+impl crate::member::instances::Instances {
+    /// The error is for whoever asked.
+    pub async fn objects(&self, member: MemberId, asked: &ObjectsAsked) -> Result<ObjectsAnswer, String> {
+        let done = self.get(member)?.do_asked(asked).await;
+        done.map_err(|error| error.refusal().unwrap_or_else(|| crate::error_chain::chain(&error)))
+    }
+}

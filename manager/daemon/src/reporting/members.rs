@@ -1,0 +1,76 @@
+//! The latest report of each member on this node.
+
+use pgstead_types::MemberId;
+use pgstead_types::report::{MemberReport, PostgresSeen};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
+
+/// The latest report of each member. Cheap to clone; all clones are the same.
+#[derive(Clone, Default)]
+pub struct Reports {
+    members: Arc<Mutex<BTreeMap<MemberId, MemberReport>>>,
+    pub(super) changed: Arc<Notify>,
+    /// Wakes a member's task for another look.
+    looks: Arc<Mutex<BTreeMap<MemberId, Arc<Notify>>>>,
+}
+
+impl Reports {
+    /// Replaces a member's report; wakes the sender when it says something new.
+    pub fn put(&self, report: MemberReport) {
+        let mut members = self.members.lock().expect("nothing panics while it holds the reports");
+        let news = members.get(&report.member).is_none_or(|held| timeless(held) != timeless(&report));
+        members.insert(report.member, report);
+        if news {
+            self.changed.notify_one();
+        }
+    }
+    /// Progress of the step in flight.
+    pub fn progress(&self, member: MemberId, percent: u8) {
+        let mut members = self.members.lock().expect("nothing panics while it holds the reports");
+        if let Some(working) = members.get_mut(&member).and_then(|report| report.working.as_mut()) {
+            working.percent = Some(percent);
+        }
+    }
+    /// The latest of a member.
+    pub fn get(&self, member: MemberId) -> Option<MemberReport> {
+        self.members.lock().expect("nothing panics while it holds the reports").get(&member).cloned()
+    }
+    /// Something about the member changed beside its task.
+    pub fn look_again(&self, member: MemberId) {
+        self.look_of(member).notify_one();
+    }
+    pub fn look_of(&self, member: MemberId) -> Arc<Notify> {
+        self.looks.lock().expect("nothing panics while it holds the looks").entry(member).or_default().clone()
+    }
+    pub fn remove(&self, member: MemberId) {
+        self.members.lock().expect("nothing panics while it holds the reports").remove(&member);
+        self.changed.notify_one();
+    }
+    pub(super) fn all(&self) -> Vec<MemberReport> {
+        self.members.lock().expect("nothing panics while it holds the reports").values().cloned().collect()
+    }
+}
+
+/// The report without what only time changes.
+fn timeless(report: &MemberReport) -> MemberReport {
+    let mut report = report.clone();
+    if let PostgresSeen::Standby(standby) = &mut report.postgres
+        && let Some(receiver) = &mut standby.receiver
+    {
+        receiver.silent_ms = 0;
+    }
+    if let Some(working) = &mut report.working {
+        working.elapsed_ms = 0;
+    }
+    // It only ever grows, and matters to those who are away: the next heartbeat is early enough.
+    report.oldest_log = None;
+    report.slots = None;
+    if let Some(lease) = &mut report.lease {
+        lease.remaining_ms = 0;
+    }
+    if let Some(refusing) = &mut report.refusing {
+        refusing.remaining_ms = 0;
+    }
+    report
+}

@@ -1,0 +1,226 @@
+//! What this node says of its members, and its way to the controller: at once on a change, briefly every heartbeat.
+
+use super::members::Reports;
+use super::round_trips::RoundTrips;
+use super::software::Software;
+use crate::backups::{Backups, status};
+use crate::controller::{Arrived, ControllerHandle, granting};
+use crate::gateway::process::GatewayHealth;
+use crate::host::command;
+use crate::lease::{Held, Leases};
+use crate::member::instances::Instances;
+use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
+use crate::network::presence::Presence;
+use crate::storage::Pools;
+use pgstead_agent::lease::renews_lease;
+use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_types::lease::LeaseGrant;
+use pgstead_types::record::Record;
+use pgstead_types::report::NodeReport;
+use pgstead_types::software::SoftwareSeen;
+use pgstead_types::{Finding, NodeId, Tick};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// One report that hangs and the next attempt come well before the silence that makes a node suspect.
+const SEND_TIMEOUT: Duration = Duration::from_millis(700);
+/// After a report that could not be delivered.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// The last look at the storage that a controller was told of: it may be large, and is not told again.
+#[derive(Default)]
+struct Told {
+    /// In its term: the same node begins anew with each.
+    controller: Option<(NodeId, u64)>,
+    look: u64,
+    /// Reports since then.
+    since: u32,
+}
+
+/// A controller may have forgotten it all the same.
+const TELL_AGAIN: u32 = 10;
+
+impl Told {
+    fn look_for(&mut self, controller: (NodeId, u64)) -> u64 {
+        self.since += 1;
+        if self.controller == Some(controller) && self.since < TELL_AGAIN { self.look } else { 0 }
+    }
+    fn told(&mut self, controller: (NodeId, u64), look: u64, said: bool) {
+        if said {
+            *self = Self { controller: Some(controller), look, since: 0 };
+        }
+    }
+}
+
+pub struct Reporter {
+    pub consensus: Consensus<TokioRuntime>,
+    pub controller: ControllerHandle,
+    pub peers: Peers,
+    pub reports: Reports,
+    pub gateway: GatewayHealth,
+    pub storage: Pools,
+    pub heartbeat: Duration,
+    /// Random per start of the daemon.
+    pub session: u64,
+    pub leases: Leases,
+    pub instances: Instances,
+    pub presence: Presence,
+    pub software: Software,
+    pub backups: Backups,
+}
+
+impl Reporter {
+    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+        let mut leadership = self.consensus.watch_leadership();
+        let mut sequence = 0;
+        let (mut told, mut trips) = (Told::default(), RoundTrips::default());
+        loop {
+            sequence += 1;
+            let delivered = self.send(sequence, &mut told, &mut trips).await;
+            let wait = if delivered { self.heartbeat } else { RETRY };
+            tokio::select! {
+                () = crate::stop::stopped(&mut stop) => return,
+                () = self.reports.changed.notified() => {}
+                () = self.storage.news().notified() => {}
+                changed = leadership.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(wait) => {}
+            }
+        }
+    }
+
+    /// Guards and the gateway outlive the daemon, and so an upgrade.
+    async fn older_builds(&self, record: &Record) -> Vec<Finding> {
+        let before = "still runs the program from before the last upgrade";
+        let mut findings = Vec::new();
+        if self.gateway.process().is_some_and(command::runs_another_build) {
+            let text = format!("the gateway of this node {before}, until it is started anew");
+            findings.push(Finding::info("gateway_of_older_build", text).on_node(self.consensus.node()));
+        }
+        for (cluster, member) in record.clusters_on(self.consensus.node()) {
+            if self.instances.guard(member.id).await.is_some_and(command::runs_another_build) {
+                let text = format!("the guard of {} {before}, until it is started anew", member.name);
+                findings.push(Finding::info("guard_of_older_build", text).on_cluster(cluster.id).on_member(member.id));
+            }
+        }
+        findings
+    }
+
+    async fn send(&self, sequence: u64, told: &mut Told, trips: &mut RoundTrips) -> bool {
+        let leadership = self.consensus.leadership();
+        let Some(leader) = leadership.leader else { return false };
+        let controller = (leader, leadership.term);
+        let record = self.consensus.record();
+        let (look, storage) = self.storage.seen_since(told.look_for(controller));
+        let says = storage.is_some();
+        let software = self.software.news_for(controller);
+        let is_own = leader == self.consensus.node();
+        let mut findings = self.gateway.findings();
+        findings.extend(self.storage.findings());
+        findings.extend(self.older_builds(&record).await);
+        let backups = status::report(&self.backups, &mut findings);
+        let report = NodeReport {
+            node: self.consensus.node(),
+            session: self.session,
+            sequence,
+            revision: record.revision,
+            members: self.reports.all(),
+            findings,
+            storage,
+            round_trip_us: if is_own { Some(0) } else { trips.shortest_us(leader) },
+            version: Some(env!("CARGO_PKG_VERSION").to_string()),
+            software: software.as_ref().map(|(_, seen)| Arc::clone(seen)),
+            backups,
+            record_form: pgstead_types::record::FORM,
+        };
+        let sent = Tick::now();
+        let asks = asks_for_lease(&record, &report) && self.leases.is_due(sent, crate::lease::times(&record));
+        if is_own {
+            let arrived = Arrived { report, at: sent, connection: 0, grant: None };
+            if asks {
+                let (controller, leases) = (self.controller.clone(), self.leases.clone());
+                let grant = async move { granting::of_own_node(&controller, arrived).await };
+                tokio::spawn(async move { take(&leases, sent, grant.await) });
+            } else {
+                self.controller.arrived(arrived);
+            }
+            told.told(controller, look, says);
+            self.tell_software(controller, software);
+            return true;
+        }
+        let Some(node) = record.nodes.get(&leader) else { return false };
+        let to = PeerAddress { node: leader, host: node.host.clone(), port: node.port };
+        let body = match serde_json::to_vec(&report) {
+            Ok(body) => body,
+            Err(error) => {
+                tracing::error!(%error, "a report cannot be written");
+                return false;
+            }
+        };
+        if asks {
+            // A grant waits for a quorum; the next report does not wait for the grant.
+            let (peers, leases, reports) = (self.peers.clone(), self.leases.clone(), self.reports.clone());
+            let presence = self.presence.clone();
+            tokio::spawn(async move {
+                let limit = granting::GRANT_TIME_MAX + SEND_TIMEOUT;
+                let answer = peers.post_json(&to, Lane::Report, "/internal/report?lease=true", body, limit).await;
+                let answer = answer.ok().filter(|answer| answer.status().is_success());
+                answer.iter().for_each(|answer| note_quorum(&presence, answer));
+                if answer.is_none() {
+                    tokio::time::sleep(RETRY).await;
+                    reports.changed.notify_one();
+                }
+                take(&leases, sent, answer.and_then(|answer| serde_json::from_slice(answer.body()).ok()));
+            });
+            return true;
+        }
+        match self.peers.post_json(&to, Lane::Report, "/internal/report", body, SEND_TIMEOUT).await {
+            Ok(answer) => {
+                let delivered = answer.status().is_success();
+                note_quorum(&self.presence, &answer);
+                if delivered {
+                    // Those that ask for a lease wait for a quorum, and are not measured.
+                    trips.note(leader, Tick::now().since(sent));
+                    told.told(controller, look, says);
+                    self.tell_software(controller, software);
+                }
+                delivered
+            }
+            Err(error) => {
+                tracing::debug!(%error, "the controller could not be told");
+                false
+            }
+        }
+    }
+}
+
+/// A controller that reaches this node may reach too few others.
+fn note_quorum(presence: &Presence, answer: &http::Response<bytes::Bytes>) {
+    let why = answer.headers().get(&NO_QUORUM).and_then(|why| why.to_str().ok());
+    presence.note_told(why.map(str::to_string));
+}
+
+impl Reporter {
+    fn tell_software(&self, controller: (NodeId, u64), said: Option<(u64, Arc<SoftwareSeen>)>) {
+        if let Some((change, _)) = said {
+            self.software.told(controller, change);
+        }
+    }
+}
+
+/// Only nodes that lead something need a lease.
+fn asks_for_lease(record: &Record, report: &NodeReport) -> bool {
+    let counted = |member| report.members.iter().any(|seen| seen.member == member && seen.lease.is_some());
+    record.clusters_on(report.node).any(|(cluster, member)| renews_lease(cluster, member.id, counted(member.id)))
+}
+
+/// Counted from when the report was sent.
+fn take(leases: &Leases, sent: Tick, grant: Option<LeaseGrant>) {
+    match grant {
+        Some(grant) => {
+            let end = sent + Duration::from_millis(grant.lease_ms);
+            leases.granted(Held { end, revision: grant.revision });
+        }
+        None => leases.was_not_granted(),
+    }
+}

@@ -1,0 +1,219 @@
+//! What this host has for Postgres, and what the clusters use that are led from here: looked at now and then, and told to each
+//! controller once, and again when it has changed.
+
+use crate::host::command;
+use crate::member::instances::Instances;
+use crate::member::settings_check::memory_of_host;
+use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::software::{Installation, NAMES_MAX, SoftwareSeen, library_key, locale_key};
+use pgstead_types::{ClusterId, MemberId, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Between two looks. Somebody who has installed a package waits for it.
+const LOOK: Duration = Duration::from_secs(30);
+/// For a leader that has not been asked yet.
+const LOOK_SOON: Duration = Duration::from_secs(2);
+/// Reports until a controller is told again: it may have dropped the one that said it.
+const TELL_AGAIN: u32 = 600;
+
+/// Cheap to clone; all clones are the same.
+#[derive(Clone, Default)]
+pub struct Software(Arc<Mutex<Held>>);
+
+#[derive(Default)]
+struct Held {
+    seen: Arc<SoftwareSeen>,
+    /// Grows with each change. 0: nothing was looked at yet.
+    change: u64,
+    /// The controller that was told last, in its term, and what.
+    told: Option<((NodeId, u64), u64)>,
+    reports: u32,
+}
+
+impl Software {
+    fn held(&self) -> MutexGuard<'_, Held> {
+        self.0.lock().expect("nothing panics while it holds what was seen")
+    }
+
+    /// What this controller does not know yet, with the number to be given back once it was told.
+    pub fn news_for(&self, controller: (NodeId, u64)) -> Option<(u64, Arc<SoftwareSeen>)> {
+        let mut held = self.held();
+        held.reports += 1;
+        let is_known = held.told == Some((controller, held.change)) && held.reports < TELL_AGAIN;
+        (held.change > 0 && !is_known).then(|| (held.change, Arc::clone(&held.seen)))
+    }
+
+    pub fn told(&self, controller: (NodeId, u64), change: u64) {
+        let mut held = self.held();
+        (held.told, held.reports) = (Some((controller, change)), 0);
+    }
+
+    fn put(&self, seen: SoftwareSeen) {
+        let mut held = self.held();
+        if held.change == 0 || *held.seen != seen {
+            (held.seen, held.change) = (Arc::new(seen), held.change + 1);
+        }
+    }
+
+    /// Looks until `stop`.
+    pub async fn run(
+        self,
+        consensus: Consensus<TokioRuntime>,
+        instances: Instances,
+        postgres: BTreeMap<u16, PathBuf>,
+        mut stop: watch::Receiver<bool>,
+    ) {
+        loop {
+            let installed = postgres.clone();
+            let mut seen = tokio::task::spawn_blocking(move || look(&installed)).await.unwrap_or_default();
+            let record = consensus.record();
+            seen.used = self.held().seen.used.clone();
+            // Whoever led from here before is of use until the next leader's node has looked.
+            seen.used.retain(|cluster, _| record.clusters.contains_key(cluster));
+            let mut wait = LOOK;
+            for (cluster, leader) in led_from(&record, consensus.node()) {
+                match instances.software_used(leader, cluster.epoch).await {
+                    Ok(used) => _ = seen.used.insert(cluster.id, used),
+                    Err(error) => {
+                        tracing::debug!(cluster = %cluster.spec.name, %error, "cannot ask what it uses now");
+                        wait = LOOK_SOON;
+                    }
+                }
+            }
+            self.put(seen);
+            let known = Arc::clone(&self.held().seen);
+            if !await_next(&consensus, &mut stop, &known, wait).await {
+                return;
+            }
+        }
+    }
+}
+
+/// Waits for the next look, and not for long when a cluster has come to be led from here. False where the daemon stops.
+async fn await_next(
+    consensus: &Consensus<TokioRuntime>,
+    stop: &mut watch::Receiver<bool>,
+    seen: &SoftwareSeen,
+    wait: Duration,
+) -> bool {
+    let mut record = consensus.watch_record();
+    let is_new = |consensus: &Consensus<TokioRuntime>| {
+        let epoch = |cluster: ClusterId| seen.used.get(&cluster).map(|used| used.epoch);
+        let record = consensus.record();
+        led_from(&record, consensus.node()).any(|(cluster, _)| epoch(cluster.id) != Some(cluster.epoch))
+    };
+    let soon = async {
+        while !is_new(consensus) {
+            if record.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+        tokio::time::sleep(LOOK_SOON).await;
+    };
+    tokio::select! {
+        () = crate::stop::stopped(stop) => false,
+        () = tokio::time::sleep(wait) => true,
+        () = soon => true,
+    }
+}
+
+fn led_from(record: &Record, node: NodeId) -> impl Iterator<Item = (&ClusterRecord, MemberId)> {
+    record.clusters_on(node).filter_map(|(cluster, member)| {
+        let leads = cluster.is_confirmed() && cluster.leadership.leader() == Some(member.id);
+        leads.then_some((cluster, member.id))
+    })
+}
+
+fn look(postgres: &BTreeMap<u16, PathBuf>) -> SoftwareSeen {
+    let installations = postgres.iter().map(|(major, bin)| {
+        let found = command::postgres_folders(bin).map(|(share, library)| installation(&share, &library));
+        (*major, found.unwrap_or_default())
+    });
+    let locales = command::locales().unwrap_or_default();
+    SoftwareSeen {
+        postgres: installations.collect(),
+        locales: locales.lines().take(NAMES_MAX).map(|name| locale_key(name.trim())).collect(),
+        used: BTreeMap::new(),
+        memory: memory_of_host(),
+    }
+}
+
+fn installation(share: &Path, library: &Path) -> Installation {
+    let files = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let ends = |path: &PathBuf, with: &str| path.extension().is_some_and(|end| end == with);
+    let extension = |path: PathBuf| {
+        let name = path.file_stem()?.to_str()?.to_string();
+        Some((name, default_version(&fs::read_to_string(&path).ok()?)?))
+    };
+    let controls = files(&share.join("extension")).filter(|path| ends(path, "control"));
+    let libraries = files(library).filter(|path| ends(path, "so"));
+    Installation {
+        extensions: controls.filter_map(extension).take(NAMES_MAX).collect(),
+        libraries: libraries
+            .filter_map(|path| Some(library_key(path.to_str()?)))
+            .take(NAMES_MAX)
+            .collect::<BTreeSet<_>>(),
+    }
+}
+
+/// As an extension's control file says it: `default_version = '1.8'`.
+fn default_version(control: &str) -> Option<String> {
+    let value = control.lines().find_map(|line| {
+        let (name, value) = line.split_once('=')?;
+        (name.trim() == "default_version").then_some(value)
+    })?;
+    let value = value.trim();
+    let quoted = value.strip_prefix('\'').and_then(|value| value.split('\'').next());
+    Some(quoted.unwrap_or_else(|| value.split('#').next().unwrap_or(value).trim()).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_installation_is_read_from_its_folders() {
+        let folder = tempfile::tempdir().unwrap();
+        let (share, library) = (folder.path().join("share"), folder.path().join("lib"));
+        fs::create_dir_all(share.join("extension")).unwrap();
+        fs::create_dir_all(&library).unwrap();
+        for (name, text) in [
+            ("hstore.control", "# hstore extension\ncomment = 'pairs = values'\ndefault_version = '1.8'\n"),
+            ("plain.control", "default_version = 2.0 # the second\n"),
+            ("broken.control", "comment = 'no version'\n"),
+            ("hstore--1.4.sql", "SELECT 1"),
+        ] {
+            fs::write(share.join("extension").join(name), text).unwrap();
+        }
+        fs::write(library.join("hstore.so"), "").unwrap();
+        fs::write(library.join("pgxs"), "").unwrap();
+        let found = installation(&share, &library);
+        let versions: Vec<_> =
+            found.extensions.iter().map(|(name, version)| (name.as_str(), version.as_str())).collect();
+        assert_eq!(versions, [("hstore", "1.8"), ("plain", "2.0")]);
+        assert_eq!(Vec::from_iter(&found.libraries), ["hstore"]);
+        assert_eq!(installation(Path::new("/nowhere"), Path::new("/nowhere")), Installation::default());
+    }
+
+    #[test]
+    fn a_controller_is_told_once_and_again_when_something_has_changed() {
+        let (software, one, two) = (Software::default(), (NodeId::from_u128(1), 5), (NodeId::from_u128(1), 6));
+        assert!(software.news_for(one).is_none(), "nothing was looked at");
+        software.put(SoftwareSeen::default());
+        let (change, _) = software.news_for(one).expect("it is new");
+        assert!(software.news_for(one).is_some(), "it did not arrive");
+        software.told(one, change);
+        assert!(software.news_for(one).is_none());
+        software.put(SoftwareSeen::default());
+        assert!(software.news_for(one).is_none(), "nothing has changed");
+        assert!(software.news_for(two).is_some(), "in another term it has forgotten");
+        software.put(SoftwareSeen { locales: ["C.utf8".to_string()].into(), ..SoftwareSeen::default() });
+        assert!(software.news_for(one).is_some());
+    }
+}

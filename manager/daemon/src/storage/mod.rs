@@ -1,0 +1,233 @@
+//! A pool of this node, looked at every now and then: how full it is, and what lies there that no member has. A volume is made
+//! and removed by its member's own task; here is only what such tasks cannot know of.
+
+mod findings;
+mod keys;
+mod late;
+pub mod metadata_backups;
+mod orphans;
+mod pools;
+mod snapshots;
+mod upkeep;
+mod watch;
+
+use keys::Keys;
+pub use late::LateDriver;
+pub use orphans::RemoveError;
+pub use pools::Pools;
+pub use snapshots::SnapshotRequest;
+
+use crate::member::instances::Instances;
+use metadata_backups::Backups;
+use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_types::report::{ClientAccess, PostgresSeen};
+use pgstead_types::storage::{PoolSeen, PoolState, StorageSeen};
+use pgstead_types::{ClusterId, DeploymentId, Finding, MemberId, SnapshotId, Tick, Trouble, VolumeId};
+use pgstead_volumes::VolumeDriver;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{Mutex as AsyncMutex, Notify};
+
+/// A pool that was full has room again when it has had some for so long.
+const ROOM_AGAIN: Duration = Duration::from_secs(10);
+
+/// Cheap to clone; all clones are the same.
+#[derive(Clone)]
+pub struct Storage {
+    pub volumes: Arc<dyn VolumeDriver>,
+    pub consensus: Consensus<TokioRuntime>,
+    pub instances: Instances,
+    pub deployment: DeploymentId,
+    pub pool: String,
+    pub class: String,
+    pub seen: Arc<Mutex<Seen>>,
+    pub look: Arc<Notify>,
+    /// Something was found that was not before. All pools of a node have one.
+    pub news: Arc<Notify>,
+    /// Copies of whole volumes: two at a time would each take the room that the other one has counted on.
+    pub copies: Arc<AsyncMutex<()>>,
+    /// Where copies are kept of what the pool knows of itself.
+    pub backups: PathBuf,
+}
+
+/// What the last look found.
+#[derive(Clone, Debug, Default)]
+pub struct Seen {
+    /// Counts the looks that found something out.
+    look: u64,
+    storage: Option<StorageSeen>,
+    /// Why the last look came to nothing.
+    failed: Option<String>,
+    /// Of clusters whose snapshots are due and could not be taken, and why.
+    not_taken: Vec<(ClusterId, MemberId, String)>,
+    /// How full the pool is for those who live there: rises at once, and falls after a while.
+    fullness: Fullness,
+    /// Of members that stream, or lead.
+    settled: BTreeSet<VolumeId>,
+    /// Whose data is being copied now, for a snapshot that is a copy.
+    copying: Option<Copying>,
+    /// Why the last copies did not come to be.
+    failed_copies: BTreeMap<SnapshotId, String>,
+    backups: Backups,
+    keys: Keys,
+}
+
+impl Seen {
+    /// What is told of the pool, which is `unseen` where no look has found anything yet.
+    fn storage_or(&self, unseen: PoolSeen) -> Option<StorageSeen> {
+        let Some(why) = &self.failed else { return self.storage.clone() };
+        let nothing = StorageSeen { pool: unseen, others: Vec::new(), orphans: Vec::new(), snapshots: Vec::new() };
+        let mut storage = self.storage.clone().unwrap_or(nothing);
+        // What was there is still told. Whether it is there now, nobody knows.
+        storage.pool.state = PoolState::Unwell { why: why.clone() };
+        Some(storage)
+    }
+}
+
+/// Of one pool, over several looks. What fills it and goes would else limit clients and let them in by turns.
+#[derive(Clone, Copy, Debug, Default)]
+struct Fullness {
+    /// `None` before the first look; then whether there is little room, `Some(false)`, or hardly any, `Some(true)`.
+    level: Option<Option<bool>>,
+    lower_since: Option<Tick>,
+}
+
+impl Fullness {
+    fn note(&mut self, state: &PoolState, now: Tick) {
+        let seen = match state {
+            PoolState::Fine | PoolState::NearlyFull { .. } => None,
+            PoolState::Full { .. } => Some(false),
+            PoolState::Brimming { .. } => Some(true),
+            // A fault makes no room.
+            PoolState::Unwell { .. } => return,
+        };
+        let Some(level) = self.level.filter(|level| seen < *level) else {
+            *self = Self { level: Some(seen), lower_since: None };
+            return;
+        };
+        let since = *self.lower_since.get_or_insert(now);
+        let level = if now.since(since) >= ROOM_AGAIN { seen } else { level };
+        *self = Self { level: Some(level), lower_since: self.lower_since.filter(|_| level != seen) };
+    }
+}
+
+/// A leader stays as limited as it is.
+fn trouble_before_a_look(of: &PostgresSeen) -> Option<Trouble> {
+    let PostgresSeen::Primary(primary) = of else { return None };
+    primary.read_only.then_some(Trouble::PoolFull { brimming: primary.access == ClientAccess::Holding })
+}
+
+/// A copy under way, for those who wait for it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Copying {
+    cluster: ClusterId,
+    member: MemberId,
+    percent: u8,
+}
+
+impl Copying {
+    pub fn finding(self) -> Finding {
+        let text = format!("its data is being copied, since its storage takes no snapshot at once: {} %", self.percent);
+        Finding::info("copying", text).on_cluster(self.cluster).on_member(self.member)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::findings::findings;
+    use super::orphans::orphans;
+    use super::*;
+    use pgstead_types::NodeId;
+    use pgstead_types::record::Record;
+    use pgstead_types::{Bytes, WallTime};
+    use pgstead_volumes::{Inventory, Owner, Stray, StrayKind, Volume, VolumeTags};
+
+    fn inventory() -> Inventory {
+        let tags = VolumeTags {
+            deployment: DeploymentId::from_u128(1),
+            cluster: ClusterId::from_u128(2),
+            member: MemberId::from_u128(3),
+        };
+        let volume = Volume {
+            id: VolumeId::from_u128(30),
+            tags,
+            size: None,
+            owner: Owner { uid: 1, gid: 1 },
+            created: WallTime(0),
+            path: "/p/30/data".into(),
+            wal: None,
+        };
+        let stray = |id, kind| Stray { id: VolumeId::from_u128(id), path: format!("/p/{id}").into(), kind };
+        let strays = vec![
+            stray(20, StrayKind::Unfinished),
+            stray(10, StrayKind::SetAside { tags: Some(tags) }),
+            stray(11, StrayKind::Unreadable { why: "no tags".into() }),
+        ];
+        Inventory { volumes: vec![volume], strays }
+    }
+
+    fn pool(state: PoolState) -> PoolSeen {
+        PoolSeen {
+            name: "p".into(),
+            driver: "lvm".into(),
+            class: "default".into(),
+            total: Bytes(100),
+            used: Bytes(96),
+            free: Bytes(4),
+            metadata_used: Some(1200),
+            ballast: Bytes(0),
+            copies_at_once: false,
+            state,
+        }
+    }
+
+    #[test]
+    fn a_pool_that_cannot_be_looked_at_any_more_is_not_told_of_as_fine() {
+        let seen =
+            StorageSeen { pool: pool(PoolState::Fine), others: Vec::new(), orphans: Vec::new(), snapshots: Vec::new() };
+        let mut all = Seen { storage: Some(seen.clone()), ..Seen::default() };
+        assert_eq!(all.storage_or(pool(PoolState::Fine)), Some(seen));
+        all.failed = Some("its disk is gone".into());
+        let unwell = pool(PoolState::Unwell { why: "its disk is gone".into() });
+        for storage in [all.storage.clone(), None] {
+            let told = Seen { storage, ..all.clone() }.storage_or(pool(PoolState::Fine)).expect("there was a look");
+            assert_eq!(told.pool, unwell);
+        }
+    }
+
+    #[test]
+    fn a_full_pool_is_full_at_once_and_has_room_after_a_while() {
+        let full = || PoolState::Full { why: "95 %".into() };
+        let at = |ms| Tick::from_millis(ms);
+        let mut fullness = Fullness::default();
+        assert_eq!(fullness.level, None);
+        fullness.note(&full(), at(0));
+        assert_eq!(fullness.level, Some(Some(false)));
+        fullness.note(&PoolState::Brimming { why: "98 %".into() }, at(1));
+        assert_eq!(fullness.level, Some(Some(true)));
+        fullness.note(&PoolState::Unwell { why: "needs a check".into() }, at(20_000));
+        fullness.note(&PoolState::Fine, at(20_001));
+        fullness.note(&full(), at(29_000));
+        assert_eq!(fullness.level, Some(Some(true)));
+        fullness.note(&PoolState::Fine, at(30_001));
+        assert_eq!(fullness.level, Some(None));
+        fullness.note(&full(), at(30_002));
+        assert_eq!(fullness.level, Some(Some(false)), "at once");
+    }
+
+    #[test]
+    fn all_that_the_record_does_not_have_is_told_of_but_what_is_being_made() {
+        let all = orphans(&Record::default(), NodeId::from_u128(1), &inventory());
+        let ids: Vec<VolumeId> = all.iter().map(|orphan| orphan.id).collect();
+        assert_eq!(ids, [10, 11, 30].map(VolumeId::from_u128));
+        let pool = pool(PoolState::Full { why: "its data is 96.00 % full".into() });
+        let codes: Vec<String> =
+            findings(&StorageSeen { pool, others: Vec::new(), orphans: all, snapshots: Vec::new() })
+                .into_iter()
+                .map(|finding| finding.code)
+                .collect();
+        assert_eq!(codes, ["pool_full", "unreadable_volume", "orphaned_volume"]);
+    }
+}

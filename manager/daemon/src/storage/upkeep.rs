@@ -1,0 +1,81 @@
+//! Backs up a pool's metadata, and gives its volumes the newest key.
+
+use super::Storage;
+use super::keys::{FAILS_TOLD, ROUNDS_MAX, Seen};
+use super::metadata_backups::Contents;
+use pgstead_types::Tick;
+use pgstead_volumes::BackedUp;
+use tokio::task::JoinHandle;
+
+impl Storage {
+    pub(super) fn back_up_when_due(&self, contents: Contents, task: &mut Option<JoinHandle<()>>) {
+        let runs = task.as_ref().is_some_and(|task| !task.is_finished());
+        if !runs && self.held().backups.is_due(&contents, Tick::now()) {
+            let storage = self.clone();
+            *task = Some(tokio::spawn(async move { storage.back_up(contents).await }));
+        }
+    }
+
+    async fn back_up(&self, of: Contents) {
+        let outcome = self.volumes.back_up(&self.backups).await;
+        let outcome = outcome.map_err(|error| crate::error_chain::chain(&error));
+        match &outcome {
+            Ok(BackedUp::NothingToKeep | BackedUp::Unchanged) => {}
+            Ok(BackedUp::Written(to)) => {
+                tracing::info!(pool = %self.pool, to = %to.display(), "backed up what the pool knows of itself");
+            }
+            Err(why) => tracing::warn!(pool = %self.pool, %why, "cannot back up what the pool knows of itself"),
+        }
+        self.held().backups.note(of, outcome.map(drop), Tick::now());
+    }
+}
+
+impl Storage {
+    pub(super) fn tend_keys_when_due(&self, task: &mut Option<JoinHandle<()>>) {
+        let runs = task.as_ref().is_some_and(|task| !task.is_finished());
+        if !runs && self.held().keys.is_due(Tick::now()) {
+            self.held().keys.tried = Some(Tick::now());
+            let storage = self.clone();
+            *task = Some(tokio::spawn(async move { storage.tend_keys().await }));
+        }
+    }
+
+    async fn tend_keys(&self) {
+        let headers = self.backups.join("headers");
+        for _ in 0..ROUNDS_MAX {
+            let (seen, goes_on) = match self.volumes.tend_keys(&headers).await {
+                Ok(seen) => {
+                    let fails = seen.fails.iter().take(FAILS_TOLD);
+                    let told = Seen {
+                        encrypted: seen.encrypted,
+                        newest: seen.newest,
+                        pending: seen.pending,
+                        fails: fails
+                            .map(|(name, error)| format!("{name}: {}", crate::error_chain::chain(error)))
+                            .collect(),
+                        locked: seen
+                            .locked
+                            .iter()
+                            .take(FAILS_TOLD)
+                            .map(|error| crate::error_chain::chain(error))
+                            .collect(),
+                        failed: None,
+                        headers_fail: seen.headers_fail.as_ref().map(|error| crate::error_chain::chain(error)),
+                        not_needed: seen.not_needed,
+                    };
+                    (told, seen.changed)
+                }
+                Err(error) => {
+                    let why = crate::error_chain::chain(&error);
+                    tracing::warn!(pool = %self.pool, %why, "cannot look after the keys of the pool");
+                    let before = self.held().keys.seen.clone();
+                    (Seen { failed: Some(why), not_needed: Vec::new(), ..before }, false)
+                }
+            };
+            self.held().keys.seen = seen;
+            if !goes_on {
+                return;
+            }
+        }
+    }
+}

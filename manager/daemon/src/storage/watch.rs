@@ -1,0 +1,269 @@
+//! Looks at a pool regularly, and does what is due there.
+
+use super::findings::findings;
+use super::metadata_backups::Contents;
+use super::orphans::orphans;
+use super::snapshots::{due, expired, told};
+use super::{Copying, Seen, Storage, trouble_before_a_look};
+use pgstead_types::record::Record;
+use pgstead_types::report::PostgresSeen;
+use pgstead_types::storage::{ORPHANS_MAX, Orphan, PoolSeen, PoolState, SNAPSHOTS_TOLD_MAX, SnapshotSeen, StorageSeen};
+use pgstead_types::{Bytes, Finding, SnapshotId, Tick, Trouble, VolumeId, WallTime};
+use pgstead_volumes::{Capability, Look, Support, VolumeError};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// A look costs one or two calls of LVM's programs, and a pool fills within minutes at the fastest.
+const LOOK: Duration = Duration::from_secs(10);
+/// A snapshot that is due and could not be taken is tried again after that: where it is a copy, each attempt may cost one.
+const TAKE_AGAIN: Duration = Duration::from_secs(60);
+/// What was found for the first time may be about to have a member, or about to go; and what fills may be full soon.
+const LOOK_AGAIN: Duration = Duration::from_secs(2);
+
+impl Storage {
+    /// Room in the pool, by the last look.
+    pub fn free(&self) -> Option<Bytes> {
+        self.held().storage.as_ref().map(|seen| seen.pool.free)
+    }
+
+    /// What the looks mean for a member that lives there. Before the first one its leader stays as limited as it is.
+    pub fn trouble(&self, of: &PostgresSeen) -> Option<Trouble> {
+        let brimming = match (self.held().fullness.level, of) {
+            (Some(level), _) => level?,
+            (None, of) => return trouble_before_a_look(of),
+        };
+        Some(Trouble::PoolFull { brimming })
+    }
+
+    /// By the last look; `None` before the first.
+    pub(super) fn seen(&self) -> Option<StorageSeen> {
+        let unseen = PoolSeen {
+            name: self.pool.clone(),
+            driver: self.volumes.name().to_string(),
+            class: self.class.clone(),
+            total: Bytes(0),
+            used: Bytes(0),
+            free: Bytes(0),
+            metadata_used: None,
+            ballast: Bytes(0),
+            copies_at_once: false,
+            state: PoolState::Fine,
+        };
+        self.held().storage_or(unseen)
+    }
+
+    pub fn findings(&self) -> Vec<Finding> {
+        let seen = self.held().clone();
+        let found = seen.storage.iter().flat_map(findings);
+        let not_backed_up = seen.backups.finding(&self.pool, Tick::now());
+        let keys = seen.keys.findings(&self.pool);
+        let failed = seen.failed.map(|why| {
+            Finding::error(
+                "pool_unreadable",
+                format!("the pool {} cannot be looked at, so nobody knows how full it is: {why}", self.pool),
+            )
+        });
+        let copying = seen.copying.map(Copying::finding);
+        let not_taken = seen.not_taken.into_iter().map(|(cluster, member, why)| {
+            let text = format!(
+                "a snapshot is due by the cluster's spec and was not taken: {why}; it is tried again every minute"
+            );
+            Finding::warning("snapshot_not_taken", text).on_cluster(cluster).on_member(member)
+        });
+        found
+            .chain(failed)
+            .chain(not_backed_up)
+            .chain(keys)
+            .chain(copying)
+            .chain(not_taken)
+            .map(|finding| finding.on_node(self.consensus.node()))
+            .collect()
+    }
+
+    /// Looks until `stop`.
+    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+        let mut candidates = BTreeSet::new();
+        // A deletion may take hours, and what is known of the pool must not grow old meanwhile.
+        let mut clearing: Option<JoinHandle<()>> = None;
+        // So may a copy, where a snapshot is one.
+        let mut taking: Option<JoinHandle<()>> = None;
+        let mut take_from = Tick::now();
+        // And the reading of a large pool's metadata.
+        let mut backing_up: Option<JoinHandle<()>> = None;
+        let mut tending_keys: Option<JoinHandle<()>> = None;
+        loop {
+            // What it takes meanwhile, the look may not see.
+            let takes = taking.as_ref().is_some_and(|taking| !taking.is_finished());
+            let found = match self.look_once(&mut candidates).await {
+                Ok((storage, contents)) => {
+                    self.tend_keys_when_due(&mut tending_keys);
+                    let now = WallTime::now();
+                    let (orphans, mut expired) = (storage.orphans.clone(), expired(&storage.snapshots, now));
+                    expired.extend(self.kept_in_vain(&storage, now));
+                    let mut due = due(&self.consensus.record(), self.consensus.node(), &storage.snapshots, now);
+                    // The others are in other pools of this node.
+                    due.retain(|due| contents.has(due.volume));
+                    self.back_up_when_due(contents, &mut backing_up);
+                    {
+                        let mut seen = self.held();
+                        seen.look += 1;
+                        seen.fullness.note(&storage.pool.state, Tick::now());
+                        (seen.storage, seen.failed) = (Some(storage), None);
+                        if due.is_empty() {
+                            seen.not_taken.clear();
+                        }
+                    }
+                    if !due.is_empty() && !takes && Tick::now() >= take_from {
+                        take_from = Tick::now() + TAKE_AGAIN;
+                        let storage = self.clone();
+                        taking = Some(tokio::spawn(async move { storage.take_what_is_due(due, now).await }));
+                    }
+                    if !(orphans.is_empty() && expired.is_empty())
+                        && clearing.as_ref().is_none_or(JoinHandle::is_finished)
+                    {
+                        let storage = self.clone();
+                        clearing = Some(tokio::spawn(async move { storage.clear_all(orphans, expired).await }));
+                    }
+                    true
+                }
+                Err(error) => {
+                    let why = crate::error_chain::chain(&error);
+                    tracing::warn!(pool = %self.pool, %why, "cannot look at the pool");
+                    let mut seen = self.held();
+                    if seen.failed.is_none() {
+                        seen.look += 1;
+                    }
+                    seen.failed = Some(why);
+                    false
+                }
+            };
+            let told = self.held().storage.as_ref().map_or(0, |seen| seen.orphans.len());
+            let filling = {
+                let seen = self.held();
+                let fine = |storage: &StorageSeen| storage.pool.state == PoolState::Fine;
+                !seen.storage.as_ref().is_none_or(fine) || seen.fullness.level.flatten().is_some()
+            };
+            let wait = if found && (candidates.len() > told || filling) { LOOK_AGAIN } else { LOOK };
+            tokio::select! {
+                () = crate::stop::stopped(&mut stop) => {
+                    for task in clearing.into_iter().chain(taking).chain(backing_up).chain(tending_keys) {
+                        task.abort();
+                    }
+                    return;
+                }
+                () = self.look.notified() => {}
+                () = tokio::time::sleep(wait) => {}
+            }
+        }
+    }
+
+    /// Tells of orphans that `candidates` has from the look before, and puts those of this one there.
+    async fn look_once(
+        &self,
+        candidates: &mut BTreeSet<(VolumeId, String)>,
+    ) -> Result<(StorageSeen, Contents), VolumeError> {
+        let mut look = self.volumes.look().await?;
+        if look.wants_room {
+            match self.volumes.relieve().await {
+                Ok(None) => {}
+                Ok(Some(now)) => {
+                    tracing::info!(pool = %self.pool, %now, "the pool has more room");
+                    look = self.volumes.look().await?;
+                }
+                Err(error) => {
+                    let why = crate::error_chain::chain(&error);
+                    tracing::warn!(pool = %self.pool, %why, "the pool is getting full, and cannot be given more room");
+                }
+            }
+        }
+        let Look { usage, inventory, snapshots, .. } = look;
+        // The record after the inventory: whatever was made by its order is in it.
+        let mut orphans = match self.known() {
+            Some(record) => {
+                let mut orphans = orphans(&record, self.consensus.node(), &inventory);
+                let found: BTreeSet<_> = orphans.iter().map(|orphan| (orphan.id, orphan.path.clone())).collect();
+                orphans.retain(|orphan| candidates.contains(&(orphan.id, orphan.path.clone())));
+                *candidates = found;
+                orphans
+            }
+            // Nobody can say more than was known.
+            None => self.held().storage.as_ref().map(|seen| seen.orphans.clone()).unwrap_or_default(),
+        };
+        orphans.truncate(ORPHANS_MAX);
+        let mut snapshots: Vec<SnapshotSeen> = snapshots.into_iter().map(told).collect();
+        let contents = Contents::new(usage.total, &inventory, &snapshots);
+        snapshots.drain(..snapshots.len().saturating_sub(SNAPSHOTS_TOLD_MAX));
+        let pool = PoolSeen {
+            name: self.pool.clone(),
+            driver: self.volumes.name().to_string(),
+            class: self.class.clone(),
+            total: usage.total,
+            used: usage.used,
+            free: usage.free,
+            metadata_used: usage.metadata_used.and_then(|used| u16::try_from(used.hundredths()).ok()),
+            ballast: usage.ballast,
+            copies_at_once: self.volumes.support(Capability::CopyAtOnce) == Support::Offered,
+            state: usage.state,
+        };
+        Ok((StorageSeen { pool, others: Vec::new(), orphans, snapshots }, contents))
+    }
+
+    /// The record, while it can be taken for the present one.
+    pub(super) fn known(&self) -> Option<Arc<Record>> {
+        let record = self.consensus.record();
+        (record.deployment.is_some() && self.consensus.leadership().leader.is_some()).then_some(record)
+    }
+
+    async fn clear_all(&self, orphans: Vec<Orphan>, expired: Vec<SnapshotId>) {
+        let mut cleared = false;
+        for id in expired {
+            if self.fork_of(id).is_some() {
+                continue;
+            }
+            match self.volumes.remove_snapshot(id).await {
+                Ok(_) => {
+                    tracing::info!(snapshot = %id, "removed a snapshot that was not to be kept any longer");
+                    cleared = true;
+                }
+                Err(error) => {
+                    let why = crate::error_chain::chain(&error);
+                    tracing::warn!(snapshot = %id, %why, "cannot remove a snapshot that is not to be kept any longer");
+                }
+            }
+        }
+        for orphan in orphans {
+            match self.clear(&orphan).await {
+                Ok(true) => {
+                    tracing::info!(volume = %orphan.id, "removed what was left of a volume that no member has");
+                    cleared = true;
+                }
+                Ok(false) => {}
+                Err(error) => {
+                    let why = crate::error_chain::chain(&error);
+                    tracing::warn!(volume = %orphan.id, %why, "cannot remove what is left of a volume that no member has");
+                }
+            }
+        }
+        if cleared {
+            self.look.notify_one();
+        }
+    }
+
+    /// Whoever has changed something sees it at once, and the next look sees it again.
+    pub(super) fn change_seen(&self, change: impl FnOnce(&mut StorageSeen)) {
+        let mut seen = self.held();
+        if let Some(storage) = &mut seen.storage {
+            change(storage);
+            seen.look += 1;
+        }
+        drop(seen);
+        self.news.notify_one();
+    }
+
+    pub(super) fn held(&self) -> std::sync::MutexGuard<'_, Seen> {
+        self.seen.lock().expect("nothing panics while it holds what was seen")
+    }
+}

@@ -1,0 +1,53 @@
+//! Operations that people can wait for, and events that they can read later.
+
+use crate::ids::{ClusterId, NodeId, OperationId};
+use crate::time::WallTime;
+use serde::{Deserialize, Serialize};
+
+/// A long piece of work as people see it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OperationRecord {
+    pub id: OperationId,
+    pub kind: OperationKind,
+    pub cluster: ClusterId,
+    pub cluster_name: String,
+    pub started_at: WallTime,
+    pub state: OperationState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OperationKind {
+    CreateCluster,
+    DeleteCluster,
+    RestartCluster,
+    UpdateCluster,
+    Switchover,
+    ForcedFailover,
+    MoveMember,
+    RollBackCluster,
+    UndeleteCluster,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "state")]
+pub enum OperationState {
+    Running,
+    Succeeded { at: WallTime },
+    Failed { at: WallTime, why: String },
+}
+
+/// Something that happened, for people and for programs that follow along.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct EventRecord {
+    /// Place in the sequence of all events; a reader resumes after the last one that it has seen.
+    pub sequence: u64,
+    pub at: WallTime,
+    /// In snake case, such as `epoch_began` or `leader_confirmed`.
+    pub kind: String,
+    pub message: String,
+    #[serde(default)]
+    pub cluster: Option<ClusterId>,
+    #[serde(default)]
+    pub node: Option<NodeId>,
+}

@@ -1,0 +1,30 @@
+//! Why the record refuses a command.
+
+use crate::position::Epoch;
+use serde::{Deserialize, Serialize};
+
+/// Why a command did not apply. An answer, not an error: the record is as it was.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case", tag = "refusal")]
+pub enum Refusal {
+    #[error("the cluster is at revision {found}, not {expected}: it changed meanwhile; look again and decide anew")]
+    StaleRevision { expected: u64, found: u64 },
+    #[error("the cluster's epoch is {found}, this was for epoch {asked}")]
+    StaleEpoch { asked: Epoch, found: Epoch },
+    #[error("no {what} {id}")]
+    NotFound { what: String, id: String },
+    #[error("{what} {name:?} exists already; choose another name")]
+    Exists { what: String, name: String },
+    #[error("the join token is {why}; make a new one with `pgstead token create`")]
+    BadToken { why: String },
+    #[error("{why}")]
+    Conflict { why: String },
+}
+
+pub(super) fn conflict(why: impl Into<String>) -> Refusal {
+    Refusal::Conflict { why: why.into() }
+}
+
+pub(super) fn not_found(what: &str, id: impl ToString) -> Refusal {
+    Refusal::NotFound { what: what.to_string(), id: id.to_string() }
+}

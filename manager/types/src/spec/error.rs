@@ -1,0 +1,76 @@
+//! The mistakes that a spec can have, each with its message.
+
+use super::choices::Durability;
+use super::limits::{MEMBERS_MAX, OBJECTS_MAX};
+use crate::io_limits::BadIoLimit;
+use crate::placement::REGIONS_MAX;
+use crate::position::Bytes;
+use crate::size::VolumeSize;
+use crate::slots::WalBudget;
+use crate::window::BadWindow;
+
+/// A spec that cannot be. The text is for the person who wrote it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SpecError {
+    #[error(
+        "{what} {text:?} is not a valid name; expected 1 to 40 characters: lower-case letters, digits and hyphens, \
+         beginning with a letter and not ending with a hyphen"
+    )]
+    BadName { what: &'static str, text: String },
+    #[error("a cluster of {asked} members cannot be; expected 1 to {MEMBERS_MAX}")]
+    BadMembers { asked: u8 },
+    #[error(
+        "sync_replicas = {asked} is more than the {standbys} standbys that {members} members leave; expected at most \
+         {standbys}: ask for more members or fewer sync_replicas"
+    )]
+    TooManySyncReplicas { asked: u8, standbys: u8, members: u8 },
+    #[error(
+        "sync_replicas = 0 with {members} members and durability = {durability} contradict each other: a commit would be \
+         acknowledged on one disk alone; expected at least 1"
+    )]
+    NoSyncReplicas { members: u8, durability: Durability },
+    #[error(
+        "durability = asynchronous needs no standby, and sync_replicas = {asked} asks for some; leave one of them out"
+    )]
+    AsynchronousWithReplicas { asked: u8 },
+    #[error("the setting {name} belongs to pgstead ({why}); remove it from settings")]
+    OwnedSetting { name: String, why: &'static str },
+    #[error(
+        "{name:?} is not the name of a Postgres setting; expected letters, digits, underscores and one dot at most"
+    )]
+    BadSetting { name: String },
+    #[error("the value of the setting {name} has a line break or a NUL in it; expected one line")]
+    BadSettingValue { name: String },
+    #[error(
+        "database and owner must be Postgres identifiers of lower-case letters, digits and underscores that begin with \
+         a letter, up to 63 characters, and not begin with pg; {text:?} is not"
+    )]
+    BadIdentifier { text: String },
+    #[error(
+        "slot_wal_budget = {budget} and the setting max_slot_wal_keep_size both say how much log a slot may keep; leave one out"
+    )]
+    TwoWalBudgets { budget: WalBudget },
+    #[error("volume_limit = {limit} is below volume_size = {size}; expected a limit that is not")]
+    LimitBelowSize { size: VolumeSize, limit: VolumeSize },
+    #[error(
+        "wal_volume_size = {size} is too small for all the log that the spec lets stay; expected at least {needed}: twice max_wal_size, \
+         wal_keep_size, and what slot_wal_budget names"
+    )]
+    WalVolumeTooSmall { size: VolumeSize, needed: Bytes },
+    #[error("{what} {text:?} cannot be: {why}; expected another name")]
+    BadObject { what: &'static str, text: String, why: &'static str },
+    #[error("{asked} {what} are too many; expected at most {OBJECTS_MAX}, and the others made by SQL")]
+    TooManyObjects { what: &'static str, asked: usize },
+    #[error("{asked} regions are too many; expected at most {REGIONS_MAX}")]
+    TooManyRegions { asked: usize },
+    #[error(
+        "zones_min = {asked} cannot be with {members} members; expected 1 to {members}: ask for more members or fewer zones"
+    )]
+    BadZonesMin { asked: u8, members: u8 },
+    #[error("{key}: {why}")]
+    OutOfBounds { key: &'static str, why: String },
+    #[error(transparent)]
+    BadWindow(#[from] BadWindow),
+    #[error(transparent)]
+    BadIoLimit(#[from] BadIoLimit),
+}

@@ -1,0 +1,7 @@
+//! How much a spec may ask for.
+
+/// Of each kind in a spec.
+pub const OBJECTS_MAX: usize = 200;
+
+/// More members than this make elections slower and nothing safer.
+pub const MEMBERS_MAX: u8 = 7;

@@ -1,0 +1,89 @@
+//! Within a crate, imports go one way. Two files that need each other hide a third one.
+
+use pgstead_tidy::imports::{Imports, circle, of_crate};
+use pgstead_tidy::{assert_none, files_ending, read};
+use std::path::Path;
+
+/// From the bottom. A module may use its own layer and those below.
+const CORE: &[&[&str]] =
+    &[&["quorum", "timeouts", "observed"], &["plan", "memory"], &["judged"], &["situations", "placement"], &["decide"]];
+
+const DAEMON: &[&[&str]] = &[
+    &["error_chain", "stop"],
+    &["host", "network", "controller", "member", "lease", "storage", "io_limits", "backups", "gateway", "reporting"],
+    &["operator"],
+    &["backend"],
+    &["node", "programs"],
+];
+
+fn imports_of(folder: &Path) -> Imports {
+    of_crate(&|file| read(&folder.join("src").join(file)))
+}
+
+fn upward(imports: &Imports, layers: &[&[&str]]) -> Vec<String> {
+    let layer =
+        |module: &str| layers.iter().position(|names| names.iter().any(|name| module.split('/').next() == Some(name)));
+    let mut faults = Vec::new();
+    for (module, used) in imports.iter().filter(|(module, _)| !module.is_empty()) {
+        match layer(module) {
+            Some(own) => faults.extend(
+                used.iter()
+                    .filter(|other| layer(other).is_none_or(|other| other > own))
+                    .map(|other| format!("{module} uses {other}")),
+            ),
+            None => faults.push(format!("{module} is in no layer")),
+        }
+    }
+    faults
+}
+
+#[test]
+fn no_import_goes_up_in_the_controller_or_the_daemon() {
+    for (folder, layers) in [("manager/core", CORE), ("manager/daemon", DAEMON)] {
+        assert_none(
+            &format!("{folder}: move what both need into the lower layer"),
+            &upward(&imports_of(folder.as_ref()), layers),
+        );
+    }
+}
+
+#[test]
+fn no_files_of_a_crate_use_each_other_in_a_circle() {
+    let mut faults = Vec::new();
+    for manifest in files_ending("/Cargo.toml") {
+        let folder = manifest.parent().expect("a manifest is in a folder");
+        // The simulation is one world whose parts all act on it, and whose events name each part.
+        if folder != Path::new("tests/sim") {
+            let imports = imports_of(folder);
+            let circles = imports.keys().filter_map(|module| circle(&imports, module));
+            faults.extend(circles.map(|way| format!("{}: {}", folder.display(), way.join(" -> "))));
+        }
+    }
+    assert_none("move what these files share into a file of its own", &faults);
+}
+
+#[test]
+fn an_import_is_found_however_it_is_written() {
+    let with = |low: &str| {
+        let files = [
+            ("lib.rs", "mod low; mod top; pub use top::Top;"),
+            ("top/mod.rs", "pub struct Top(crate::low::Low);"),
+            ("low.rs", low),
+        ];
+        of_crate(&|name| files.iter().find(|(file, _)| *file == name).map(|(_, text)| text.to_string()))
+    };
+    for low in [
+        "use crate::{top::{Top as Other}};",
+        "use crate::Top;",
+        "use super::top::*;",
+        "use crate::top::{self}; struct Low { top: top::Top }",
+        "fn low() { vec![crate::top::Top::new()]; }",
+        "fn low() { use crate::top::{Top}; }",
+    ] {
+        assert_eq!(circle(&with(low), "low"), Some(vec!["low", "top", "low"]), "{low}");
+        assert_eq!(upward(&with(low), &[&["low"], &["top"]]), ["low uses top"], "{low}");
+    }
+    for low in ["#[cfg(test)] mod tests { use crate::Top; }", "/// crate::Top\nfn low(top: other::top::Top) {}"] {
+        assert_eq!(circle(&with(low), "low"), None, "{low}");
+    }
+}
