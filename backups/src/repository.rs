@@ -126,7 +126,7 @@ impl Repository {
         Some(Format::read(&*self.store)?).filter(|format| format.id == self.id).ok_or(Error::NotTheOne)
     }
 
-    /// Before every write: a share that is not mounted leaves an empty folder, which would take it.
+    /// Before every write: a share that is not mounted leaves an empty directory, which would take it.
     fn check_writable(&self) -> Result<()> {
         known(self.format()?.writes.into())
     }

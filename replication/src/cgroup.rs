@@ -35,7 +35,7 @@ pub fn bring_in(group: &Path, guard: ProcessId) -> io::Result<()> {
             enter(group, stat.pid)?;
         }
     }
-    Err(io::Error::other(format!("its processes are more after {PASSES_MAX} passes than were moved")))
+    Err(io::Error::other(format!("some of its processes are still outside the cgroup after {PASSES_MAX} passes")))
 }
 
 /// Without those that have ended and were not reaped yet, which are in no group's list.

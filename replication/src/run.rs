@@ -28,7 +28,7 @@ pub enum RunError {
     },
     #[error("{program} {args:?} ended with {status} after {elapsed:?}: {stderr}")]
     Failed { program: PathBuf, args: Vec<String>, status: ExitStatus, stderr: String, elapsed: Duration },
-    #[error("{program} {args:?} was ended after {elapsed:?}, its deadline; it said: {stderr}")]
+    #[error("{program} {args:?} was terminated at its deadline, after {elapsed:?}; its output: {stderr}")]
     TooSlow { program: PathBuf, args: Vec<String>, stderr: String, elapsed: Duration },
 }
 

@@ -259,9 +259,9 @@ pub enum VolumeError {
         #[source]
         source: std::io::Error,
     },
-    #[error("the volume at {} is not readable as one ({why}); it is left alone, expected a person to look", path.display())]
+    #[error("the volume at {} cannot be read as a volume ({why}); it is left alone, expected a person to inspect it", path.display())]
     Unreadable { path: PathBuf, why: String },
-    #[error("folders under {} are nested deeper than {limit}; delete them by hand", path.display())]
+    #[error("directories under {} are nested deeper than {limit}; delete them by hand", path.display())]
     TooDeep { path: PathBuf, limit: usize },
     #[error(transparent)]
     Lvm(Box<LvmError>),
@@ -275,8 +275,8 @@ pub enum VolumeError {
         source: ProgramError,
     },
     #[error(
-        "the file system on {} has errors that could not be repaired without loss: {said}; keep the volume as it is, and \
-         look at it by hand", device.display()
+        "the file system on {} has errors that could not be repaired without data loss: {said}; keep the volume as \
+         it is, and inspect it by hand", device.display()
     )]
     Damaged { device: PathBuf, said: String },
     #[error("something else is mounted on {}: expected {}, found {found}; unmount it", path.display(), device.display())]
@@ -285,11 +285,11 @@ pub enum VolumeError {
     MountedElsewhere { device: PathBuf, at: PathBuf, path: PathBuf },
     #[error("volume {id} cannot be used: {why}")]
     Unusable { id: VolumeId, why: String },
-    #[error("the pool {pool} cannot be used: {why}; it is tried again by itself")]
+    #[error("the pool {pool} cannot be used: {why}; it is retried automatically")]
     PoolClosed { pool: String, why: String },
-    #[error("what the pool {} knows of itself is not backed up now: {why}", pool.display())]
+    #[error("what the pool {} stores as metadata cannot be backed up now: {why}", pool.display())]
     NotBackedUp { pool: PathBuf, why: String },
-    #[error("the task that worked on the pool was stopped before it ended")]
+    #[error("the task that worked on the pool was stopped before it finished")]
     Stopped(#[source] tokio::task::JoinError),
 }
 

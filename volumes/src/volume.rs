@@ -80,7 +80,7 @@ pub enum Refusal {
     )]
     TooFull { pool: PathBuf, free: Bytes, needed: Bytes },
     #[error(
-        "the pool {} is {used} full and takes no new volume from {limit} on; add disks to it, remove what is not needed, \
+        "the pool {} is {used} full and takes no new volume at {limit} or above; add disks to it, free some space, \
          or choose another pool", pool.display()
     )]
     PoolNearlyFull { pool: PathBuf, used: Percent, limit: Percent },
@@ -89,17 +89,17 @@ pub enum Refusal {
         pool.display()
     )]
     LargerThanPool { pool: PathBuf, size: Bytes, asked: Bytes },
-    #[error("this node has no pool of class {class}, but of {has}; expected a class that it has")]
+    #[error("this node has no pool of class {class}; expected one of its classes: {has}")]
     NoPoolOfClass { class: String, has: String },
-    #[error("{whose} has {limit} snapshots, and takes no more; remove some (`pgstead snapshot list`)")]
+    #[error("{whose} has {limit} snapshots, and no more are allowed; remove some (`pgstead snapshot list`)")]
     TooManySnapshots { whose: String, limit: usize },
     #[error("a volume of {size} is too small for {file_system}; expected at least {least}")]
     TooSmall { size: Bytes, least: Bytes, file_system: &'static str },
-    #[error("the pool {} is not well: {why}; it takes no new volume", pool.display())]
+    #[error("the pool {} is unhealthy: {why}; it takes no new volume", pool.display())]
     PoolUnwell { pool: PathBuf, why: String },
     #[error(
-        "user {uid} cannot reach the pool {}: {} is closed to it; expected the execute permission for others on \
-         every folder above the pool", pool.display(), blocked_at.display()
+        "user {uid} cannot reach the pool {}: it has no access to {}; expected execute permission for others on \
+         every directory above the pool", pool.display(), blocked_at.display()
     )]
     OwnerLockedOut { pool: PathBuf, uid: u32, blocked_at: PathBuf },
 }

@@ -1,4 +1,4 @@
-//! The files of a data folder that belong into a backup (Postgres manual, "Backing Up the Data Directory").
+//! The files of a data directory that belong into a backup (Postgres manual, "Backing Up the Data Directory").
 
 use crate::error::{Error, Result};
 use crate::wal::touched::Relation;
@@ -36,7 +36,7 @@ pub fn open_plain(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32).open(path)
 }
 
-/// `None` for what Postgres has removed meanwhile; replay removes it too. A data folder that is gone as a whole is an error.
+/// `None` for what Postgres has removed meanwhile; replay removes it too. A data directory that is gone as a whole is an error.
 pub fn unless_removed<T>(root: &Path, path: &str, read: io::Result<T>) -> Result<Option<T>> {
     match read {
         Err(error) if error.kind() == ErrorKind::NotFound && root.join("PG_VERSION").exists() => Ok(None),
@@ -73,7 +73,7 @@ fn is_temporary(folder: &str, name: &str) -> bool {
     is_table || name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init")
 }
 
-/// Paths are relative to the data folder.
+/// Paths are relative to the data directory.
 #[derive(Default)]
 pub struct Found {
     pub folders: Vec<String>,

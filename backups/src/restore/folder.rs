@@ -1,4 +1,4 @@
-//! The data folder that a restore writes. One restore at a time has it.
+//! The data directory that a restore writes. One restore at a time has it.
 
 use crate::base::manifest::EXTENT;
 use crate::error::{Error, Result};
@@ -33,7 +33,7 @@ impl<'a> Folder<'a> {
         self.progress.check()?;
         match Path::new(name).components().all(|part| matches!(part, Component::Normal(_))) {
             true => Ok(self.root.join(name)),
-            false => Err(Error::damaged(name, "the path leads out of the data folder")),
+            false => Err(Error::damaged(name, "the path leads out of the data directory")),
         }
     }
 
@@ -45,7 +45,7 @@ impl<'a> Folder<'a> {
     pub fn check_empty(&self) -> Result<()> {
         match self.entries("")?.iter().all(|entry| entry.file_name() == "pg_wal") {
             true => Ok(()),
-            false => Err(Error::Refused(format!("{} is not empty; choose an empty folder", self.root.display()))),
+            false => Err(Error::Refused(format!("{} is not empty; choose an empty directory", self.root.display()))),
         }
     }
 
@@ -54,7 +54,7 @@ impl<'a> Folder<'a> {
         match path.metadata().is_ok_and(|found| found.len() == size) {
             true => Ok(()),
             false => Err(Error::Refused(format!(
-                "{} has changed since the restore was interrupted; begin again in an empty folder",
+                "{} has changed since the restore was interrupted; begin again in an empty directory",
                 path.display()
             ))),
         }

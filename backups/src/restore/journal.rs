@@ -1,4 +1,4 @@
-//! Notes in the data folder how far a restore has come, so that the next attempt goes on from there.
+//! Notes in the data directory how far a restore has come, so that the next attempt goes on from there.
 //!
 //! The note is removed before the control file appears. So Postgres has never run in a folder that has one.
 

@@ -1,4 +1,4 @@
-//! A data folder, a WAL with small segments, a clock and an archive.
+//! A data directory, a WAL with small segments, a clock and an archive.
 
 use super::memory::Memory;
 use crate::base::pages::{PAGE, checksum};

@@ -36,7 +36,7 @@ pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) ->
         }
         return Next::refuse(scene.finding(Finding::error(
             "foreign_data",
-            format!("the data folder of {} is not its own and is left untouched: {why}", scene.member.name),
+            format!("the data directory of {} is not its own and is left untouched: {why}", scene.member.name),
         )));
     }
     if let Some(waits) = stale_order(&scene) {
@@ -48,7 +48,7 @@ pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) ->
             return Next::refuse(scene.finding(Finding::warning(
                 "refusing_elections",
                 format!(
-                    "{} has given its word to the leader of epoch {} to obey no election for up to {} ms more",
+                    "{} has promised the leader of epoch {} to refuse elections for up to another {} ms",
                     scene.member.name, refusal.epoch, refusal.remaining_ms
                 ),
             )));
@@ -95,7 +95,7 @@ fn leave(scene: &Scene<'_>, released: bool) -> Next {
             let name = &scene.member.name;
             return Next::refuse(scene.finding(Finding::error(
                 "foreign_data",
-                format!("{name} has left the cluster; its data folder is not its own and is left untouched: {why}"),
+                format!("{name} has left the cluster; its data directory is not its own and is left untouched: {why}"),
             )));
         }
         // Before an epoch is confirmed nobody knows that those who are left have it all, nor before the controller has seen that.

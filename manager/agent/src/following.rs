@@ -68,7 +68,10 @@ fn rebuild(scene: &Scene<'_>, leader: MemberId, identity: &DataIdentity) -> Next
     if identity.incarnation.number > scene.member.incarnation {
         return Next::refuse(scene.finding(Finding::error(
             "newer_incarnation",
-            format!("{} holds {}, newer than the record's", scene.member.name, identity.incarnation),
+            format!(
+                "{} holds {}, which is newer than the recorded incarnation",
+                scene.member.name, identity.incarnation
+            ),
         )));
     }
     if !leader_runs(scene) {

@@ -33,7 +33,7 @@ pub(crate) fn next(scene: &Scene<'_>) -> Next {
         DataSeen::Present(identity) if identity.incarnation != config.leader => {
             return Next::refuse(scene.finding(Finding::error(
                 "wrong_incarnation",
-                format!("{} was chosen as {} and holds {}", scene.member.name, config.leader, identity.incarnation),
+                format!("{} was elected as {} but holds {}", scene.member.name, config.leader, identity.incarnation),
             )));
         }
         DataSeen::Present(_) => {}

@@ -113,13 +113,13 @@ impl Refusals {
 /// Whether this member may refuse elections for a leader that asks; else why not. `seen` is fresh, and nothing is done to
 /// the member until the refusal is durable.
 pub fn may_refuse(cluster: Option<&ClusterRecord>, seen: &MemberReport, asked: &RefusalRequest) -> Result<(), String> {
-    let Some(cluster) = cluster else { return Err("it knows no such cluster".to_string()) };
+    let Some(cluster) = cluster else { return Err("it does not know this cluster".to_string()) };
     if cluster.lifecycle != Lifecycle::Active {
         return Err("the cluster is being deleted".to_string());
     }
     let confirmed = matches!(cluster.leadership, Leadership::Confirmed { leader } if leader == asked.leader.member);
     if cluster.epoch != asked.epoch || !confirmed {
-        return Err(format!("it knows of epoch {}, and not of that leader in it", cluster.epoch));
+        return Err(format!("it knows of epoch {}, but not with that leader", cluster.epoch));
     }
     if !cluster.members.contains_key(&seen.member) {
         return Err("it is a member no more".to_string());
@@ -130,7 +130,7 @@ pub fn may_refuse(cluster: Option<&ClusterRecord>, seen: &MemberReport, asked: &
     // One that the leader does not know of yet could be elected behind its back. One that it knows of no more, by a newer
     // record, cannot: it has left.
     if cluster.revision > asked.revision && cluster.members.keys().any(|member| !asked.members.contains(member)) {
-        return Err(format!("it knows revision {} of the cluster, with more members", cluster.revision));
+        return Err(format!("it knows revision {} of the cluster, which has more members", cluster.revision));
     }
     // Its word is about elections, so it may come by way of another standby as well as from the leader itself.
     let told = |upstream: Upstream| upstream.is_of(asked.leader.member, asked.epoch);
@@ -139,7 +139,7 @@ pub fn may_refuse(cluster: Option<&ClusterRecord>, seen: &MemberReport, asked: &
             Some(receiver) if receiver.streaming => Ok(()),
             _ => Err("it does not stream from that leader".to_string()),
         },
-        _ => Err("its Postgres is no standby of that leader".to_string()),
+        _ => Err("its Postgres is not a standby of that leader".to_string()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! How much log a replication slot may keep on a member's volume (`max_slot_wal_keep_size`).
 //!
 //! The leader's disk comes before any slot: beyond its budget a slot loses its log, the one that is furthest behind first,
-//! whosever it is. A member that loses its slot is made anew; a consumer of a logical slot must begin anew.
+//! whosever it is. A member that loses its slot is made anew; a consumer of a logical slot must start over.
 
 use pgstead_types::Bytes;
 

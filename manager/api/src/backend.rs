@@ -80,7 +80,7 @@ pub trait Backend: Send + Sync + 'static {
         when: RestartWhen,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected>;
-    /// Takes back a restart that waits for the maintenance window.
+    /// Cancels a restart that is waiting for the maintenance window.
     async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected>;
     async fn switchover(
         &self,
@@ -90,7 +90,7 @@ pub trait Backend: Send + Sync + 'static {
     ) -> Result<Accepted, Rejected>;
     /// What blocks a switchover now, everything at once. Changes nothing.
     async fn check_switchover(&self, cluster: ClusterId, to: Option<MemberId>) -> Result<SwitchoverChecked, Rejected>;
-    /// Takes back a switchover that was asked for later.
+    /// Cancels a scheduled switchover.
     async fn cancel_switchover(&self, cluster: ClusterId, revision: Option<u64>) -> Result<Accepted, Rejected>;
     /// What a forced failover to `to` would lose, as far as is known, and whether it may be done. Changes nothing.
     async fn check_failover(&self, cluster: ClusterId, to: MemberId) -> Result<FailoverChecked, Rejected>;
@@ -233,7 +233,7 @@ pub struct PresentJudged {
     pub better: Option<NodeId>,
 }
 
-/// What a switchover would be now.
+/// The result of checking whether a switchover is possible now.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SwitchoverChecked {
     pub from: Option<MemberId>,
@@ -265,7 +265,7 @@ pub struct Accepted {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewJoinToken {
     pub id: TokenId,
-    /// The whole text that `pgstead node join` takes.
+    /// The complete token to pass to `pgstead node join`.
     pub token: Secret,
     pub expires_at: WallTime,
 }

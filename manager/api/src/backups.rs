@@ -36,7 +36,7 @@ pub enum JobAsked {
     Verify,
 }
 
-/// A repository to be created, or one that exists.
+/// A new or existing repository.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddRepository {
@@ -50,7 +50,7 @@ pub struct AddRepository {
     pub access_key_id: Option<String>,
     #[schema(value_type = Option<String>)]
     pub secret_access_key: Option<Secret>,
-    /// As `pgstead repository new-key` prints it, or `none` for a repository without encryption. It is not stored.
+    /// The key printed by `pgstead repository new-key`, or `none` for an unencrypted repository. It is not stored.
     #[schema(value_type = String)]
     pub recovery_key: Secret,
     /// The access key cannot delete, so the hosts leave retention to `pgstead backup expire`.
@@ -62,14 +62,14 @@ pub struct AddRepository {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TakeBackup {
-    /// New if absent. Send the request again with the id of the answer to follow the same backup.
+    /// Generated if absent. Repeat the request with the id from the response to follow the same backup.
     #[schema(value_type = Option<String>, format = "uuid")]
     pub id: Option<BackupId>,
     /// One of the cluster's repositories; the first if absent.
     pub repository: Option<String>,
     /// The member to read from; a standby if absent.
     pub member: Option<String>,
-    /// Stores every page, also those that the repository has.
+    /// Stores every page, even those that the repository already has.
     #[serde(default)]
     pub full: bool,
 }
@@ -78,7 +78,7 @@ pub struct TakeBackup {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VerifyBackups {
-    /// New if absent. Send the request again with the id of the answer to follow the same verification.
+    /// Generated if absent. Repeat the request with the id from the response to follow the same verification.
     #[schema(value_type = Option<String>, format = "uuid")]
     pub id: Option<BackupId>,
     /// One of the cluster's repositories; the first if absent.
@@ -91,7 +91,7 @@ pub struct NewRestorePoint {
     pub name: String,
 }
 
-/// What becomes of the restored data.
+/// How the restored data is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RestorePurpose {
@@ -104,20 +104,20 @@ pub enum RestorePurpose {
     Drill,
 }
 
-/// A restore. It has at most one target; without one it goes to the newest state, and a drill to a random moment.
+/// A restore, with at most one target. The default target is the newest state, or a random time for a drill.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreBody {
     #[serde(default)]
     pub purpose: RestorePurpose,
-    /// The name of the new cluster; a free one if absent.
+    /// The name of the new cluster; an unused name is chosen if absent.
     pub name: Option<String>,
-    /// For `new_cluster`: its members, 1 if absent.
+    /// For `new_cluster`: the number of members, 1 if absent.
     pub members: Option<u8>,
     /// For `new_cluster`: roles other than the owner keep the passwords that they have in the backup.
     #[serde(default)]
     pub keep_passwords: bool,
-    /// For `in_place`: the name under which the present cluster is kept; a free one if absent.
+    /// For `in_place`: the name under which the current cluster is kept; an unused name is chosen if absent.
     pub keep_as: Option<String>,
     /// For `drill`: one query of up to 64 KiB, run as the cluster's owner. It must return a row, and every value must be true.
     pub sql: Option<String>,

@@ -62,7 +62,10 @@ fn bad_body(rejection: &JsonRejection) -> Problem {
         // What serde says names the key and the place ("unknown field `replicas`, expected one of ...").
         JsonRejection::JsonDataError(error) => Problem::new(
             Code::Invalid,
-            format!("the body does not fit: {}; expected the fields of docs/openapi.json", root_cause(error)),
+            format!(
+                "the body does not match the schema: {}; expected the fields in docs/openapi.json",
+                root_cause(error)
+            ),
         ),
         JsonRejection::JsonSyntaxError(error) => Problem::new(
             Code::Malformed,
@@ -94,7 +97,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
         match axum::extract::Query::<T>::from_request_parts(parts, state).await {
             Ok(axum::extract::Query(params)) => Ok(Self(params)),
             Err(rejection) => {
-                Err(Problem::new(Code::Malformed, format!("the parameters do not fit: {}", root_cause(&rejection))))
+                Err(Problem::new(Code::Malformed, format!("the parameters are not valid: {}", root_cause(&rejection))))
             }
         }
     }
@@ -150,7 +153,7 @@ fn if_match(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     number.map(Some).ok_or_else(|| {
         Problem::new(
             Code::Malformed,
-            format!("If-Match is {text:?}; expected one ETag as GET answered it, such as \"17\" with its quotes"),
+            format!("If-Match is {text:?}; expected one ETag as returned by GET, such as \"17\" with its quotes"),
         )
     })
 }

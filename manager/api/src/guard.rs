@@ -20,8 +20,8 @@ pub async fn require_token(State(backend): State<Arc<dyn Backend>>, request: Req
         // Its word on a token would be worth nothing. With this code clients ask another node.
         return Problem::new(
             Code::NoController,
-            "this node has just joined and has not received the record yet; nothing was done. Ask another node, or try again in \
-             a moment; if it stays, look whether the other nodes can reach this one",
+            "this node has just joined and has not received the record yet; nothing was done. Ask another node, or \
+             try again shortly. If this persists, check that the other nodes can reach this one",
         )
         .into_response();
     }
@@ -29,7 +29,7 @@ pub async fn require_token(State(backend): State<Arc<dyn Backend>>, request: Req
         Some(token) if backend.authenticate(token) => next.run(request).await,
         Some(_) => Problem::new(
             Code::Unauthorized,
-            "the token is not this deployment's; expected the admin token that `pgstead init` printed: check the token \
+            "the token is not this deployment's; expected the admin token that `pgstead init` saved in admin.json: check the token \
              in your profile",
         )
         .into_response(),
@@ -54,8 +54,8 @@ pub async fn limit_time(request: Request, next: Next) -> Response {
         Err(_) => Problem::new(
             Code::OutcomeUnknown,
             format!(
-                "the node did not answer within {} s; whether it was done is unknown: look at the present state before \
-                 asking again",
+                "the node did not answer within {} s; the outcome is unknown: check the current state before you \
+                 try again",
                 REQUEST_TIMEOUT.as_secs()
             ),
         )
@@ -73,7 +73,7 @@ pub fn after_panic(panic: Box<dyn Any + Send + 'static>) -> Response {
     tracing::error!(panic = text, "a request panicked");
     Problem::new(
         Code::Internal,
-        "the node failed to answer because of a defect; its log says where, under this request's x-request-id",
+        "the node failed to answer because of a bug; for details, search its log for this request's x-request-id",
     )
     .into_response()
 }

@@ -17,8 +17,8 @@ use utoipa_axum::router::OpenApiRouter;
     info(
         title = "pgstead",
         description = "Postgres clusters on local disks. Any node answers. Errors are application/problem+json with a \
-                       stable `code`. Lists come in pieces of `limit`, continued by `after`. The header `pgstead-servers` of an answer \
-                       names up to eight nodes to ask."
+                       stable `code`. Lists are paginated with `limit` and `after`. The response header \
+                       `pgstead-servers` names up to eight nodes to ask."
     ),
     components(schemas(Problem)),
     modifiers(&Token),
@@ -31,7 +31,7 @@ impl Modify for Token {
     fn modify(&self, api: &mut utoipa::openapi::OpenApi) {
         let scheme = HttpBuilder::new()
             .scheme(HttpAuthScheme::Bearer)
-            .description(Some("The admin token that `pgstead init` printed"))
+            .description(Some("The admin token from the profile that `pgstead init` writes"))
             .build();
         api.components.get_or_insert_default().add_security_scheme("token", SecurityScheme::Http(scheme));
     }

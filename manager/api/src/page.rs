@@ -14,17 +14,17 @@ pub const LIMIT_MAX: usize = 1000;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct PageParams {
-    /// At most so many, 1 to 1000; 100 if absent.
+    /// Maximum number of items, 1 to 1000; 100 if absent.
     pub limit: Option<usize>,
-    /// Continue after this id: the `next` of the piece before.
+    /// Continue after this id: the `next` value of the previous page.
     pub after: Option<String>,
 }
 
-/// A piece of a list.
+/// One page of a list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Page<T> {
     pub items: Vec<T>,
-    /// Set when there is more: ask again with `after` set to it.
+    /// Set if there are more items. Pass it as `after` to get the next page.
     pub next: Option<String>,
 }
 
@@ -50,7 +50,10 @@ where
         None => None,
         Some(Ok(id)) => Some(id),
         Some(Err(_)) => {
-            return Err(Problem::new(Code::Malformed, "after is not an id; expected the `next` of the piece before"));
+            return Err(Problem::new(
+                Code::Malformed,
+                "after is not an id; expected the `next` value of the previous page",
+            ));
         }
     };
     let mut rest = all.filter(|(id, _)| after.as_ref().is_none_or(|after| id > after));

@@ -12,7 +12,7 @@ pub const CONTENT_TYPE: &str = "application/problem+json";
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $text:literal, $status:ident, $title:literal;)+) => {
-        /// What kind of problem. Codes never change their meaning; new ones may come.
+        /// The kind of problem. Codes never change their meaning, but new codes may be added.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
         #[serde(rename_all = "snake_case")]
         pub enum Code {
@@ -42,25 +42,25 @@ codes! {
     Malformed = "malformed", BAD_REQUEST, "The request cannot be read";
     Unauthorized = "unauthorized", UNAUTHORIZED, "No valid token";
     BadJoinToken = "bad_join_token", FORBIDDEN, "The join token is not valid";
-    NotFound = "not_found", NOT_FOUND, "There is no such thing";
+    NotFound = "not_found", NOT_FOUND, "The resource does not exist";
     NoSuchRoute = "no_such_route", NOT_FOUND, "There is no such path";
     MethodNotAllowed = "method_not_allowed", METHOD_NOT_ALLOWED, "The path does not take this method";
     /// It contradicts the present state.
-    Conflict = "conflict", CONFLICT, "It cannot be done in the present state";
+    Conflict = "conflict", CONFLICT, "The request conflicts with the current state";
     Exists = "exists", CONFLICT, "The name is taken";
     /// `If-Match` named another revision than the present one.
     RevisionChanged = "revision_changed", PRECONDITION_FAILED, "It changed meanwhile";
     TooLarge = "too_large", PAYLOAD_TOO_LARGE, "The request is too large";
     NotJson = "not_json", UNSUPPORTED_MEDIA_TYPE, "The request is not JSON";
     /// Readable, and it cannot be: an unknown key, a wrong type, a spec against the rules.
-    Invalid = "invalid", UNPROCESSABLE_ENTITY, "The request asks for something that cannot be";
+    Invalid = "invalid", UNPROCESSABLE_ENTITY, "The request asks for something invalid";
     Internal = "internal", INTERNAL_SERVER_ERROR, "The node failed to answer";
     /// The controller could not be reached and nothing was done.
     ControllerUnreachable = "controller_unreachable", BAD_GATEWAY, "The controller cannot be reached";
     /// The Raft group has no leader and nothing was done.
     NoController = "no_controller", SERVICE_UNAVAILABLE, "The Raft group has no leader";
     /// It may or may not have been done.
-    OutcomeUnknown = "outcome_unknown", GATEWAY_TIMEOUT, "It is unknown whether it was done";
+    OutcomeUnknown = "outcome_unknown", GATEWAY_TIMEOUT, "The outcome is unknown";
 }
 
 /// One problem.
@@ -106,8 +106,9 @@ impl Problem {
         Self::new(
             Code::NoController,
             format!(
-                "{why}; nothing was done. The clusters go on serving. A majority of the voters must run and reach each \
-                 other: check `pgstead node list`, the daemon on each voter and the network between them, then try again"
+                "{why}; nothing was done. The clusters keep serving. A majority of the voters must be running and \
+                 able to reach each other: check `pgstead node list`, the daemon on each voter and the network \
+                 between them, then try again"
             ),
         )
     }
@@ -144,14 +145,16 @@ impl From<Rejected> for Problem {
                 Refusal::StaleRevision { expected, found } => Self::new(
                     Code::RevisionChanged,
                     format!(
-                        "the cluster is at revision {found}, not at the expected {expected}: it changed meanwhile; look \
-                         again, and ask anew if it is still wanted"
+                        "the cluster is at revision {found}, not at the expected {expected}: it changed meanwhile; \
+                         review it, and try again if you still want the change"
                     ),
                 ),
                 Refusal::NotFound { what, id } => Self::not_found(&what, &id),
                 Refusal::Exists { .. } => Self::new(Code::Exists, text),
                 Refusal::BadToken { .. } => Self::new(Code::BadJoinToken, text),
-                Refusal::StaleEpoch { .. } => Self::new(Code::Conflict, format!("{text}; look again and ask anew")),
+                Refusal::StaleEpoch { .. } => {
+                    Self::new(Code::Conflict, format!("{text}; check the current state and try again"))
+                }
                 Refusal::Conflict { .. } => Self::new(Code::Conflict, text),
             },
             Rejected::BadSpec(_) | Rejected::Invalid { .. } => Self::new(Code::Invalid, text),
@@ -165,14 +168,14 @@ impl From<Rejected> for Problem {
                 format!("{text}; nothing was done. Ask that node itself, or check the network between the nodes"),
             ),
             Rejected::Unknown { .. } => {
-                Self::new(Code::OutcomeUnknown, format!("{text}; look at the present state before asking again"))
+                Self::new(Code::OutcomeUnknown, format!("{text}; check the current state before you try again"))
             }
             Rejected::Internal { why } => {
                 // The cause may hold paths or worse; it belongs in the node's log.
                 tracing::error!(error = %why, "request failed");
                 Self::new(
                     Code::Internal,
-                    "the node failed to answer for a reason of its own; its log says why, under this request's \
+                    "the node failed to answer for a reason internal to it; search its own log for this request's \
                      x-request-id",
                 )
             }

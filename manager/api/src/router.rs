@@ -55,7 +55,7 @@ async fn method_not_allowed(method: http::Method, uri: http::Uri) -> Problem {
     let path: String = uri.path().chars().take(200).collect();
     Problem::new(
         Code::MethodNotAllowed,
-        format!("{path} does not take {method}; GET /v1/openapi.json lists what it takes"),
+        format!("{path} does not take {method}; GET /v1/openapi.json lists the allowed methods"),
     )
 }
 

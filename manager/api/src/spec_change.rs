@@ -17,15 +17,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
-/// What is to change; the rest stays.
+/// The fields to change. Omitted fields keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SpecChange {
-    /// Members in all, the leader counted. New ones are placed on nodes of their own; of those that are too many the least
-    /// useful leave, never the leader, and their data is removed.
+    /// Number of members, including the leader. Each new member is placed on a separate node. If the number is reduced,
+    /// the least useful members leave (never the leader), and their data is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<u8>,
-    /// Standbys that must have a commit on disk before it is acknowledged.
+    /// How many standbys must have a commit on disk before it is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync_replicas: Option<u8>,
     /// `strict`, `available` or `asynchronous`.
@@ -40,91 +40,91 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub cascade: Option<Cascade>,
-    /// `true` takes effect on each member when it is restarted. With `false` consumers are locked out at once; slots that are left
-    /// stay, and `wal_level` with them.
+    /// `true` takes effect on each member when it restarts. `false` locks consumers out immediately; remaining slots
+    /// are kept, and so is the `wal_level` that they need.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logical_replication: Option<bool>,
-    /// How much every member's volume is to hold, such as `200GB`; what is larger already stays as it is.
+    /// Size of each member's volume, such as `200GB`. Larger volumes do not shrink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub volume_size: Option<VolumeSize>,
-    /// Up to where a volume that has become nearly full grows by itself.
+    /// A nearly full volume grows automatically up to this size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub volume_limit: Option<VolumeSize>,
-    /// When it does that, and by how much, such as `below 20% add 25%`.
+    /// When a volume grows and by how much, such as `below 20% add 25%`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub volume_growth: Option<VolumeGrowth>,
-    /// How much the log of each member may hold where it has a volume of its own, and how large that is made for new members, such as
-    /// `20GB`.
+    /// Size of the separate WAL volume, such as `20GB`, for new members and members that already have one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub wal_volume_size: Option<VolumeSize>,
-    /// `off`, or such as `every 6h keep 7d`.
+    /// A snapshot schedule such as `every 6h keep 7d`, or `off`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub snapshots: Option<SnapshotSchedule>,
-    /// All its repositories, by name. An empty list ends its backups.
+    /// The names of all the cluster's repositories. An empty list turns backups off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repositories: Option<BTreeSet<String>>,
-    /// Such as `daily keep 14d, weekly keep 8w`.
+    /// A backup schedule such as `daily keep 14d, weekly keep 8w`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub backups: Option<BackupSchedule>,
-    /// Such as `7d`.
+    /// How far back point-in-time recovery reaches, such as `7d`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub recovery_window: Option<RecoveryWindow>,
-    /// `off`, or such as `weekly`.
+    /// How often to run a test restore, such as `weekly`, or `off`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub drills: Option<DrillSchedule>,
     /// The repository that new standbys get their data from, or `none`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build_from: Option<String>,
-    /// `off`, or such as `10m`.
+    /// How long a node may be lost before its member is replaced, such as `10m`, or `off`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub replace_after: Option<ReplaceAfter>,
-    /// New members go to these regions only; to any if empty. Those that are elsewhere stay until they are moved.
+    /// The regions allowed for new members; any region if empty. Members in other regions stay until they are moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<BTreeSet<String>>,
-    /// New members go where so many zones are reached; 1 asks for nothing.
+    /// New members are placed so that the cluster spans at least this many zones; 1 removes the requirement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zones_min: Option<u8>,
-    /// For new members: those that are there stay where they are.
+    /// The class of pool for new members. Existing volumes do not move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_class: Option<String>,
-    /// Some of `latency=10,free=30,health=20,idle=40`.
+    /// Weights for any of the terms of a node's score, such as `latency=10,free=30,health=20,idle=40`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub placement_weights: Option<PlacementWeights>,
-    /// All limits that there are to be from now on; `{}` takes them away.
+    /// Replaces all I/O limits; `{}` removes them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<IoLimitsSchema>)]
     pub io_limits: Option<IoLimits>,
-    /// Postgres settings that get another value, or with `null` their default again; the others stay. Checked by the cluster's own Postgres
-    /// before anything is recorded.
+    /// Postgres settings to change; `null` resets one to its default. Other settings are unchanged. The cluster's own
+    /// Postgres checks the values before anything is recorded.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, Option<String>>,
-    /// All roles that the spec is to name from now on. One that it names no more stays in Postgres.
+    /// Replaces the roles in the spec. A role that is removed from the spec stays in Postgres.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<BTreeMap<String, RoleSchema>>)]
     pub roles: Option<Roles>,
-    /// All databases that the spec is to name from now on. One that it names no more stays in Postgres.
+    /// Replaces the databases in the spec. A database that is removed from the spec stays in Postgres.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<BTreeMap<String, DatabaseSchema>>)]
     pub databases: Option<Databases>,
-    /// How much memory a member's Postgres is meant to use, such as `8GB`: settings follow from it, unless they are set by hand. `none`
-    /// takes it away.
+    /// Memory for each member's Postgres, such as `8GB`. Settings are derived from it unless they are set explicitly.
+    /// `none` removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub memory: Option<MemoryWanted>,
-    /// When planned work may disturb clients, such as `Sun 02:00-04:00`; `none` takes it away.
+    /// When planned work may disturb clients, such as `Sun 02:00-04:00`; `none` removes the window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_window: Option<String>,
-    /// `now` or `in_window`: members are restarted one by one for settings that take effect only then. Without it they wait for a restart.
+    /// When to restart members, one at a time, for settings that need a restart: `now` or `in_window`. If absent, those
+    /// settings wait for the next restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub restart: Option<RestartWhen>,

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum Commands {
-    /// Show how the whole deployment is
+    /// Show the status of the whole deployment
     Status,
     /// Create, show, change and delete clusters
     #[command(subcommand)]
@@ -37,28 +37,28 @@ pub enum Commands {
     /// Create, list and drop extensions of a cluster's databases
     #[command(subcommand)]
     Extension(ExtensionCommands),
-    /// Make tokens with which hosts join
+    /// Create join tokens for new hosts
     #[command(subcommand)]
     Token(TokenCommands),
     /// Show members
     #[command(subcommand)]
     Member(MemberCommands),
-    /// Show volumes, and remove those that no member has
+    /// List volumes, and remove those that belong to no member
     #[command(subcommand)]
     Volume(VolumeCommands),
     /// Take, show and remove snapshots of members' volumes
     #[command(subcommand)]
     Snapshot(SnapshotCommands),
-    /// Add, show and check the places that hold backups
+    /// Add, show and check backup repositories
     #[command(subcommand)]
     Repository(RepositoryCommands),
-    /// Show where members go, and why not elsewhere
+    /// Explain which nodes are chosen for members
     #[command(subcommand)]
     Placement(PlacementCommands),
-    /// Show long work and wait for it
+    /// Show long-running operations and wait for them
     #[command(subcommand)]
     Operation(OperationCommands),
-    /// Show what happened, and follow along
+    /// Show or follow events
     Events(EventsArgs),
     /// Open psql on a cluster
     Psql(PsqlArgs),
@@ -75,20 +75,20 @@ pub enum NodeCommands {
         #[arg(value_name = "NODE")]
         name: String,
     },
-    /// Have a node take no new members; those that it has stay
+    /// Stop placing new members on a node; existing members stay
     Cordon {
         /// Name or id
         #[arg(value_name = "NODE")]
         name: String,
     },
-    /// Have a node that is cordoned or being drained take members again
+    /// Let a cordoned or draining node accept new members again
     Uncordon {
         /// Name or id
         #[arg(value_name = "NODE")]
         name: String,
     },
-    /// Empty a node: leaders on it hand over, and its members are replaced by new ones on other nodes, which are copied and count before
-    /// the old ones leave. It takes no new members until `pgstead node uncordon`
+    /// Move all members off a node. Leaders hand over first, and each member leaves only after its replacement on
+    /// another node is ready. The node accepts no new members until `pgstead node uncordon`
     Drain {
         /// Name or id
         #[arg(value_name = "NODE")]
@@ -106,9 +106,9 @@ pub enum NodeCommands {
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum TokenCommands {
-    /// Make a token with which one host may join; it is shown this once
+    /// Create a join token for one host; it is shown only once
     Create {
-        /// How long it can be used, up to 7 days
+        /// How long the token is valid, up to 7 days
         #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1h")]
         ttl: Duration,
     },
@@ -118,12 +118,12 @@ pub enum TokenCommands {
 pub enum MemberCommands {
     /// List members of all clusters, or of one
     List {
-        /// Only this cluster's
+        /// Limit the list to this cluster
         #[arg(long, value_name = "CLUSTER")]
         cluster: Option<String>,
     },
-    /// Replace a member by a new one on another node, which is copied and counts before the old one leaves. A leader does not move: have
-    /// another member lead first
+    /// Replace a member with a new one on another node. The old member leaves only after the new one is ready. To move
+    /// a leader, switch over first
     #[command(
         after_help = "Examples:\n  pgstead member move app-2\n  pgstead member move app-2 --to db4\n  pgstead member move app-2 --cancel"
     )]
@@ -131,10 +131,10 @@ pub enum MemberCommands {
         /// Name or id
         #[arg(value_name = "MEMBER")]
         name: String,
-        /// The node for the new one [default: the best one for the cluster]
+        /// The node for the new member [default: the best node for the cluster]
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
-        /// Take a move back that is under way: the old member stays
+        /// Cancel a move in progress and keep the old member
         #[arg(long, conflicts_with_all = ["to", "no_wait", "timeout"])]
         cancel: bool,
         #[command(flatten)]
@@ -144,14 +144,14 @@ pub enum MemberCommands {
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum VolumeCommands {
-    /// List volumes: of members, and those that nodes have found and no member has
+    /// List volumes, including those that belong to no member
     List,
-    /// Remove a volume that no member has, with all its data
+    /// Remove a volume that belongs to no member, with all its data
     Remove {
-        /// As `pgstead volume list` shows it
+        /// The volume's id, from `pgstead volume list`
         #[arg(value_name = "VOLUME")]
         id: VolumeId,
-        /// Do not ask to type the node's name
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
@@ -159,7 +159,7 @@ pub enum VolumeCommands {
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum SnapshotCommands {
-    /// Take a snapshot of a member's volume as it is now: in a moment, whatever the size, or as a copy in a pool of driver dir
+    /// Take a snapshot of a member's volume. In an lvm pool this is fast at any size; in a dir pool it copies the data
     #[command(
         after_help = "Examples:\n  pgstead snapshot create app --keep 12h\n  pgstead snapshot create app --member app-2\n  \
         pgstead snapshot create app --volume 0193…"
@@ -168,25 +168,26 @@ pub enum SnapshotCommands {
         /// The cluster, by name or id
         #[arg(value_name = "CLUSTER")]
         name: String,
-        /// Of this member [default: the leader]
+        /// Take the snapshot of this member [default: the leader]
         #[arg(long, value_name = "MEMBER")]
         member: Option<String>,
-        /// Of this volume of a lost host that is back, as `pgstead volume list` shows it: a fork of the snapshot has what was on it
+        /// Take the snapshot of this volume (see `pgstead volume list`), left on a lost host that has returned. Fork
+        /// the snapshot to read its data
         #[arg(long, value_name = "VOLUME", conflicts_with = "member")]
         volume: Option<VolumeId>,
-        /// Remove it by itself after that, such as 12h [default: it is kept until it is removed]
+        /// Remove the snapshot automatically after this time, such as 12h [default: keep it until you remove it]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         keep: Option<Duration>,
     },
     /// List snapshots
     List {
-        /// Only this cluster's
+        /// Limit the list to this cluster
         #[arg(long, value_name = "CLUSTER")]
         cluster: Option<String>,
     },
     /// Remove a snapshot
     Remove {
-        /// As `pgstead snapshot list` shows it
+        /// The snapshot's id, from `pgstead snapshot list`
         #[arg(value_name = "SNAPSHOT")]
         id: SnapshotId,
     },
@@ -201,7 +202,7 @@ pub enum OperationCommands {
     /// Wait until an operation has ended
     Wait {
         id: OperationId,
-        /// Wait at most so long, such as 30s or 1h; the work goes on after that
+        /// How long to wait, such as 30s or 1h; the operation continues after a timeout
         #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "15m")]
         timeout: Duration,
     },
@@ -209,10 +210,10 @@ pub enum OperationCommands {
 
 #[derive(Args, Clone, Debug)]
 pub struct EventsArgs {
-    /// Go on printing as things happen
+    /// Keep printing new events
     #[arg(long, short)]
     pub follow: bool,
-    /// Only this cluster's, by name or id
+    /// Only events of this cluster, by name or id
     #[arg(long, value_name = "CLUSTER")]
     pub cluster: Option<String>,
     /// Only events after this sequence number
@@ -227,7 +228,7 @@ pub struct PsqlArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// Connect to a standby, or to the leader where none streams
+    /// Connect to a standby, or to the leader if no standby is streaming
     #[arg(long)]
     pub read_only: bool,
     /// Connect as this role [default: the cluster's owner]
@@ -236,7 +237,7 @@ pub struct PsqlArgs {
     /// Connect to this database [default: the cluster's own]
     #[arg(long, value_name = "DATABASE")]
     pub database: Option<String>,
-    /// Handed to psql
+    /// Arguments to pass to psql
     #[arg(last = true, value_name = "ARGS")]
     pub args: Vec<std::ffi::OsString>,
 }

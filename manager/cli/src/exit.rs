@@ -12,10 +12,10 @@ pub const EXIT_CODES: &str = "Exit codes:
   1    failed
   2    wrong usage: an argument, the spec or the profile
   3    no such thing
-  4    refused: it contradicts the present state, or the token is not valid
+  4    refused: it conflicts with the current state, or the token is not valid
   5    no server can be reached, or the Raft group has no leader
   6    waited in vain; the work goes on
-  130  interrupted; work that was begun goes on";
+  130  interrupted; a started operation continues";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
@@ -97,7 +97,7 @@ impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
         match error.kind() {
             std::io::ErrorKind::BrokenPipe => Self::failed(""),
-            _ => Self::failed(format!("the answer cannot be written: {error}")),
+            _ => Self::failed(format!("the output cannot be written: {error}")),
         }
     }
 }

@@ -48,7 +48,9 @@ fn enter(global: &GlobalArgs, work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -
         let client = Client::new(&profile)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
-            Failure::failed(format!("the system gives no event loop ({error}); check its limits and try again"))
+            Failure::failed(format!(
+                "no event loop could be created ({error}); check the system's limits and try again"
+            ))
         })?;
         let result = Screen::with_real(global.output, |screen| runtime.block_on(work(&client, screen)));
         // What was asked for is done. A profile that cannot be written serves as well as before.

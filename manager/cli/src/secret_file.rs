@@ -11,7 +11,7 @@ const BYTES_MAX: u64 = 64 << 10;
 
 /// `input` is what a file named `-` stands for. An error names the option and not the path, which may be the secret itself.
 pub fn read<T: FromStr<Err: Display>>(option: &str, path: &Path, input: &mut dyn BufRead) -> Result<T, Failure> {
-    let bad = |why: &dyn Display| Failure::usage(format!("the file of {option} cannot be used: {why}"));
+    let bad = |why: &dyn Display| Failure::usage(format!("the file given with {option} cannot be used: {why}"));
     let mut bytes = Vec::new();
     let read = match path == Path::new("-") {
         true => input.take(BYTES_MAX + 1).read_to_end(&mut bytes),

@@ -34,7 +34,10 @@ pub fn read_change(path: &Path, input: &mut dyn BufRead, held: &ClusterSpec) -> 
     for fixed in ["database", "owner", "on_leader_crash"] {
         let is_kept = |said: &Value| present.get(fixed).map_or(*said == "failover", |held| held == said);
         if said.remove(fixed).is_some_and(|said| !is_kept(&said)) {
-            return Err(unusable(path, &format!("{fixed} of a cluster stays what it was made with; take it out")));
+            return Err(unusable(
+                path,
+                &format!("{fixed} of a cluster cannot be changed after it was made; remove this field"),
+            ));
         }
     }
     if let Some(settings) = said.get_mut("settings").and_then(Value::as_object_mut) {
@@ -80,7 +83,9 @@ fn fields(path: &Path, input: &mut dyn BufRead, name: &str) -> Result<Value, Fai
             fields.insert("name".to_string(), name.into());
         }
         Some(said) if said.as_str() == Some(name) => {}
-        Some(said) => return Err(bad(format!("it names {said}, the command {name}; expected the same name or none"))),
+        Some(said) => {
+            return Err(bad(format!("it names {said}, but the command names {name}; expected the same name or none")));
+        }
     }
     if let Some(Value::Object(settings)) = fields.get_mut("settings") {
         let mut flat = Map::new();
@@ -138,7 +143,7 @@ fn flatten(within: &str, settings: Map<String, Value>, flat: &mut Map<String, Va
             other => plain(&other),
         };
         let wanted = "expected text, a number, true or false, or a list of these";
-        let text = text.ok_or_else(|| format!("settings.{name} has a value that Postgres cannot take; {wanted}"))?;
+        let text = text.ok_or_else(|| format!("settings.{name} has a value that Postgres cannot accept; {wanted}"))?;
         if flat.insert(name.clone(), text.into()).is_some() {
             return Err(format!("settings.{name} is there twice"));
         }
@@ -198,7 +203,7 @@ mod tests {
         assert_eq!(changed.members, None);
         assert_eq!(changed.apply_to(held.clone()).settings, [("JIT".to_string(), "on".to_string())].into());
         assert!(change("members = 5").unwrap().settings.is_empty());
-        assert!(change("owner = \"other\"").unwrap_err().contains("owner of a cluster stays"));
+        assert!(change("owner = \"other\"").unwrap_err().contains("owner of a cluster cannot be changed"));
     }
 
     #[test]

@@ -76,7 +76,7 @@ async fn watch(
                 tokio::time::sleep(NEWS_AGAIN).await;
             }
             Err(error) if is_passing(&error) && Tick::now().since(heard) < SILENCE_MAX => {
-                progress.say("no server answers now; trying on")?;
+                progress.say("no server is reachable; still trying")?;
                 tokio::time::sleep(LOOK_EVERY.min(left)).await;
             }
             Err(error) if is_passing(&error) => {
@@ -91,7 +91,8 @@ async fn watch(
             return Err(Failure::new(
                 Exit::InVain,
                 format!(
-                    "operation {id} has not ended within {} s and goes on; follow it with `pgstead operation wait {id}`",
+                    "operation {id} has not finished within {} s and goes on in the background; follow it with \
+                     `pgstead operation wait {id}`",
                     timeout.as_secs()
                 ),
             ));
@@ -169,7 +170,8 @@ pub async fn for_empty(
     let mut progress = Progress::begin(screen);
     let goes_on = |text: String| {
         format!(
-            "{text}; it goes on: follow it with `pgstead node show {node}`, end it with `pgstead node uncordon {node}`"
+            "{text}; it goes on draining: follow it with `pgstead node show {node}`, or cancel it with `pgstead \
+             node uncordon {node}`"
         )
     };
     let emptied = tokio::select! {
@@ -199,7 +201,9 @@ async fn watch_node(
         match client.node(node).await {
             Ok(view) if view.members.is_empty() => return Ok(Some(view)),
             Ok(view) if view.service != NodeServiceView::Draining => {
-                return Err(Failure::failed(format!("{node} is not being drained any more: somebody has ended that")));
+                return Err(Failure::failed(format!(
+                    "{node} is not being drained any more: somebody cancelled the drain"
+                )));
             }
             Ok(view) => {
                 heard = Tick::now();
@@ -210,7 +214,7 @@ async fn watch_node(
                 progress.say(&format!("still there: {}{joint}{}", names.join(", "), blocked.join("; ")))?;
             }
             Err(error) if is_passing(&error) && Tick::now().since(heard) < SILENCE_MAX => {
-                progress.say("no server answers now; trying on")?;
+                progress.say("no server is reachable; still trying")?;
             }
             Err(error) => return Err(error.into()),
         }

@@ -23,7 +23,7 @@ pub struct Watched<R: AsyncRuntime, T: Clone + Send + Sync + 'static> {
 
 /// The node has ended, and the value will not change any more.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the consensus node has ended")]
+#[error("the consensus node has stopped")]
 pub struct Ended;
 
 impl<R: AsyncRuntime, T: Clone + Send + Sync + 'static> Watched<R, T> {

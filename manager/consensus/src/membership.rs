@@ -115,7 +115,7 @@ impl<R: AsyncRuntime> Consensus<R> {
     pub async fn remove_learner(&self, node: NodeId, limit: Duration) -> Result<(), MembershipError> {
         let now = self.membership();
         if now.voters.contains(&node) {
-            return Err(refused(format!("node {node} is a voter; take its vote first")));
+            return Err(refused(format!("node {node} is a voter; remove it from the voters first")));
         }
         if !now.addresses.contains_key(&node) && self.leadership().am_leader {
             return Ok(());

@@ -70,7 +70,7 @@ pub struct OpenOptions {
 pub enum OpenError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the times of consensus do not fit together ({why}); choose heartbeat < election_min < election_max")]
+    #[error("the consensus timings are inconsistent ({why}); choose heartbeat < election_min < election_max")]
     Timing { why: String },
     #[error("consensus could not start: {why}")]
     Start { why: String },
@@ -86,10 +86,10 @@ pub enum ProposeError {
     #[error("too few voters answer this leader; nothing was recorded")]
     NoQuorum,
     /// It may have been recorded, or may be yet: look at the record before trying again.
-    #[error("no answer from a quorum within {} ms; it may have been recorded", waited.as_millis())]
+    #[error("no answer from a quorum within {} ms; the change may have been recorded", waited.as_millis())]
     OutcomeUnknown { waited: Duration },
     /// As `OutcomeUnknown`: the next leader has or has not kept it.
-    #[error("this node lost the leadership meanwhile; it may have been recorded")]
+    #[error("this node lost the leadership during the request; the change may have been recorded")]
     LeadershipLost,
     #[error("this node takes no part in consensus any more: {why}")]
     Stopped { why: String },
@@ -97,7 +97,7 @@ pub enum ProposeError {
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InitializeError {
-    #[error("this node already has a record; a deployment is founded once, by its first node")]
+    #[error("this node already has a record; a deployment is initialized only once, on its first node")]
     AlreadyInitialized,
     #[error("this node takes no part in consensus any more: {why}")]
     Stopped { why: String },
@@ -278,13 +278,13 @@ impl<R: AsyncRuntime> Consensus<R> {
     pub async fn handle(&self, rpc: RaftRpc) -> RaftReply {
         let refused = |why: String| RaftReply::Refused { why };
         if rpc.deployment != self.inner.deployment {
-            return refused(format!("this node is of deployment {}", self.inner.deployment));
+            return refused(format!("this node belongs to deployment {}", self.inner.deployment));
         }
         if rpc.recovery != self.inner.recovery {
             return refused(match self.inner.recovery {
                 Some(own) => format!(
-                    "this node's group was recovered ({own}) and the caller's is another; let it join with \
-                     `pgstead node recover-quorum --join {own}`"
+                    "this node's group was recovered ({own}) and the caller is in a different group; join the \
+                     caller with `pgstead node recover-quorum --join {own}`"
                 ),
                 None => "this node's group was never recovered, and the caller's was; stop this node's daemon".into(),
             });

@@ -18,18 +18,18 @@ use std::sync::Arc;
 pub enum RecoveryError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the store of this node has no members of a group in it, so there is nothing to recover")]
+    #[error("this node's store lists no members of a Raft group, so there is nothing to recover")]
     NeverMember,
-    #[error("this node is no voter of the group (it knows {voters} voters); recover on one that is")]
+    #[error("this node is not a voter of the group (it knows {voters} voters); run the recovery on a voter")]
     NotAVoter { voters: usize },
     #[error(
-        "with {lost} of {voters} voters lost the others are still a majority and can go on by themselves; start their \
+        "with {lost} of {voters} voters lost, the others are still a majority and need no recovery; start their \
          daemons instead"
     )]
     QuorumLeft { lost: usize, voters: usize },
-    #[error("{0} is this node; it cannot be among the lost")]
+    #[error("{0} is this node; it cannot be listed as lost")]
     LostMyself(NodeId),
-    #[error("this node is of recovery {0} already; starting anew again would forget its votes")]
+    #[error("this node has already joined recovery {0}; starting over would discard its votes")]
     JoinedAlready(RecoveryId),
 }
 

@@ -84,8 +84,8 @@ impl Backend for NodeBackend {
         for node in membership::not_voting(&record, &self.consensus.membership().voters) {
             let name = record.nodes.get(&node).map_or("?", |node| node.name.as_str());
             let text = format!(
-                "{name} should have a vote in the Raft group and has none yet: it has just joined, or does not answer; \
-                 until then the record survives the loss of fewer nodes"
+                "{name} should be a voter in the Raft group but is not one yet: it has just joined, or does not \
+                 answer. Until it is a voter, the record tolerates fewer node failures"
             );
             observations.findings.push(Finding::info("not_voting_yet", text).on_node(node));
         }
@@ -376,8 +376,9 @@ impl Backend for NodeBackend {
 fn one_way(node: &NodeRecord, why: &str) -> Finding {
     let NodeRecord { name, host, port, .. } = node;
     let text = format!(
-        "{name} reports, but the controller cannot reach it at {host}:{port}: {why}; until it can, {name} learns of no change and \
-         its vote does not count. Expected the address of that host as `host` in its node.toml, and its daemon's port open"
+        "{name} sends reports, but the controller cannot reach it at {host}:{port}: {why}. Until it can, {name} \
+         receives no changes and its vote does not count. Check that `host` in its node.toml is that host's \
+         address, and that its daemon's port is open"
     );
     Finding::error("node_unreached", text).on_node(node.id)
 }

@@ -31,7 +31,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tracing_subscriber::EnvFilter;
 
-/// Runs Postgres clusters on disks of your own: replicas, failover without losing an acknowledged commit, one
+/// Runs Postgres clusters on your own disks, with standbys, failover that loses no acknowledged commit, and one
 /// connection string.
 #[derive(Parser)]
 #[command(name = "pgstead", version, after_help = pgstead_cli::EXIT_CODES)]
@@ -44,15 +44,15 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Top {
-    /// Make this host the first node of a new deployment: its CA, keys, and the operator's credentials
+    /// Make this host the first node of a new deployment, and create the CA, keys and operator's credentials
     Init(ConfigArgs),
-    /// The daemon of this host, and the deployment's nodes
+    /// Run this host's daemon, and manage the deployment's nodes
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Make pools of this host's disks
+    /// Create and manage storage pools on this host's disks
     #[command(subcommand)]
     Pool(make_pool::PoolCommand),
-    /// Take, list, verify and try backups
+    /// Take, list, verify and test backups
     #[command(subcommand)]
     Backup(BackupCommand),
     /// Parent of one Postgres; started by the daemon
@@ -77,7 +77,7 @@ enum NodeCommand {
         #[arg(long, env = "PGSTEAD_JOIN_TOKEN", hide_env_values = true)]
         token: String,
     },
-    /// After the permanent loss of most voters: make this survivor go on alone, with its daemon stopped
+    /// Recover the quorum from this node alone after most voters are permanently lost. Stop its daemon first
     RecoverQuorum(recover::RecoverArgs),
     #[command(flatten)]
     Operator(pgstead_cli::NodeCommands),
@@ -87,7 +87,7 @@ enum NodeCommand {
 enum BackupCommand {
     #[command(flatten)]
     Operator(pgstead_cli::BackupCommands),
-    /// Write a backup and its WAL into a folder that plain Postgres starts from. It needs no deployment
+    /// Write a backup and its WAL into a directory that plain Postgres can start from. It needs no deployment
     Fetch(backup::fetch::FetchArgs),
     /// Apply retention to an append-only repository, with an access key that can delete. It needs no deployment
     Expire(backup::expire::ExpireArgs),
@@ -118,7 +118,7 @@ struct GatewayArgs {
     hold_ms: u64,
     #[arg(long)]
     connections_max: usize,
-    /// Start again in a session of its own and leave
+    /// Run in the background, in a new session
     #[arg(long)]
     detach: bool,
 }

@@ -64,16 +64,16 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         .with_context(|| format!("cannot read {}", layout.identity().display()))?
         .with_context(|| {
             let data_dir = config.data_dir.display();
-            format!("{data_dir} is not a node's folder yet; run `pgstead init` on the first host, `pgstead node join` on the others")
+            format!("{data_dir} is not a node's directory yet; run `pgstead init` on the first host, `pgstead node join` on the others")
         })?;
-    layout.ensure().context("cannot make the data folder's parts")?;
+    layout.ensure().context("cannot create the data directory's subdirectories")?;
     let _lock = lock(&layout, &config).await?;
     let run_as = run_as(&config)?;
     let postgres = postgres(&config)?;
     // Bound before anything is promised to anyone: a taken port ends the start with one sentence.
     let listener = TcpListener::bind((config.host.as_str(), config.port)).await.with_context(|| {
         format!(
-            "cannot listen on {}:{}; is another program there, or is the address not this host's?",
+            "cannot listen on {}:{}; is another program using the port, or does the address not belong to this host?",
             config.host, config.port
         )
     })?;
@@ -228,7 +228,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let _ = tokio::time::timeout(Duration::from_secs(5), serving).await;
     let _ = tokio::time::timeout(Duration::from_secs(5), members).await;
     consensus.stop().await;
-    tracing::info!("the daemon has stopped; its Postgres, guards and gateway go on");
+    tracing::info!("the daemon has stopped; its Postgres, guards and gateway keep running");
     outcome
 }
 
@@ -236,7 +236,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
 async fn lock(layout: &Layout, config: &NodeConfig) -> anyhow::Result<FolderLock> {
     let begun = Tick::now();
     loop {
-        if let Some(lock) = FolderLock::take(&layout.lock()).context("cannot lock the data folder")? {
+        if let Some(lock) = FolderLock::take(&layout.lock()).context("cannot lock the data directory")? {
             return Ok(lock);
         }
         if Tick::now().since(begun) > LOCK_PATIENCE {
@@ -249,8 +249,9 @@ async fn lock(layout: &Layout, config: &NodeConfig) -> anyhow::Result<FolderLock
 /// The record may say so, or another node: what removes a node may be the first that no longer reaches it.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this node was removed from the deployment, so its daemon and gateway end. To use this host again, let it join as a new node: \
-     `pgstead token create` on another one, then `pgstead node join` here, with an empty data_dir"
+    "this node was removed from the deployment, so its daemon and gateway are stopping. To use this host again, \
+     join it as a new node: run `pgstead token create` on another node, then `pgstead node join` here, with an \
+     empty data_dir"
 )]
 pub struct Removed;
 
@@ -271,7 +272,7 @@ async fn until_told(consensus: &Consensus<TokioRuntime>, mut removed: watch::Rec
 fn run_as(config: &NodeConfig) -> anyhow::Result<Option<RunAs>> {
     let Some(name) = config.run_as.as_deref().filter(|_| rustix::process::geteuid().is_root()) else { return Ok(None) };
     let user = user_named(name)
-        .with_context(|| format!("run_as names the user {name:?}, who is not on this host; create it"))?;
+        .with_context(|| format!("run_as names the user {name:?}, which does not exist on this host; create it"))?;
     Ok(Some(RunAs { uid: user.uid, gid: user.gid }))
 }
 
@@ -280,7 +281,7 @@ fn postgres(config: &NodeConfig) -> anyhow::Result<BTreeMap<u16, PathBuf>> {
     for bin in &config.postgres_bin {
         let major = command::postgres_major(bin)
             .map_err(anyhow::Error::msg)
-            .context("postgres_bin names no usable Postgres")?;
+            .context("postgres_bin does not point to a usable Postgres")?;
         found.insert(major, bin.clone());
     }
     Ok(found)
@@ -316,7 +317,7 @@ async fn open_pools(config: &NodeConfig, layout: &Layout, node: NodeId) -> anyho
                 failed.push(anyhow::Error::msg(why).context(format!("cannot use pool {}", of.name)));
             }
             None => {
-                tracing::warn!(pool = %of.name, "the pool is still being opened; the node begins without it");
+                tracing::warn!(pool = %of.name, "the pool is still being opened; the node starts without it");
                 drivers.push(Arc::new(late));
             }
         }
@@ -336,8 +337,8 @@ async fn open_consensus(
     let file = layout.record().join("record.redb");
     if layout.record_made().exists() && !file.exists() {
         bail!(
-            "{} was there and is gone. A voter that has forgotten its votes could elect two leaders, so this node cannot \
-             come back under its identity: let it join as a new node, with an empty data_dir",
+            "{} has disappeared. A voter that has forgotten its votes could elect two leaders, so this node cannot \
+             come back under its identity: join it as a new node, with an empty data_dir",
             file.display()
         );
     }
@@ -345,7 +346,7 @@ async fn open_consensus(
         match start_anew(StoreAt::File(file.clone()), identity.node, identity.deployment, recovery) {
             // An earlier start was cut short after it.
             Ok(()) | Err(RecoveryError::JoinedAlready(_)) => {}
-            Err(error) => return Err(error).context("cannot make the record's store"),
+            Err(error) => return Err(error).context("cannot create the record's store"),
         }
     }
     let options = OpenOptions {
@@ -362,7 +363,7 @@ async fn open_consensus(
         log: LogPolicy::default(),
     };
     let consensus = Consensus::open(options).await.context("cannot open the record")?;
-    files::write_durably(&layout.record_made(), b"").context("cannot note that the record was made")?;
+    files::write_durably(&layout.record_made(), b"").context("cannot mark the record as created")?;
     Ok(consensus)
 }
 
@@ -373,7 +374,8 @@ async fn found(
     identity: &NodeIdentity,
     consensus: &Consensus<TokioRuntime>,
 ) -> anyhow::Result<()> {
-    let Some(founding): Option<Founding> = files::read_json(&layout.founding()).context("cannot read the founding")?
+    let Some(founding): Option<Founding> =
+        files::read_json(&layout.founding()).context("cannot read the deployment's initial state")?
     else {
         return Ok(());
     };
@@ -396,9 +398,9 @@ async fn found(
         .retry(patience)
         .when(|error| !matches!(error, ProposeError::Stopped { .. }))
         .await
-        .context("cannot found the deployment")?;
+        .context("cannot initialize the deployment")?;
     // The CA's key is in the record from here on.
-    std::fs::remove_file(layout.founding()).context("cannot remove the founding's file")
+    std::fs::remove_file(layout.founding()).context("cannot remove the file with the deployment's initial state")
 }
 
 async fn publish_revision(consensus: Consensus<TokioRuntime>, revision: watch::Sender<u64>) {

@@ -21,9 +21,9 @@ struct Counts {
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Full {
-    #[error("too many connections: this gateway has its {0}, the most that it takes")]
+    #[error("too many connections: this gateway has reached its limit of {0}")]
     Gateway(usize),
-    #[error("too many connections: this cluster has {0} through this gateway, the most that it takes for one cluster")]
+    #[error("too many connections: this cluster has reached this gateway's limit of {0} per cluster")]
     Cluster(usize),
 }
 

@@ -54,7 +54,7 @@ async fn forward(member: &Member, key: &CancelKey, watch: &CommitWatch) -> Deliv
     let mut stream = match member::connect(member).await {
         Ok(stream) => stream,
         Err(why) => {
-            tracing::warn!(member = %name, %why, "a cancel could not be sent on");
+            tracing::warn!(member = %name, %why, "a cancel request could not be forwarded");
             return Delivery::NotSent;
         }
     };
@@ -65,11 +65,11 @@ async fn forward(member: &Member, key: &CancelKey, watch: &CommitWatch) -> Deliv
     match tokio::time::timeout(DELIVERY_DEADLINE, deliver(&mut stream, key)).await {
         Ok(Ok(())) => Delivery::Delivered,
         Ok(Err(why)) => {
-            tracing::warn!(member = %name, %why, "a cancel was sent on, its arrival is not known");
+            tracing::warn!(member = %name, %why, "a cancel request was forwarded, but may not have arrived");
             Delivery::Unknown
         }
         Err(_) => {
-            tracing::warn!(member = %name, "a cancel did not get through in time");
+            tracing::warn!(member = %name, "a cancel request timed out");
             Delivery::Unknown
         }
     }

@@ -190,7 +190,7 @@ pub async fn farewell(stream: &mut (impl AsyncWrite + Unpin), why: &Fatal) {
         stream.shutdown().await
     };
     if let Ok(Err(error)) = tokio::time::timeout(FAREWELL_DEADLINE, say).await {
-        tracing::debug!(%error, "the client was gone before it could be told");
+        tracing::debug!(%error, "the client disconnected before the error could be sent");
     }
 }
 

@@ -15,7 +15,7 @@ const HELD_BYTES_MAX: usize = 8 * 1024;
 /// Why a session cannot go on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Stop {
-    #[error("a success was withheld")]
+    #[error("a success response was withheld")]
     Withheld(Withheld),
     #[error("not a message of the Postgres protocol: type {kind}, length {length}")]
     NotAMessage { kind: u8, length: u32 },

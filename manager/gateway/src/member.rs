@@ -30,7 +30,7 @@ pub struct Member {
 pub enum ConnectError {
     #[error("{host:?} is neither a host name nor an IP address")]
     Name { host: String },
-    #[error("{host}:{port} cannot be connected to: {source}")]
+    #[error("cannot connect to {host}:{port}: {source}")]
     Tcp { host: String, port: u16, source: std::io::Error },
     #[error("{host}:{port} does not take TLS; it must present the cluster's certificate")]
     NoTls { host: String, port: u16 },

@@ -62,7 +62,7 @@ impl RoutesFeed {
     pub async fn resume(&mut self) {
         if let Some(routes) = self.state_dir.load() {
             match self.apply(&routes).await {
-                Ok(()) => tracing::info!(revision = routes.revision, "serves from saved routes"),
+                Ok(()) => tracing::info!(revision = routes.revision, "serving from saved routes"),
                 Err(why) => tracing::warn!(why = %why.why, "the saved routes cannot be used; waiting for the daemon"),
             }
         }
@@ -94,7 +94,7 @@ impl RoutesFeed {
                 }
                 Err(why) if !lost => {
                     lost = true;
-                    tracing::warn!(%why, "the daemon does not listen; will try again");
+                    tracing::warn!(%why, "the daemon is not listening; will try again");
                 }
                 Err(_) => {}
             }
@@ -139,7 +139,7 @@ impl RoutesFeed {
     async fn on_line(&mut self, line: &[u8]) -> Result<(), AddressError> {
         let whole = |why: String| AddressError { address: String::new(), why };
         let routes: Routes = serde_json::from_slice(line).map_err(|why| {
-            tracing::error!(%why, "the daemon sent what is not routes; the last ones stay in force");
+            tracing::error!(%why, "the daemon sent invalid routes; the previous routes stay in force");
             whole(format!("not routes: {why}"))
         })?;
         self.apply(&routes).await.inspect_err(|why| tracing::error!(why = %why.why, "the last routes stay in force"))
@@ -180,7 +180,7 @@ async fn save_each(state_dir: Arc<StateDir>, mut lines: watch::Receiver<Vec<u8>>
         let state_dir = state_dir.clone();
         if let Ok(Err(why)) = tokio::task::spawn_blocking(move || state_dir.save(&line)).await {
             let cause = std::error::Error::source(&why).map(ToString::to_string);
-            tracing::error!(%why, cause, "a restart without the daemon would serve older routes");
+            tracing::error!(%why, cause, "cannot save the routes; a restart without the daemon would serve older routes");
         }
     }
 }

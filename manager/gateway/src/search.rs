@@ -138,7 +138,7 @@ fn closed(cluster: &Cluster) -> Option<Fatal> {
 
 /// Only members' certificates open that way, and members do not come through a gateway: no wait would help.
 pub fn no_streaming(cluster: &str) -> Fatal {
-    let what = "pg_receivewal, pg_basebackup and other servers cannot";
+    let what = "pg_receivewal, pg_basebackup and other servers cannot stream from it";
     Fatal::new("28000", format!("cluster {cluster} streams its WAL to its own members only; {what}"))
         .hint("Copy the data with pg_dump, or follow its changes by logical replication.")
 }

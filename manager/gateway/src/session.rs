@@ -35,7 +35,7 @@ pub async fn serve(
 ) {
     let (address, cluster, access) = to;
     if let Err(why) = sockets::ensure_alive_checked(&stream, &sockets::CLIENT) {
-        tracing::debug!(%from, %why, "the client was gone at once");
+        tracing::debug!(%from, %why, "the client disconnected at once");
         return;
     }
     let tls = shared.cluster(cluster).and_then(|cluster| cluster.tls.as_ref().map(|tls| tls.server.clone()));
@@ -55,7 +55,7 @@ pub async fn serve(
             stream.close().await;
         }
         Err(Refused::Told(why)) => tracing::info!(%from, %why, "refused a connection"),
-        Err(why) => tracing::debug!(%from, %why, "a connection came to nothing"),
+        Err(why) => tracing::debug!(%from, %why, "a connection ended without a session"),
     }
 }
 
@@ -177,14 +177,18 @@ impl Session {
                 Some(match target.leads {
                     Some(_) => Fatal::new("57P01", format!("the leader of cluster {name} changed; reconnect"))
                         .hint("If a commit was under way, its outcome is unknown."),
-                    None => Fatal::new("57P01", format!("this replica of cluster {name} left; reconnect")),
+                    None => Fatal::new("57P01", format!("this standby of cluster {name} left; reconnect")),
                 })
             }
             Ended::Stopped => Some(search::stopped()),
             Ended::Withheld(why) => {
-                tracing::warn!(cluster = %name, ?why, "withheld a success: its acknowledgement was cancelled");
-                let text = "the wait for acknowledgement may have been cancelled; whether the transaction will last is unknown";
-                Some(Fatal::new("08007", text).hint("Reconnect and look whether it is there."))
+                tracing::warn!(cluster = %name, ?why, "withheld a success response: the wait for acknowledgement was cancelled");
+                let text = "the wait for acknowledgement may have been cancelled; whether the transaction is durable is \
+                     unknown";
+                Some(
+                    Fatal::new("08007", text)
+                        .hint("Reconnect and query the transaction's data to check whether it is there."),
+                )
             }
             Ended::Protocol(why) => {
                 tracing::warn!(cluster = %name, %why, "ended a session");

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, thiserror::Error)]
 pub enum StateDirError {
-    #[error("cannot make the gateway's directory {path:?}")]
+    #[error("cannot create the gateway's directory {path:?}")]
     Make { path: PathBuf, source: std::io::Error },
     #[error("cannot open {path:?}")]
     Open { path: PathBuf, source: std::io::Error },
@@ -57,7 +57,7 @@ impl StateDir {
             }
         };
         serde_json::from_slice(&bytes)
-            .inspect_err(|why| tracing::warn!(path = ?self.routes, %why, "the saved routes are not routes; waiting for the daemon"))
+            .inspect_err(|why| tracing::warn!(path = ?self.routes, %why, "the saved routes are not valid; waiting for the daemon"))
             .ok()
     }
 

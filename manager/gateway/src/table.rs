@@ -35,7 +35,10 @@ pub struct Cluster {
 /// Why routes were not taken. The ones before them stay in force.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
-    #[error("routes of version {0} are newer than this gateway, which knows {ROUTES_VERSION_MAX}; upgrade the gateway")]
+    #[error(
+        "routes of version {0} are too new for this gateway, which supports up to {ROUTES_VERSION_MAX}; upgrade the \
+         gateway"
+    )]
     NewerVersion(u32),
     #[error("routes of revision {found} are older than {current}, which is in force")]
     Stale { found: u64, current: u64 },

@@ -29,8 +29,8 @@ pub enum GrowthStep {
 /// Not such a rule. The text is for the person who wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} does not say when a volume grows ({why}); expected 1 to {BELOW_MAX} % and a share or a size, such as \
-     \"below 20% add 25%\" or \"below 10% add 50GB\""
+    "{text:?} is not a volume growth rule ({why}); expected a threshold of 1 to {BELOW_MAX} % and a percentage or \
+     size to add, such as \"below 20% add 25%\" or \"below 10% add 50GB\""
 )]
 pub struct BadGrowth {
     text: String,
@@ -55,18 +55,18 @@ impl VolumeGrowth {
     }
 
     fn parse(text: &str) -> Result<Self, &'static str> {
-        let (below, add) = text.split_once(" add ").ok_or("it does not say how much is added")?;
+        let (below, add) = text.split_once(" add ").ok_or("it does not say how much to add")?;
         let below = below.strip_prefix("below ").and_then(percent).and_then(|below| u8::try_from(below).ok());
-        let below_percent = below.ok_or("it does not begin with how little is free then")?;
+        let below_percent = below.ok_or("it does not begin with the free-space threshold")?;
         let add = percent(add).map(GrowthStep::Percent).or_else(|| size::parse(add).map(GrowthStep::Size));
-        Ok(Self { below_percent, add: add.ok_or("it does not say how much is added")? })
+        Ok(Self { below_percent, add: add.ok_or("it does not say how much to add")? })
     }
 
     fn check(self) -> Result<Self, &'static str> {
         match self {
-            Self { below_percent: 0 | 91.., .. } => Err("that share is never free, or always"),
-            Self { add: GrowthStep::Percent(0 | 1001..), .. } => Err("a step is 1 to 1000 % of the volume"),
-            Self { add: GrowthStep::Size(step), .. } if step < STEP_MIN => Err("a step is 64MB at least"),
+            Self { below_percent: 0 | 91.., .. } => Err("the threshold is out of range"),
+            Self { add: GrowthStep::Percent(0 | 1001..), .. } => Err("a step must be 1 to 1000 % of the volume"),
+            Self { add: GrowthStep::Size(step), .. } if step < STEP_MIN => Err("a step must be at least 64MB"),
             _ => Ok(self),
         }
     }

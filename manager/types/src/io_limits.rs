@@ -38,13 +38,13 @@ pub struct IoRate(pub Bytes);
 /// A limit that cannot be. The text is for the person who wrote it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadIoLimit {
-    #[error("{text:?} is not a number of operations a second; expected {IOPS_MIN} or more, such as 4000")]
+    #[error("{text:?} is not a number of operations per second; expected {IOPS_MIN} or more, such as 4000")]
     IopsForm { text: String },
-    #[error("{asked} operations a second are too few for Postgres; expected {IOPS_MIN} or more")]
+    #[error("{asked} operations per second are too few for Postgres; expected {IOPS_MIN} or more")]
     TooFewOperations { asked: u32 },
-    #[error("{text:?} is not a rate in bytes a second; expected one in MB, GB or TB such as 200MB")]
+    #[error("{text:?} is not a rate in bytes per second; expected one in MB, GB or TB such as 200MB")]
     RateForm { text: String },
-    #[error("a rate of {asked} a second cannot be; expected {RATE_MIN} to {RATE_MAX}")]
+    #[error("a rate of {asked} per second is out of range; expected {RATE_MIN} to {RATE_MAX}")]
     RateBounds { asked: Bytes },
 }
 
@@ -128,7 +128,7 @@ impl Serialize for IoRate {
 }
 impl<'de> Deserialize<'de> for IoRate {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = quoted::read(deserializer, "bytes a second with their unit in quotes, such as \"200MB\"")?;
+        let text = quoted::read(deserializer, "bytes per second with a unit, in quotes, such as \"200MB\"")?;
         Self::parse(&text).map_err(serde::de::Error::custom)
     }
 }

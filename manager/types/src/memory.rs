@@ -20,11 +20,11 @@ pub struct MemorySize(pub Bytes);
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadMemory {
-    #[error("{text:?} is not a size of memory; expected one in MB, GB or TB such as 8GB")]
+    #[error("{text:?} is not a memory size; expected one in MB, GB or TB such as 8GB")]
     Form { text: String },
-    #[error("{text:?} is not a size of memory; expected one in MB, GB or TB such as 8GB, or none")]
+    #[error("{text:?} is not a memory size; expected one in MB, GB or TB such as 8GB, or none")]
     FormOrNone { text: String },
-    #[error("memory = {asked} cannot be; expected {MEMORY_MIN} to {MEMORY_MAX}")]
+    #[error("memory = {asked} is out of range; expected {MEMORY_MIN} to {MEMORY_MAX}")]
     Bounds { asked: Bytes },
 }
 

@@ -40,7 +40,7 @@ impl Kind {
 /// Refuses a name that Postgres would cut, refuse or read as another one, and those of Postgres' and pgstead's own.
 pub fn check_object(kind: Kind, name: &str) -> Result<(), SpecError> {
     let reserved = "that name is Postgres' own";
-    let own = "names that begin so are Postgres' and pgstead's own";
+    let own = "this prefix is reserved for Postgres' and pgstead's own names";
     check_form(kind, name)?;
     let why = match name {
         _ if kind.reserved().contains(&name) => reserved,
@@ -55,7 +55,7 @@ pub fn check_form(kind: Kind, name: &str) -> Result<(), SpecError> {
     let why = if name.is_empty() {
         "it is empty"
     } else if name.len() > NAME_BYTES_MAX {
-        "it is longer than 63 bytes, where Postgres cuts names"
+        "it is longer than 63 bytes, so Postgres would truncate it"
     } else if name.chars().any(char::is_control) {
         "it has a line break or another control character in it"
     } else {

@@ -56,8 +56,8 @@ impl PlacementWeights {
 /// No such weights. The text is for the person who wrote them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} does not say how much each term of a node's score counts; expected some of latency, free, health and idle, once each, with a \
-     whole number from 0 to {WEIGHT_MAX}, not all 0, such as latency=50,idle=20"
+    "{text:?} is not a list of placement weights; expected any of latency, free, health and idle, each at most \
+     once, with whole numbers from 0 to {WEIGHT_MAX}, not all 0, such as latency=50,idle=20"
 )]
 pub struct BadWeights {
     text: String,

@@ -42,7 +42,7 @@ pub struct Lsn(pub u64);
 
 /// Not of the form `X/X` in hexadecimal.
 #[derive(Debug, thiserror::Error)]
-#[error("{0:?} is not a log position; expected the form 16/B374D848")]
+#[error("{0:?} is not a WAL position; expected the form 16/B374D848")]
 pub struct BadLsn(String);
 
 impl Lsn {

@@ -18,7 +18,8 @@ pub struct ReplaceAfter(pub Option<Duration>);
 /// Not such a time. The text is for the person who wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} is not a time after which a lost member is replaced; expected `off`, or 10s and more in s, m, h or d such as 10m"
+    "{text:?} is not a valid delay for replacing a lost member; expected `off`, or at least 10s, in s, m, h or d, \
+     such as 10m"
 )]
 pub struct BadReplaceAfter {
     text: String,

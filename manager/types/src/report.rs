@@ -140,7 +140,7 @@ pub struct RefusalSeen {
     pub remaining_ms: u64,
 }
 
-/// The data folder on the volume.
+/// The data directory on the volume.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataSeen {

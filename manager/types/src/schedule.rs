@@ -27,7 +27,8 @@ pub enum SnapshotSchedule {
 /// Not a schedule. The text is for the person who wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} is not a schedule of snapshots ({why}); expected `off`, or times in m, h or d such as \"every 6h keep 7d\""
+    "{text:?} is not a snapshot schedule ({why}); expected `off`, or durations in m, h or d such as \"every 6h keep \
+     7d\""
 )]
 pub struct BadSchedule {
     text: String,
@@ -45,8 +46,8 @@ impl SnapshotSchedule {
         }
         let mut words = text.split(' ');
         let mut next = |word| words.next().filter(|found| *found == word).and_then(|_| words.next()).and_then(time);
-        let every = next("every").ok_or("it does not begin with how often")?;
-        let keep = next("keep").ok_or("it does not say for how long they are kept")?;
+        let every = next("every").ok_or("it does not begin with the interval")?;
+        let keep = next("keep").ok_or("it does not say how long to keep snapshots")?;
         if words.next().is_some() {
             return Err("something follows");
         }
@@ -55,8 +56,8 @@ impl SnapshotSchedule {
 
     fn check(self) -> Result<Self, &'static str> {
         match self {
-            Self::Every { every, .. } if every < EVERY_MIN => Err("every 5 minutes is as often as they are taken"),
-            Self::Every { every, keep } if keep < every => Err("none would be there when the next is taken"),
+            Self::Every { every, .. } if every < EVERY_MIN => Err("the shortest interval is 5 minutes"),
+            Self::Every { every, keep } if keep < every => Err("each snapshot would expire before the next is taken"),
             Self::Every { every, keep } if keep.as_secs() / every.as_secs() > KEPT_MAX => {
                 Err("more than 90 would be kept")
             }

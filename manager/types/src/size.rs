@@ -23,7 +23,7 @@ pub const VOLUME_SIZE_MAX: Bytes = Bytes(1 << 50);
 pub enum BadSize {
     #[error("{text:?} is not a size; expected one in MB, GB or TB such as 200GB")]
     Form { text: String },
-    #[error("a volume of {asked} cannot be; expected {VOLUME_SIZE_MIN} to {VOLUME_SIZE_MAX}")]
+    #[error("a volume size of {asked} is out of range; expected {VOLUME_SIZE_MIN} to {VOLUME_SIZE_MAX}")]
     Bounds { asked: Bytes },
 }
 

@@ -29,7 +29,7 @@ pub enum WalBudget {
 pub enum BadWalBudget {
     #[error("{text:?} is not a slot_wal_budget; expected `auto`, or a size in MB, GB or TB such as 8GB")]
     Form { text: String },
-    #[error("a slot_wal_budget of {asked} cannot be; expected {WAL_BUDGET_MIN} to {WAL_BUDGET_MAX}, or `auto`")]
+    #[error("a slot_wal_budget of {asked} is out of range; expected {WAL_BUDGET_MIN} to {WAL_BUDGET_MAX}, or `auto`")]
     Size { asked: Bytes },
 }
 

@@ -32,11 +32,11 @@ steps! {
     InitDatabase = "init_database",
     /// Make the data that a fork's first volume was made with the fork's own.
     AdoptData = "adopt_data",
-    /// Remove what an interrupted `initdb` or copy has left, never a complete data folder.
+    /// Remove what an interrupted `initdb` or copy has left, never a complete data directory.
     DiscardPartial = "discard_partial",
-    /// Copy the data folder from the leader.
+    /// Copy the data directory from the leader.
     Clone = "clone",
-    /// Make a diverged data folder a prefix of the leader's history again.
+    /// Make a diverged data directory a prefix of the leader's history again.
     Rewind = "rewind",
     /// Start Postgres as a standby without an upstream. There is no other way to start it.
     StartStandby = "start_standby",

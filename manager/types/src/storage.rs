@@ -127,7 +127,7 @@ impl FromStr for SnapshotWhy {
     fn from_str(text: &str) -> Result<Self, String> {
         let found =
             [Self::Asked, Self::Scheduled, Self::Fork, Self::Rewind].into_iter().find(|why| why.as_str() == text);
-        found.ok_or_else(|| format!("{text:?} is no reason for a snapshot"))
+        found.ok_or_else(|| format!("{text:?} is not a valid snapshot reason"))
     }
 }
 

@@ -66,15 +66,15 @@ impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Trouble::StreamRefused { why } => write!(f, "its upstream refuses to stream to it: {why}"),
-            Trouble::RecoveryStuck { why } => write!(f, "its recovery does not get on: {why}"),
+            Trouble::RecoveryStuck { why } => write!(f, "its recovery is making no progress: {why}"),
             Trouble::CrashLoop { starts } => {
-                write!(f, "its Postgres ended soon after each of its last {starts} starts")
+                write!(f, "its Postgres exited soon after each of its last {starts} starts")
             }
             Trouble::Hung { why } => write!(f, "its Postgres answers nobody: {why}"),
             Trouble::Corrupted { failures } => write!(f, "{failures} reads found a page with a wrong checksum"),
             Trouble::Unwritable { why } => write!(f, "its storage takes no writes: {why}"),
             Trouble::PoolFull { brimming: false } => f.write_str("the pool that it is on has little room left"),
-            Trouble::PoolFull { brimming: true } => f.write_str("the pool that it is on has hardly any room left"),
+            Trouble::PoolFull { brimming: true } => f.write_str("the pool that it is on is almost full"),
         }
     }
 }

@@ -36,9 +36,10 @@ impl FromStr for Window {
     type Err = BadWindow;
     fn from_str(text: &str) -> Result<Self, BadWindow> {
         let bad = |why| BadWindow { text: text.chars().take(80).collect(), why };
-        let (days, times) = text.split_once(' ').ok_or_else(|| bad("days and times have one space between them"))?;
-        let (from, to) = times.split_once('-').ok_or_else(|| bad("the times have a hyphen between them"))?;
-        let time = |text: &str| clock(text).ok_or_else(|| bad("a time is four digits with a colon, 00:00 to 23:59"));
+        let (days, times) = text.split_once(' ').ok_or_else(|| bad("days and times must be separated by one space"))?;
+        let (from, to) = times.split_once('-').ok_or_else(|| bad("the times must be separated by a hyphen"))?;
+        let time =
+            |text: &str| clock(text).ok_or_else(|| bad("a time must be four digits with a colon, 00:00 to 23:59"));
         let (from, to) = (time(from)?, time(to)?);
         if from == to {
             return Err(bad("it ends when it begins"));
@@ -49,7 +50,7 @@ impl FromStr for Window {
         } else {
             for day in days.split(',') {
                 let index = DAYS.iter().position(|known| *known == day);
-                let index = index.ok_or_else(|| bad("a day is one of Mon, Tue, Wed, Thu, Fri, Sat, Sun"))?;
+                let index = index.ok_or_else(|| bad("a day must be one of Mon, Tue, Wed, Thu, Fri, Sat, Sun"))?;
                 if std::mem::replace(&mut named[index], true) {
                     return Err(bad("a day is named twice"));
                 }

@@ -31,7 +31,7 @@ pub enum GuardError {
         #[source]
         error: io::Error,
     },
-    #[error("who answers at {socket} (pid {peer}) is not the guard of {state}; a stranger is not obeyed")]
+    #[error("the process at {socket} (pid {peer}) is not the guard of {state}, so it is not trusted")]
     NotTheGuard { socket: PathBuf, state: PathBuf, peer: i32 },
     #[error("cannot start the guard {program}")]
     Launch {
@@ -39,7 +39,7 @@ pub enum GuardError {
         #[source]
         error: io::Error,
     },
-    #[error("the guard did not come up within {waited:?}; it said: {log}")]
+    #[error("the guard did not start within {waited:?}; its output: {log}")]
     NotUp { waited: Duration, log: String },
     #[error("the guard did not answer {request} within {waited:?}")]
     NoAnswer { request: &'static str, waited: Duration },
@@ -49,7 +49,7 @@ pub enum GuardError {
     Refused { request: &'static str, why: String },
     #[error("the guard speaks version {version} of its protocol, and version {needed} is needed to {request}")]
     TooOld { request: &'static str, version: u32, needed: u32 },
-    #[error("the guard answered {request} with something else: {reply}")]
+    #[error("the guard gave an unexpected reply to {request}: {reply}")]
     Confused { request: &'static str, reply: String },
 }
 
@@ -113,7 +113,7 @@ impl GuardClient {
                             drop(asker.send(reply));
                         }
                     }
-                    Ok(_) | Err(_) => tracing::warn!(%line, "a guard said something that is not known here"),
+                    Ok(_) | Err(_) => tracing::warn!(%line, "a guard sent an unknown message"),
                 }
             }
             // Drops the senders, so that everyone who waits for an answer learns that there will be none.
@@ -151,7 +151,7 @@ impl GuardClient {
             && let Err(error) = cgroup::enter(group, pid.cast_signed())
         {
             // It is brought in later; a member without limits is better than none.
-            tracing::warn!(group = %group.display(), %error, "a guard cannot be put into its control group");
+            tracing::warn!(group = %group.display(), %error, "a guard cannot be moved into its cgroup");
         }
         let begun = Tick::now();
         loop {

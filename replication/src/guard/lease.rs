@@ -76,7 +76,7 @@ impl LeaseTimer {
             return Ok(Some("its lease is over"));
         }
         if Tick::wall_ahead() > counted.wall_ahead + WALL_JUMP_MAX && counted.strict {
-            return Ok(Some("the wall clock was set forward, as after a pause that this host has not seen"));
+            return Ok(Some("the wall clock jumped forward, as if this host had been paused without noticing"));
         }
         let mut set = [0u8; 8];
         if rustix::io::read(&self.wall, &mut set) == Err(Errno::CANCELED) {

@@ -55,7 +55,7 @@ pub fn guard_main(options: GuardOptions) -> ExitCode {
 enum GuardFailure {
     #[error("refusing to run as root; expected the user that Postgres runs as (run_as in the node's configuration)")]
     Root,
-    #[error("another guard holds {lock}; one member has one guard")]
+    #[error("another guard holds {lock}; one member can have only one guard")]
     AlreadyGuarded { lock: PathBuf },
     #[error("cannot {what}: {error}")]
     System { what: &'static str, error: io::Error },
@@ -142,7 +142,7 @@ impl Guard {
 
     fn run(&mut self) -> Result<(), GuardFailure> {
         loop {
-            self.look_after_processes().map_err(cannot("look after the processes"))?;
+            self.look_after_processes().map_err(cannot("supervise the processes"))?;
             self.clients.iter_mut().for_each(Client::send);
             self.clients.retain(|client| !client.gone);
             if self.quit && self.clients.iter().all(|client| client.unsent.is_empty()) {
@@ -254,10 +254,7 @@ impl Guard {
     fn answer(&mut self, client: u64, line: &RequestLine) -> Option<Reply> {
         let refused = |why: String| Some(Reply::Refused { why });
         if line.v > VERSION {
-            return refused(format!(
-                "version {} of the protocol is not known here; expected {VERSION} at most",
-                line.v
-            ));
+            return refused(format!("version {} of the protocol is not supported; expected {VERSION} at most", line.v));
         }
         match &line.request {
             Request::Hello => Some(Reply::Hello { guard: ProcessId::of_self(), version: VERSION }),
@@ -269,8 +266,8 @@ impl Guard {
             })),
             Request::Lease { end_boottime_ns, strict } => match end_boottime_ns.map(Tick::from_nanos) {
                 None if matches!(self.lease.over(Tick::now()), Ok(Some(_))) => refused("its lease is over".to_string()),
-                Some(end) if end <= Tick::now() => refused("that lease is over".to_string()),
-                Some(_) if self.killing => refused("its processes are being ended".to_string()),
+                Some(end) if end <= Tick::now() => refused("that lease has expired".to_string()),
+                Some(_) if self.killing => refused("its processes are being terminated".to_string()),
                 Some(_) if self.tree.postmaster().is_none() => refused("no postmaster runs".to_string()),
                 end => {
                     let done = match end {
@@ -279,7 +276,7 @@ impl Guard {
                     };
                     match done {
                         Ok(true) => Some(Reply::LeaseCounted),
-                        Ok(false) => refused("the lease before it is over".to_string()),
+                        Ok(false) => refused("the previous lease has expired".to_string()),
                         Err(error) => refused(format!("cannot set a timer: {error}")),
                     }
                 }
@@ -375,7 +372,7 @@ impl Client {
                 Err(error) => {
                     let id =
                         serde_json::from_slice::<serde_json::Value>(&line).ok().and_then(|line| line["id"].as_u64());
-                    self.push(id, Reply::Refused { why: format!("not a request that is known here: {error}") });
+                    self.push(id, Reply::Refused { why: format!("unknown request: {error}") });
                 }
             }
         }

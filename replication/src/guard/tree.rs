@@ -21,7 +21,7 @@ pub struct Tree {
     /// The kernel's word that this process has no child. As the guard adopts every orphan below it, no child means no
     /// descendant.
     childless: bool,
-    /// Postgres processes that an earlier guard has left in the data folder. They are not below this guard, so it cannot
+    /// Postgres processes that an earlier guard has left in the data directory. They are not below this guard, so it cannot
     /// reap them and has to look.
     strays: Vec<ProcessId>,
 }
@@ -125,7 +125,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Looks again for processes of an earlier guard. Before each start, as the data folder may have been replaced.
+    /// Looks again for processes of an earlier guard. Before each start, as the data directory may have been replaced.
     ///
     /// One that was seen once is waited for by its id: a process that is ending has left its folder before it is gone.
     pub fn look_for_strays(&mut self) -> io::Result<()> {

@@ -31,7 +31,7 @@ impl Instance {
         };
         self.checkpoint_timeline().await;
         if wait && let Err(error) = self.settle_waiting_consumers().await {
-            tracing::warn!(%error, "consumers of logical slots are kept out for now");
+            tracing::warn!(%error, "consumers of logical slots are blocked for now");
         }
         Ok(())
     }
@@ -176,13 +176,13 @@ impl Instance {
         );
         let begun = Tick::now();
         loop {
-            let unaware = sql.value("ask what the WAL senders know", &text).await?;
+            let unaware = sql.value("query the state of the WAL senders", &text).await?;
             if unaware.as_deref() == Some("0") {
                 return Ok(());
             }
             let waited = Tick::now().since(begun);
             if waited > SENDERS_TIME_MAX {
-                let what = format!("{} WAL senders go by the old sync set", unaware.unwrap_or_default());
+                let what = format!("{} WAL senders still use the old sync set", unaware.unwrap_or_default());
                 return Err(InstanceError::NotInEffect { what, waited });
             }
             tokio::time::sleep(Duration::from_millis(3)).await;

@@ -72,7 +72,7 @@ impl Instance {
             if let Some(link) = config.elsewhere()? {
                 let link = link.display();
                 return Err(io::Error::other(format!(
-                    "a part of it lies outside of its volume, by {link}; expected none"
+                    "part of it is outside of its volume, through {link}; expected no such link"
                 )));
             }
             discard_what_is_the_sources(&config)?;
@@ -116,7 +116,7 @@ impl Instance {
 
     /// Whether what this member has is that of a fork that was cut off from its source.
     pub async fn is_isolated(&self, fork: ClusterId) -> Result<bool, InstanceError> {
-        let answer = self.ask_kept("look whether a fork is isolated", &marked()).await?;
+        let answer = self.ask_kept("check whether a fork is isolated", &marked()).await?;
         Ok(answer.into_iter().next().flatten().as_deref() == Some(&mark_of(fork)))
     }
 

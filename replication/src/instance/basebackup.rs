@@ -1,4 +1,4 @@
-//! Copying the leader's data folder.
+//! Copying the leader's data directory.
 
 use super::{Instance, InstanceError, UpstreamSource};
 use crate::run::Run;

@@ -56,7 +56,7 @@ impl Instance {
         let task = async move {
             let written = first_of_its_timeline(&config).await;
             if let Err(error) = &written {
-                tracing::warn!(%error, "no checkpoint was written after the promotion; Postgres writes one by itself in minutes");
+                tracing::warn!(%error, "no checkpoint was written after the promotion; Postgres writes one automatically within minutes");
             }
             written
         };
@@ -82,7 +82,7 @@ async fn first_of_its_timeline(config: &InstanceConfig) -> Result<(), InstanceEr
     let sql = Sql::connect(config).await?;
     let text = "SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_walfile_name(pg_current_wal_insert_lsn()) END; \
                 SELECT timeline_id FROM pg_control_checkpoint()";
-    let values = sql.values("look at the timeline of the last checkpoint", text).await?;
+    let values = sql.values("read the timeline of the last checkpoint", text).await?;
     let own = values.first().cloned().flatten().as_deref().and_then(timeline_of_file);
     let written = values.get(1).cloned().flatten().and_then(|text| text.parse().ok()).map(Timeline);
     match own.is_some_and(|own| written.is_some_and(|written| written < own)) {

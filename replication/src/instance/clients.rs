@@ -66,7 +66,7 @@ impl Instance {
         let terminate = format!(
             "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE backend_xid IS NOT NULL AND {CLIENTS}"
         );
-        sql.value("end clients that write", &terminate).await.map(drop)
+        sql.value("disconnect writing clients", &terminate).await.map(drop)
     }
 
     fn signal_backends(&self, backends: &[ProcessId]) -> Result<(), InstanceError> {

@@ -1,7 +1,7 @@
 //! `postgresql.conf`, written whole into the run folder, and the way in which a change of it is made and seen.
 //!
 //! The files live outside the volume: a full volume cannot keep a promise from being made, and a copy of another
-//! member's data folder never brings that member's configuration along.
+//! member's data directory never brings that member's configuration along.
 
 use super::applied::{Applied, Follow, Presented, Shape};
 use super::sql::{NoConnection, Sql};
@@ -304,7 +304,7 @@ impl Instance {
                 // Any backend reads the files themselves for this.
                 let mistakes = "SELECT string_agg(error, '; ') FROM (SELECT error FROM pg_hba_file_rules \
                                 UNION ALL SELECT error FROM pg_ident_file_mappings) AS rules WHERE error IS NOT NULL";
-                let found = self.ask_kept("look for mistakes in the access rules", mistakes).await.map_err(gone)?;
+                let found = self.ask_kept("check the access rules for errors", mistakes).await.map_err(gone)?;
                 return match found.into_iter().next().flatten() {
                     None => Ok(sql),
                     Some(what) => Err(failed(what)),
@@ -354,8 +354,9 @@ impl Instance {
     pub async fn waiting_for_restart(&self) -> Result<BTreeSet<String>, InstanceError> {
         // A new one: a backend that is there may not have read the files yet.
         let sql = Sql::connect(&self.config()).await?;
-        let names =
-            sql.values("ask what waits for a restart", "SELECT name FROM pg_settings WHERE pending_restart").await?;
+        let names = sql
+            .values("list the settings pending a restart", "SELECT name FROM pg_settings WHERE pending_restart")
+            .await?;
         Ok(names.into_iter().flatten().collect())
     }
 
@@ -372,7 +373,7 @@ impl Instance {
     }
 }
 
-/// In the data folder, and so in every copy of it.
+/// In the data directory, and so in every copy of it.
 pub const DEFAULTS_FILE: &str = "pgstead.defaults.conf";
 
 #[cfg(test)]

@@ -60,14 +60,14 @@ impl Instance {
              WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = 'pgstead_place_' || number) ORDER BY number \
              LIMIT greatest(0, current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots))) AS lacking"
         );
-        self.ask_soon("hold places for slots", &text).await.map(drop)
+        self.ask_soon("reserve replication slots", &text).await.map(drop)
     }
 
     /// Lets consumers log in, or locks them out. Only on the primary. What a person has taken from the role since is not given back,
     /// until there is another password.
     pub async fn tend_consumers(&self, consumer: Option<&Consumer>) -> Result<(), InstanceError> {
         let role = hba::CONSUMER_ROLE;
-        let doing = "tend the role of consumers";
+        let doing = "maintain the consumers' role";
         let state = format!(
             "SELECT coalesce(shobj_description(oid, 'pg_authid'), '') FROM pg_authid WHERE rolname = '{role}'; \
              SELECT greatest(2, current_setting('max_wal_senders')::int - {SENDERS_LEFT})"

@@ -56,7 +56,7 @@ impl Instance {
         match files::read_json::<Note>(&self.copies_note()) {
             Ok(None) => Ok(None),
             Ok(Some(note)) if note.life == config.incarnation => Ok(Some(note)),
-            _ => found(&config).map(Some).map_err(InstanceError::file("look at the slots in", &config.data_dir)),
+            _ => found(&config).map(Some).map_err(InstanceError::file("inspect the slots in", &config.data_dir)),
         }
     }
 
@@ -65,7 +65,7 @@ impl Instance {
         let config = self.config();
         let known = match self.known_copies()? {
             Some(known) => known,
-            None => found(&config).map_err(InstanceError::file("look at the slots in", &config.data_dir))?,
+            None => found(&config).map_err(InstanceError::file("inspect the slots in", &config.data_dir))?,
         };
         Ok(known.under(of))
     }
@@ -126,13 +126,13 @@ impl Instance {
         if held.is_none_or(|held| held == note) { Ok(()) } else { self.note_copies(note).await }
     }
 
-    /// On a member that leads: copies that are not known to be good are dropped, so that their consumers are told to begin anew. The
+    /// On a member that leads: copies that are not known to be good are dropped, so that their consumers are told to start over. The
     /// others are its own from then on.
     async fn settle_copies(&self) -> Result<(), InstanceError> {
         let _noting = self.copies.lock().await;
         let begun = Tick::now();
         let too_slow = |_| InstanceError::NotInEffect {
-            what: "copies of slots that may lack something are still there".to_string(),
+            what: "possibly incomplete copies of slots still exist".to_string(),
             waited: Tick::now().since(begun),
         };
         if let Some(note) = self.known_copies()? {
@@ -144,7 +144,7 @@ impl Instance {
 
     /// Until none is there.
     async fn drop_doubtful(&self, note: &Note) -> Result<(), InstanceError> {
-        let doing = "drop copies of slots that are not complete";
+        let doing = "drop incomplete copies of slots";
         let listed = logical_slots(self.config().major);
         let mut told = BTreeSet::new();
         loop {
@@ -158,7 +158,8 @@ impl Instance {
                 return Ok(());
             }
             for name in doubtful.iter().filter(|name| told.insert((*name).clone())) {
-                tracing::warn!(slot = %name, "its copy was not complete when this member was promoted, and is dropped: its consumer must begin anew");
+                tracing::warn!(slot = %name, "the slot's copy was incomplete when this member was promoted, and is dropped: its consumer \
+                     must start over");
             }
             let names = doubtful.iter().map(|name| format!("'{name}'")).collect::<Vec<_>>().join(", ");
             // One that moves it along may not have ended yet.

@@ -83,7 +83,7 @@ impl Instance {
         if let Some(sql) = accepting {
             let effective = sql.value("read the effective upstream", "SHOW primary_conninfo").await?;
             if effective.as_deref().is_some_and(|conninfo| !conninfo.is_empty()) {
-                let what = "a backend that was born since still sees an upstream".to_string();
+                let what = "a newly started backend still sees an upstream".to_string();
                 return Err(InstanceError::NotInEffect { what, waited: Duration::ZERO });
             }
             // One that the startup process began on its old configuration was refused; it must be gone all the same.

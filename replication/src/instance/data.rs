@@ -1,4 +1,4 @@
-//! The data folder, its marker and its identity. The folder alone never says that it is complete.
+//! The data directory, its marker and its identity. The folder alone never says that it is complete.
 
 use super::{Instance, InstanceConfig, InstanceError, on_disk};
 use crate::files::{self, Survives};
@@ -61,7 +61,7 @@ impl Instance {
         Ok(version_in(&output.stdout))
     }
 
-    /// What is in the data folder. `expected` is the cluster's system identifier, where the record knows it.
+    /// What is in the data directory. `expected` is the cluster's system identifier, where the record knows it.
     pub async fn data_seen(&self, expected: Option<&str>) -> DataSeen {
         let config = self.config();
         if config.marker().exists() {
@@ -83,12 +83,12 @@ impl Instance {
         };
         let version = fs::read_to_string(config.data_dir.join("PG_VERSION")).unwrap_or_default();
         if version.trim().parse() != Ok(identity.postgres_major) || identity.postgres_major != config.major {
-            return foreign(format!("it is of Postgres {:?}; expected {}", version.trim(), config.major));
+            return foreign(format!("it is from Postgres {:?}; expected {}", version.trim(), config.major));
         }
         match self.control_data().await {
             Ok(data) if data.system_identifier != identity.system_identifier => {
                 return foreign(format!(
-                    "its system identifier is {}; {} was noted",
+                    "its system identifier is {}, but {} was recorded",
                     data.system_identifier, identity.system_identifier
                 ));
             }
@@ -99,7 +99,7 @@ impl Instance {
             return foreign(format!("its system identifier is {}, another cluster's", identity.system_identifier));
         }
         if identity.incarnation.member != config.incarnation.member {
-            return foreign(format!("it is member {}'s", identity.incarnation.member));
+            return foreign(format!("it belongs to member {}", identity.incarnation.member));
         }
         DataSeen::Present(identity)
     }
@@ -235,7 +235,7 @@ impl Instance {
         proc::postgres_in(&config.data_dir).map_err(InstanceError::file("look for processes in", &config.data_dir))
     }
 
-    /// Kills copies, rewinds and the like that a dead daemon has left at work on the data folder.
+    /// Kills copies, rewinds and the like that a dead daemon has left at work on the data directory.
     pub(super) async fn end_strays(&self) -> Result<(), InstanceError> {
         let config = self.config();
         let begun = Tick::now();
@@ -255,7 +255,7 @@ impl Instance {
         }
     }
 
-    /// An empty data folder for a program to fill, belonging to the user that it runs as.
+    /// An empty data directory for a program to fill, belonging to the user that it runs as.
     pub(super) async fn empty_data_folder(&self) -> Result<(), InstanceError> {
         let config = self.config();
         on_disk("make", &config.data_dir.clone(), move || files::ensure_folder(&config.data_dir, config.owner())).await
@@ -263,7 +263,7 @@ impl Instance {
 }
 
 fn looking(data_dir: &Path) -> impl FnOnce(std::io::Error) -> InstanceError + use<> {
-    InstanceError::file("look for programs at work on", data_dir)
+    InstanceError::file("look for programs that are using", data_dir)
 }
 
 /// `postgres (PostgreSQL) 15.20 (Debian ...)`

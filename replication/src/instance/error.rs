@@ -11,7 +11,8 @@ use tokio_postgres::error::SqlState;
 #[derive(Debug, thiserror::Error)]
 pub enum InstanceError {
     #[error(
-        "the run folder {run_dir} has {length} bytes; expected at most {}, for the sockets in it",
+        "the path of the run directory {run_dir} is {length} bytes long; expected at most {}, because it holds \
+         sockets",
         super::RUN_DIR_BYTES_MAX
     )]
     RunDirTooLong { run_dir: PathBuf, length: usize },
@@ -38,47 +39,50 @@ pub enum InstanceError {
     },
     #[error("Postgres did not {doing} within {waited:?}")]
     SqlTooSlow { doing: &'static str, waited: Duration },
-    #[error("cannot {doing}: Postgres answered what was not expected: {answer}")]
+    #[error("cannot {doing}: Postgres gave an unexpected answer: {answer}")]
     SqlAnswer { doing: &'static str, answer: String },
     #[error("Postgres does not run")]
     NotRunning,
-    #[error("Postgres still runs; expected it stopped")]
+    #[error("Postgres is still running; expected it to be stopped")]
     StillRunning,
     #[error("Postgres is not a standby")]
     NotAStandby,
     #[error("Postgres is not a primary")]
     NotAPrimary,
-    #[error("the leader may have copies of logical slots that lack something, and has not dropped them yet")]
+    #[error("the leader may have incomplete copies of logical slots, and has not dropped them yet")]
     SlotsNotSettled,
-    #[error("logical slots can be copied from Postgres {needed} on, on the leader and here")]
+    #[error("copying logical slots needs Postgres {needed} or later, both on the leader and on this member")]
     MinorTooOld { needed: String },
-    #[error("a checkpoint is being written; it goes on")]
+    #[error("a checkpoint is being written; it goes on in the background")]
     Checkpointing,
-    #[error("there is no data folder at {data_dir}")]
+    #[error("there is no data directory at {data_dir}")]
     NoData { data_dir: PathBuf },
-    #[error("the data folder {data_dir} is unfinished: its {what} was cut short; discard it first")]
+    #[error("the data directory {data_dir} is unfinished: its {what} was cut short; discard it first")]
     PartialData { data_dir: PathBuf, what: String },
-    #[error("the data folder is not this member's: {why}; it is left alone")]
+    #[error("the data directory is not this member's: {why}; it is left alone")]
     ForeignData { why: String },
-    #[error("the data of incarnation {incarnation} was complete and is gone; it comes back only under another number")]
-    LostData { incarnation: Incarnation },
-    #[error("a copy of it needs {needed}, and {free} can be used for that; make room there")]
-    NoRoom { needed: Bytes, free: Bytes },
-    #[error("a part of it lies outside of its volume, by {link}; expected a data folder without tablespaces and links")]
-    Elsewhere { link: PathBuf },
     #[error(
-        "log that the copy needs was removed while it was made (segment {segment}); expected all of it to stay, take it again"
+        "the data of incarnation {incarnation} was complete and is now missing; it can only be rebuilt under a new \
+         incarnation number"
     )]
+    LostData { incarnation: Incarnation },
+    #[error("a copy of it needs {needed}, but only {free} can be used for that; free some space there")]
+    NoRoom { needed: Bytes, free: Bytes },
+    #[error(
+        "part of it is outside of its volume, through {link}; expected a data directory without tablespaces or links"
+    )]
+    Elsewhere { link: PathBuf },
+    #[error("the copy needs WAL that was removed while it was made (segment {segment}); take the copy again")]
     LogGone { segment: u64 },
-    #[error("there is a data folder at {data_dir} already; it is left alone")]
+    #[error("there is a data directory at {data_dir} already; it is left alone")]
     DataExists { data_dir: PathBuf },
     #[error("the data is incarnation {found}, expected {expected}")]
     OtherIncarnation { found: Incarnation, expected: Incarnation },
-    #[error("Postgres ended while starting; its log says: {log}")]
+    #[error("Postgres exited during startup; its log says: {log}")]
     EndedAtStart { log: String },
-    #[error("the configuration was not seen in effect within {waited:?}: {what}")]
+    #[error("the configuration was not seen to take effect within {waited:?}: {what}")]
     NotInEffect { what: String, waited: Duration },
-    #[error("a WAL receiver (pid {pid}) did not end within {waited:?}")]
+    #[error("a WAL receiver (pid {pid}) did not exit within {waited:?}")]
     ReceiverStays { pid: i32, waited: Duration },
     #[error("Postgres did not stop within {waited:?}")]
     DidNotStop { waited: Duration },
@@ -94,9 +98,9 @@ pub enum InstanceError {
     },
     #[error("timeline {asked} cannot be reached from timeline {own}; expected a greater one")]
     TimelineTooSmall { asked: Timeline, own: Timeline },
-    #[error("the stream of epoch {epoch} is not cut; a promotion comes after the promise")]
+    #[error("replication of epoch {epoch} has not been stopped; a member must give its promise before it is promoted")]
     NotCut { epoch: Epoch },
-    #[error("this standby does not stream from the leader of epoch {epoch}, so it has nothing to pass on")]
+    #[error("this standby does not stream from the leader of epoch {epoch}, so it cannot replicate to others")]
     NothingToRelay { epoch: Epoch },
     #[error("this Postgres is not prepared for a promotion in epoch {epoch}")]
     NotPrepared { epoch: Epoch },
@@ -104,14 +108,14 @@ pub enum InstanceError {
     StillReplaying,
     #[error("the upstream is on timeline {found} after a checkpoint, expected {expected}")]
     SourceElsewhere { found: Timeline, expected: Timeline },
-    #[error("pg_rewind says that nothing is to be done, but the data lies beyond {fork} where the histories part")]
+    #[error("pg_rewind reports that no rewind is needed, but the data is past {fork}, where the timelines diverged")]
     RewindDisbelieved { fork: Lsn },
     #[error(
-        "the leader no longer has its log from {from}, where the histories were last one ({segment} is gone); a copy is \
-         what remains"
+        "the leader no longer has its WAL from {from}, the last common point of the timelines ({segment} is gone); \
+         the member must be rebuilt from a copy"
     )]
     RewindLacksWal { from: Lsn, segment: String },
-    #[error("segment {segment} of a log is refused: {why}")]
+    #[error("segment {segment} of the WAL is refused: {why}")]
     OtherLog { segment: String, why: String },
     #[error(
         "replay of the backup ended at {found}, expected {expected}; restore to an earlier time, or from another repository"
@@ -129,7 +133,7 @@ impl InstanceError {
     pub(crate) fn without_slots(self) -> Result<(), Self> {
         match &self {
             Self::Sql { error, .. } if error.code() == Some(&SqlState::CONFIGURATION_LIMIT_EXCEEDED) => {
-                tracing::error!(%error, "no place is left for a member's replication slot; drop one that nobody needs");
+                tracing::error!(%error, "no replication slot is free for a member; drop a slot that is not needed");
                 Ok(())
             }
             _ => Err(self),

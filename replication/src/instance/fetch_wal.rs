@@ -1,4 +1,4 @@
-//! The log that a rewound data folder still lacks.
+//! The log that a rewound data directory still lacks.
 //!
 //! `pg_rewind` copies the leader's log first and then demands it up to where the leader was at the end. Under load that is
 //! more than was copied. A Postgres started without an upstream, as every one is, would wait for the rest for ever.
@@ -21,7 +21,7 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// For the leader to flush what it has inserted. Its WAL writer does so every 200 ms.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// What a data folder needs before it is consistent, from its control file.
+/// What a data directory needs before it is consistent, from its control file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Needed {
     upto: Lsn,
@@ -79,7 +79,7 @@ impl Needed {
 impl Instance {
     /// Where the leader's log on disk ends now.
     pub(super) async fn flushed_on(&self, source: &Client) -> Result<Lsn, InstanceError> {
-        let doing = "read where the leader's log ends";
+        let doing = "read where the leader's WAL ends";
         let row = ask(source, doing, "SELECT pg_current_wal_flush_lsn()::text", &[]).await?;
         let answer: String = row.try_get(0).map_err(InstanceError::sql(doing))?;
         answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })
@@ -94,7 +94,7 @@ impl Instance {
         while self.flushed_on(source).await? < needed.upto {
             let waited = Tick::now().since(begun);
             if waited > FLUSH_TIME_MAX {
-                return Err(InstanceError::SqlTooSlow { doing: "flush its log on the leader", waited });
+                return Err(InstanceError::SqlTooSlow { doing: "flush the WAL on the leader", waited });
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -143,7 +143,7 @@ fn first_needed(backup_label: &str) -> Option<Lsn> {
 }
 
 async fn segment(source: &Client, name: &str, segment_bytes: u64) -> Result<Vec<u8>, InstanceError> {
-    let doing = "read a segment of the leader's log";
+    let doing = "read a segment of the leader's WAL";
     let path = format!("pg_wal/{name}");
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < segment_bytes {

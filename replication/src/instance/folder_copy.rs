@@ -105,7 +105,7 @@ fn open_plain(path: &Path) -> io::Result<File> {
     let file = File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path)?;
     match file.metadata()?.is_file() {
         true => Ok(file),
-        false => Err(io::Error::other("it is no plain file")),
+        false => Err(io::Error::other("it is not a regular file")),
     }
 }
 
@@ -205,7 +205,7 @@ impl Copy<'_> {
         if !(self.shares && share(path, target)?) {
             plain_copy(path, target)?;
         }
-        // The many small ones of a data folder go to disk together, at the end.
+        // The many small ones of a data directory go to disk together, at the end.
         let copied = File::open(target)?;
         if copied.metadata()?.len() >= SYNC_BYTES { copied.sync_all() } else { Ok(()) }
     }
@@ -216,9 +216,7 @@ impl Copy<'_> {
         let least = (f_blocks * f_frsize / 100 * FREE_PERCENT).min(FREE_BYTES_MAX) / 2;
         match self.shares || f_bavail * f_frsize >= least {
             true => Ok(()),
-            false => {
-                Err(io::Error::new(io::ErrorKind::StorageFull, "there is less and less room; the copy is given up"))
-            }
+            false => Err(io::Error::new(io::ErrorKind::StorageFull, "free space is running out; the copy is aborted")),
         }
     }
 }

@@ -23,7 +23,7 @@ pub struct Bootstrap {
 }
 
 impl Instance {
-    /// Makes the data folder of a new cluster. Nothing happens when this incarnation's data is there already; an unfinished
+    /// Makes the data directory of a new cluster. Nothing happens when this incarnation's data is there already; an unfinished
     /// folder has to be discarded first.
     pub async fn init_database(&self, bootstrap: &Bootstrap) -> Result<DataIdentity, InstanceError> {
         let config = self.config();

@@ -37,6 +37,6 @@ impl Instance {
             one_of("slot_name", &idle),
         );
         let lacking = self.slots_text(&others.union(relayed).copied().collect());
-        self.ask_soon("keep slots for the other members", &[stale, lacking, moved].join("; ")).await.map(drop)
+        self.ask_soon("maintain slots for the other members", &[stale, lacking, moved].join("; ")).await.map(drop)
     }
 }

@@ -13,7 +13,7 @@ pub struct InstanceConfig {
     pub bin_dir: PathBuf,
     /// The major version that the programs and the data must have.
     pub major: u16,
-    /// The data folder, on the member's volume. Its parent belongs to the user that Postgres runs as, and holds the
+    /// The data directory, on the member's volume. Its parent belongs to the user that Postgres runs as, and holds the
     /// folder's marker and identity beside it.
     pub data_dir: PathBuf,
     /// A folder of the same user on another file system of the volume, where that has one for the log.

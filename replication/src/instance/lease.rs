@@ -27,7 +27,7 @@ impl Instance {
                 Ok(LeaseCount::Counts)
             }
             Err(GuardError::Refused { why, .. }) => none(&why),
-            Err(GuardError::TooOld { .. }) => none("its guard is of an older version; restart the member once"),
+            Err(GuardError::TooOld { .. }) => none("its guard runs an older version; restart the member once"),
             Err(error) => Err(error.into()),
         }
     }

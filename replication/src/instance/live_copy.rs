@@ -67,7 +67,7 @@ pub(super) struct Ended {
 }
 
 impl Instance {
-    /// Copies the data of the running Postgres, and whose it is, into an empty folder, under the names that they have here. Of a
+    /// Copies the data of the running Postgres, and whose it is, into an empty directory, under the names that they have here. Of a
     /// primary it has all that was acknowledged before this was called, of a standby all that it had received.
     pub async fn copy_running(
         &self,
@@ -85,10 +85,11 @@ impl Instance {
         let sql = Sql::connect(&config).await?;
         let slot = format!("pgstead_copy_{}_{}", std::process::id(), COPIES.fetch_add(1, Ordering::Relaxed));
         let reserve = format!("SELECT pg_create_physical_replication_slot('{slot}', true, true)");
-        sql.values("keep log for a copy", &reserve).await?;
+        sql.values("retain WAL for a copy", &reserve).await?;
         // On a standby it may be more than was replayed, and all of it was acknowledged.
         let received = "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text";
-        let received = sql.value("ask what was received", received).await?.and_then(|text| text.parse::<Lsn>().ok());
+        let received =
+            sql.value("query the received WAL position", received).await?.and_then(|text| text.parse::<Lsn>().ok());
         sql.values_within("begin a copy", "SELECT pg_backup_start('pgstead', true)", BEGIN_TIME_MAX).await?;
         let (from, to, owner) = (config.data_dir.clone(), target.clone(), config.owner());
         let failed = InstanceError::file("copy", &from);
@@ -116,9 +117,9 @@ impl Instance {
         self.check_self_contained().await?;
         let (from, segment_bytes) = (config.data_dir.clone(), control.segment_bytes);
         let whose = config.beside_data("identity");
-        on_disk("copy the log of", &config.data_dir, move || {
+        on_disk("copy the WAL of", &config.data_dir, move || {
             let Some(begin) = begin_of(&ended.label) else {
-                return Err(io::Error::other("the label of the copy does not say where its log begins"));
+                return Err(io::Error::other("the label of the copy does not say where its WAL begins"));
             };
             for folder in ["pg_wal", "pg_wal/archive_status"] {
                 match fs::create_dir(target.join(folder)) {
@@ -163,7 +164,7 @@ impl Instance {
             None => Ok(()),
         })?;
         // The slot was there to the end, and so was the data.
-        sql.value("see the copy through", "SELECT 1").await?;
+        sql.value("complete the copy", "SELECT 1").await?;
         let found = self.present_data().await?.incarnation;
         match found == identity.incarnation {
             true => Ok(()),
@@ -192,7 +193,7 @@ fn until_whole(mut read: impl FnMut() -> io::Result<Vec<u8>>) -> io::Result<Vec<
             return Ok(bytes);
         }
         if Tick::now().since(begun) > WRITE_TIME_MAX {
-            return Err(io::Error::other("the checksum of its control file stays wrong"));
+            return Err(io::Error::other("the checksum of its control file is still wrong"));
         }
     }
 }

@@ -28,7 +28,7 @@ impl Instance {
         let names = "'max_connections', 'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions', \
                      'max_locks_per_transaction'";
         let question = format!("SELECT name || ' ' || setting FROM pg_settings WHERE name IN ({names})");
-        let lines = self.ask_kept("look what it runs with", &question).await?;
+        let lines = self.ask_kept("read the settings it runs with", &question).await?;
         let number = |line: String| {
             let (name, value) = line.split_once(' ')?;
             Some((name.to_string(), value.parse().ok()?))

@@ -35,7 +35,7 @@ impl Instance {
         }
         if !has_it {
             let (path, owner) = (config.data_dir.join("global/pg_control"), config.owner());
-            on_disk("give another system identifier to", &path.clone(), move || {
+            on_disk("assign a new system identifier to", &path.clone(), move || {
                 files::replace(&path, &renumbered(std::fs::read(&path)?, own)?, owner, Survives::PowerLoss)
             })
             .await?;
@@ -86,7 +86,7 @@ impl Instance {
 /// A control file with another identifier, which it begins with.
 fn renumbered(mut bytes: Vec<u8>, identifier: u64) -> io::Result<Vec<u8>> {
     let Some(at) = control_file::checksum_at(&bytes) else {
-        return Err(io::Error::other("its checksum is wrong, or not where any known version has it"));
+        return Err(io::Error::other("its checksum is wrong, or is not where any known version stores it"));
     };
     bytes[..8].copy_from_slice(&identifier.to_ne_bytes());
     let sum = crc32c::crc32c(&bytes[..at]).to_ne_bytes();

@@ -8,7 +8,7 @@ use super::{Instance, InstanceError, hba, places};
 impl Instance {
     /// Sees to it on a primary. Clusters of earlier versions lack some of it, and a person may have taken it away.
     pub async fn tend_own_roles(&self) -> Result<(), InstanceError> {
-        let doing = "tend the roles of members";
+        let doing = "maintain the members' roles";
         let major = self.config().major;
         let lacking = [lacking(major), places::lacking(major)].join("; ");
         for statement in self.ask_soon(doing, &lacking).await?.into_iter().flatten() {

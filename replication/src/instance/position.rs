@@ -46,7 +46,7 @@ pub fn position_of(seen: &LogSeen, pg_wal: &Path) -> io::Result<Option<Position>
     Ok(Some(Position { timeline, lsn }))
 }
 
-const OBSERVING: &str = "ask for the position of the log";
+const OBSERVING: &str = "query the WAL position";
 
 pub async fn observe_log(sql: &Sql) -> Result<LogSeen, InstanceError> {
     log_seen(sql.values(OBSERVING, STATEMENTS).await?)

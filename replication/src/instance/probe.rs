@@ -87,7 +87,7 @@ impl Instance {
             return if status.tree_empty {
                 PostgresSeen::Down { clean: self.clean_stop().await }
             } else {
-                unresponsive("the postmaster has ended and some of its processes are left".to_string())
+                unresponsive("the postmaster has exited and some of its processes are left".to_string())
             };
         };
         match tokio::time::timeout(PROBE_TIME_MAX, self.look(postmaster)).await {
@@ -131,7 +131,7 @@ impl Instance {
         let config = self.config();
         let applied = self.applied();
         if sql.is_in_recovery().await? {
-            let doing = "ask a standby how it is";
+            let doing = "query the status of a standby";
             let mut values = sql.values(doing, &format!("{STANDBY}; {}", position::STATEMENTS)).await?;
             let positions: Option<LogSeen> = values.pop().flatten().and_then(|text| serde_json::from_str(&text).ok());
             let wait = values.pop().flatten();
@@ -142,7 +142,7 @@ impl Instance {
             };
             standby_seen(&config, &applied, LogSeen { startup_wait: wait, ..log }, receiver)
         } else {
-            let doing = "ask a primary how it is";
+            let doing = "query the status of a primary";
             let text = sql.value(doing, PRIMARY).await?.unwrap_or_default();
             let row: PrimaryRow = serde_json::from_str(&text)
                 .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{text}: {error}") })?;
@@ -173,7 +173,7 @@ impl Instance {
             tracing::error!(
                 name,
                 pid = sender.pid,
-                "a WAL sender has a member's name and no certificate for it, and is ended"
+                "a WAL sender has a member's name without that member's certificate, and is being terminated"
             );
             *self.false_sender.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(name.clone());
             let end = format!("SELECT pg_terminate_backend({})", sender.pid);
@@ -202,7 +202,7 @@ impl Instance {
         }
         tracing::warn!(
             count = surplus.len(),
-            "consumers have taken WAL senders that are kept for members, and some are ended"
+            "consumers are using WAL senders that are reserved for members; terminating some of them"
         );
         let pids: Vec<String> = surplus.iter().map(i32::to_string).collect();
         let end = format!("SELECT pg_terminate_backend(pid) FROM unnest(ARRAY[{}]) AS pid", pids.join(", "));

@@ -35,17 +35,19 @@ impl Offer {
         let next = lsn.0 / segment_bytes;
         let is_next = |name: &String| timelines::number_of_segment(name, segment_bytes) == Some(next);
         if lsn < self.ends && !self.files.iter().any(is_next) {
-            return Some(format!("its log ends at {position}, and what comes next has been removed there"));
+            return Some(format!(
+                "its WAL ends at {position}, and the WAL that follows has been removed from the upstream"
+            ));
         }
         let own = self.file.as_deref().and_then(super::timelines::timeline_of_file);
         if own.is_none_or(|own| own == timeline) {
             let beyond = lsn > self.ends;
             return beyond
-                .then(|| format!("its log ends at {position}, beyond the end of the upstream's at {}", self.ends));
+                .then(|| format!("its WAL ends at {position}, beyond the end of the upstream's WAL at {}", self.ends));
         }
         let left = self.left_at(timeline)?;
         (lsn > left)
-            .then(|| format!("its log ends at {position}, and the upstream's history left that timeline at {left}"))
+            .then(|| format!("its WAL ends at {position}, but the upstream's history left that timeline at {left}"))
     }
 
     /// Where its history left an earlier timeline.
@@ -65,7 +67,7 @@ impl Instance {
         source: &UpstreamSource,
         position: Position,
     ) -> Result<Option<String>, InstanceError> {
-        let doing = "ask the upstream for its log";
+        let doing = "ask the upstream about its WAL";
         let segment_bytes = self.control_data().await?.segment_bytes;
         let asking = async {
             let upstream = self.try_connect_to_source(source).await?;

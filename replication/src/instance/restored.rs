@@ -24,7 +24,7 @@ pub enum Replayed {
 }
 
 impl Instance {
-    /// Makes an empty data folder that is marked as unfinished, for the caller to fill.
+    /// Makes an empty data directory that is marked as unfinished, for the caller to fill.
     pub async fn begin_restore(&self) -> Result<(), InstanceError> {
         if self.data_seen(None).await != DataSeen::Absent {
             return Err(InstanceError::DataExists { data_dir: self.config().data_dir.clone() });

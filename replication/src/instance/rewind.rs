@@ -1,4 +1,4 @@
-//! Making a diverged data folder a prefix of the leader's history again.
+//! Making a diverged data directory a prefix of the leader's history again.
 
 use super::basebackup::{CloneProgress, percent_in};
 use super::{Instance, InstanceError, StartAs, UpstreamSource};

@@ -1,4 +1,4 @@
-//! A copy of a data folder beside it, made before something rewrites the folder in place.
+//! A copy of a data directory beside it, made before something rewrites the folder in place.
 
 use super::basebackup::CloneProgress;
 use super::folder_copy::{Copy, Left, NoRoom, shares_blocks, with_progress};
@@ -21,7 +21,7 @@ pub enum SafetyCopy {
 }
 
 impl Instance {
-    /// Where data is kept that something else takes the place of: beside the data folder, on its volume.
+    /// Where data is kept that something else takes the place of: beside the data directory, on its volume.
     pub fn kept_data(&self) -> PathBuf {
         self.config().beside_data("previous")
     }

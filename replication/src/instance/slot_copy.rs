@@ -49,11 +49,11 @@ fn choose(offered: Vec<Offered>, here: &Here) -> (Vec<Offered>, BTreeMap<String,
         let name = &offer.slot.name;
         let new = !here.replaceable.contains(name);
         let why = if here.others.contains(name) {
-            "there is a slot of this name already"
+            "a slot with this name already exists"
         } else if here.oldest_log.is_none_or(|oldest| offer.slot.restart < oldest) {
-            "it needs log that is not here any more"
+            "it needs WAL that this member does not have any more"
         } else if new && places == 0 {
-            "there is no place for another slot"
+            "there is no free replication slot"
         } else {
             places -= usize::from(new);
             chosen.push(offer);
@@ -143,7 +143,7 @@ impl Instance {
         let offered = tokio::time::timeout(COPY_TIME_MAX, self.offered(source)).await.map_err(too_slow)??;
         let note = self.copies_from_now_on(source.of)?;
         let looked = config.clone();
-        let here = on_disk("look at the slots in", &config.data_dir, move || {
+        let here = on_disk("inspect the slots in", &config.data_dir, move || {
             Here::look(&looked, control.segment_bytes, &note)
         });
         let (chosen, left) = choose(offered, &here.await?);

@@ -61,7 +61,7 @@ impl Instance {
 
     /// The slots of a Postgres that runs. It takes a millisecond, and is given up soon: others wait for this member.
     pub async fn slots(&self) -> Result<SlotsSeen, InstanceError> {
-        let doing = "look at the replication slots";
+        let doing = "inspect the replication slots";
         let statement = statement(self.config().major);
         let answer = self.ask_soon(doing, &statement).await?;
         let answer = answer.into_iter().next().flatten().unwrap_or_default();

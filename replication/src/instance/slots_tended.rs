@@ -86,7 +86,7 @@ impl Instance {
             let judged = leader.slot_of(slot).map_or(unknown, |theirs| judge(before, slot, theirs, &leader));
             if judged.ready != before.ready {
                 tracing::info!(slot = %slot.name, ready = judged.ready, confirmed = %slot.confirmed,
-                    "what is known of a copied slot has changed");
+                    "the known state of a copied slot has changed");
             }
             (slot.name.clone(), judged)
         };
@@ -159,7 +159,7 @@ impl Instance {
         let failures = match &moved {
             Ok(()) => 0,
             Err(error) => {
-                tracing::debug!(%error, slot = %slot.name, "a copied slot cannot be moved along now");
+                tracing::debug!(%error, slot = %slot.name, "a copied slot cannot be advanced now");
                 pace.map_or(0, |pace| pace.failures).saturating_add(1)
             }
         };
@@ -178,7 +178,7 @@ impl Instance {
     ) -> Result<(), InstanceError> {
         // Before 17 only from its own database.
         let sql = Sql::try_connect_to(&self.config(), slot.what.0.as_deref().unwrap_or("postgres")).await?;
-        let doing = "move a copied slot along";
+        let doing = "advance a copied slot";
         while reached.is_none_or(|reached| reached < upto) && Tick::now().since(begun) < STEPS_TIME {
             let text = step(&slot.name, upto, reached.is_some());
             let answer = sql.values_within(doing, &text, ADVANCE_TIME_MAX + LOOK_TIME_MAX).await?;
@@ -208,13 +208,13 @@ fn step(name: &str, upto: Lsn, was_read: bool) -> String {
 }
 
 async fn noted_slots(sql: &Sql, major: u16, note: &Note) -> Result<Vec<Slot>, InstanceError> {
-    let mut slots = slots_in(sql.values("look at the copied slots", &logical_slots(major)).await?)?;
+    let mut slots = slots_in(sql.values("inspect the copied slots", &logical_slots(major)).await?)?;
     slots.retain(|slot| note.copies.contains_key(&slot.name));
     Ok(slots)
 }
 
 pub(super) fn slots_in(rows: Vec<Option<String>>) -> Result<Vec<Slot>, InstanceError> {
-    let doing = "look at the logical slots";
+    let doing = "inspect the logical slots";
     let slot = |text: String| {
         serde_json::from_str(&text)
             .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{text}: {error}") })

@@ -72,7 +72,7 @@ impl Sql {
                 None => before = Some(logins::under_way(config).map_err(failed)?),
                 Some(logins) if now.since(since) > LOGIN_TIME => {
                     let ended = logins::end_stalled(config, logins).map_err(failed)?;
-                    tracing::warn!(member = %config.incarnation, ended, "no connection was left, not even for pgstead: ended logins that did not get on");
+                    tracing::warn!(member = %config.incarnation, ended, "no connection was free, not even for pgstead: terminated stalled logins");
                     (since, before) = (now, None);
                 }
                 Some(_) => {}

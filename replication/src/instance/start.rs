@@ -82,7 +82,7 @@ impl Instance {
         })
         .await?;
         if !burned.is_empty() {
-            tracing::info!(?burned, "removed the burned timelines of a promotion that did not happen");
+            tracing::info!(?burned, "removed the placeholder timelines of a promotion that did not happen");
         }
         let mut shape = Shape::at_start(start.access);
         if start.alone {
@@ -168,7 +168,7 @@ impl Instance {
         let removed =
             on_disk("remove histories in", &pg_wal.clone(), move || timelines::remove_after(&pg_wal, own)).await?;
         if !removed.is_empty() {
-            tracing::info!(?removed, "removed the histories of timelines of which there is no log");
+            tracing::info!(?removed, "removed the history files of timelines for which there is no WAL");
         }
         Ok(())
     }

@@ -54,7 +54,7 @@ impl Instance {
     /// A segment as it is on this disk, for another member.
     pub async fn read_segment(&self, name: &str) -> Result<Vec<u8>, InstanceError> {
         if !timelines::is_segment_name(name) {
-            let why = "that is no name of a segment; expected 24 hexadecimal digits".to_string();
+            let why = "that is not a WAL segment name; expected 24 hexadecimal digits".to_string();
             return Err(InstanceError::OtherLog { segment: format!("{name:?}"), why });
         }
         let path = self.config().pg_wal().join(name);
@@ -71,9 +71,9 @@ impl Instance {
     pub async fn has_room_for(&self, segments: &[Segment]) -> Result<(), InstanceError> {
         let pg_wal = self.config().pg_wal();
         let needed = segments.iter().map(|segment| segment.bytes).sum::<u64>().saturating_add(ROOM_LEFT);
-        on_disk("keep the fetched log in", &pg_wal.clone(), move || {
+        on_disk("store the fetched WAL in", &pg_wal.clone(), move || {
             let free = files::free_for_postgres(&pg_wal)?;
-            let why = || format!("{free} are free and {} are needed; make room on this disk", Bytes(needed));
+            let why = || format!("{free} are free and {} are needed; free some space on this disk", Bytes(needed));
             if free.0 < needed { Err(io::Error::other(why())) } else { Ok(()) }
         })
         .await
@@ -110,7 +110,7 @@ impl Instance {
         if same {
             return Ok(());
         }
-        let why = format!("up to {own} it is not what is here");
+        let why = format!("it does not match the local WAL up to {own}");
         Err(InstanceError::OtherLog { segment: segment.name.clone(), why })
     }
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! <volume>/data/pgdata/pg_wal -> ../../wal/log/<incarnation>
 //! ```
-//! The link is relative: a fork's volume is mounted elsewhere, and has both. No other link out of a data folder is ours.
+//! The link is relative: a fork's volume is mounted elsewhere, and has both. No other link out of a data directory is ours.
 
 use super::control::ControlData;
 use super::folder_copy::{Copy, Left};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 const PG_WAL: &str = "pg_wal";
 
 impl InstanceConfig {
-    /// The folder behind the link of a data folder of this volume; `None` where its log is within it, or elsewhere.
+    /// The folder behind the link of a data directory of this volume; `None` where its log is within it, or elsewhere.
     pub(super) fn log_behind(&self, data_dir: &Path) -> io::Result<Option<PathBuf>> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(None) };
         let target = match fs::read_link(data_dir.join(PG_WAL)) {
@@ -35,7 +35,7 @@ impl InstanceConfig {
         Ok(is_ours.then(|| wal_dir.join(name)))
     }
 
-    /// A link of the data folder that leads out of the volume: a tablespace, or log on another disk.
+    /// A link of the data directory that leads out of the volume: a tablespace, or log on another disk.
     pub(super) fn elsewhere(&self) -> io::Result<Option<PathBuf>> {
         let own = self.log_behind(&self.data_dir)?.map(|_| self.pg_wal());
         for folder in [self.data_dir.clone(), self.data_dir.join("pg_tblspc")] {
@@ -49,7 +49,7 @@ impl InstanceConfig {
         Ok(None)
     }
 
-    /// This data folder and what is kept beside it, each with its log.
+    /// This data directory and what is kept beside it, each with its log.
     fn logs_in_use(&self) -> io::Result<Vec<(PathBuf, PathBuf)>> {
         let beside = self.data_dir.parent().unwrap_or(&self.data_dir);
         let mut used = Vec::new();
@@ -93,8 +93,8 @@ impl InstanceConfig {
         let link = self.data_dir.join(PG_WAL);
         let made = fs::read_link(&link)?;
         let log = wal_dir.join(made.file_name().unwrap_or_default());
-        let target =
-            relative(&self.data_dir, &log).ok_or_else(|| io::Error::other("its volume has no common folder"))?;
+        let target = relative(&self.data_dir, &log)
+            .ok_or_else(|| io::Error::other("its data and WAL have no common parent directory"))?;
         let new = self.data_dir.join("pg_wal.new");
         files::remove(&new)?;
         symlink(target, &new)?;
@@ -106,7 +106,7 @@ impl InstanceConfig {
     }
 }
 
-/// Makes the link of the data folder the folder itself. `false`: there is no room for that.
+/// Makes the link of the data directory the folder itself. `false`: there is no room for that.
 fn bring_home(data_dir: &Path, log: &Path) -> io::Result<bool> {
     let (link, new) = (data_dir.join(PG_WAL), data_dir.join("pg_wal.new"));
     // Left of an attempt that was cut short: a folder before the exchange, the link after it.
@@ -158,7 +158,7 @@ impl Instance {
         self.bring_kept_logs_home().await?;
         let config = self.config();
         let path = config.wal_dir.clone().unwrap_or_default();
-        let log = on_disk("make room for the log in", &path, move || config.new_log()).await?;
+        let log = on_disk("make room for the WAL in", &path, move || config.new_log()).await?;
         Ok(log.map(|log| format!("--waldir={}", log.to_string_lossy())).into_iter().collect())
     }
 
@@ -178,7 +178,7 @@ impl Instance {
             let Ok(control) = ControlData::read(&of_it).await else { continue };
             let first = control.redo.0 / control.segment_bytes;
             let path = data_dir.clone();
-            let moved = on_disk("bring its log to", &path, move || {
+            let moved = on_disk("move its WAL to", &path, move || {
                 for entry in fs::read_dir(&log)? {
                     let entry = entry?;
                     let name = entry.file_name();
@@ -190,16 +190,16 @@ impl Instance {
                 bring_home(&data_dir, &log)
             });
             if !moved.await? {
-                tracing::warn!(data = %path.display(), "the log of data that is kept stays where it is: there is no room beside the data");
+                tracing::warn!(data = %path.display(), "the WAL of the retained data was not moved: there is no room next to the data");
             }
         }
         Ok(())
     }
 
-    /// Gives an empty data folder its link, where the log has a file system of its own.
+    /// Gives an empty data directory its link, where the log has a file system of its own.
     pub(super) async fn link_new_log(&self) -> Result<(), InstanceError> {
         let config = self.config();
-        on_disk("link the log of", &config.data_dir.clone(), move || {
+        on_disk("link the WAL of", &config.data_dir.clone(), move || {
             let Some(log) = config.new_log()? else { return Ok(()) };
             files::ensure_folder(&log, config.owner())?;
             symlink(log, config.pg_wal())?;
@@ -211,7 +211,7 @@ impl Instance {
     /// After such a program, before the data is complete.
     pub(super) async fn settle_log(&self) -> Result<(), InstanceError> {
         let config = self.config();
-        on_disk("link the log of", &config.data_dir.clone(), move || config.make_link_relative()).await
+        on_disk("link the WAL of", &config.data_dir.clone(), move || config.make_link_relative()).await
     }
 }
 

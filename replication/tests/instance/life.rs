@@ -148,7 +148,7 @@ async fn a_setting_that_postgres_refuses_is_told_with_its_words() {
     assert_eq!(value(&member.admin().await, "SHOW work_mem").await, "6MB");
 }
 
-/// `initdb` writes them into a file of the data folder, which the server does not read here.
+/// `initdb` writes them into a file of the data directory, which the server does not read here.
 #[tokio::test]
 async fn what_initdb_would_have_written_is_in_effect() {
     let cluster = Cluster::new();

@@ -67,6 +67,8 @@ fn parse(text: &str) -> (Module, Vec<String>) {
         let is_for_tests = |tree| matches!(tree, TokenTree::Group(group) if group.stream().to_string().replace(' ', "") == "cfg(test)");
         match item {
             _ if tokens.clone().into_iter().any(is_for_tests) => {}
+            // Its file belongs to the tests of another crate.
+            Item::Mod(child) if child.attrs.iter().any(|attribute| attribute.path().is_ident("path")) => {}
             Item::Mod(child) if child.content.is_none() => children.push(child.ident.to_string()),
             Item::Use(import) => {
                 let leaves = leaves(&import.tree, &[]);

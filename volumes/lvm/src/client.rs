@@ -25,9 +25,9 @@ const VERSION_MIN: Version = Version { major: 2, minor: 3, patch: 11 };
 pub enum LvmError {
     #[error("there is no program `lvm` on this host; install LVM2 (Debian: lvm2 and thin-provisioning-tools)")]
     NoProgram,
-    #[error("LVM here is {found}, expected {VERSION_MIN} or newer")]
+    #[error("LVM on this host is {found}, expected {VERSION_MIN} or newer")]
     TooOld { found: Version },
-    #[error("`lvm version` said {said:?}, expected a line with its version")]
+    #[error("`lvm version` printed {said:?}, expected a line with its version")]
     NoVersion { said: String },
     #[error(transparent)]
     Program(#[from] ProgramError),
@@ -35,23 +35,26 @@ pub enum LvmError {
     Report(#[from] BadReport),
     #[error("there are {} volume groups named {group} ({}); rename all but one by its UUID with vgrename", uuids.len(), uuids.join(", "))]
     Ambiguous { group: GroupName, uuids: Vec<String> },
-    #[error("{} is not a path that LVM takes; expected an absolute one of ASCII characters, without blanks or %", path.display())]
+    #[error("{} is not a path that LVM accepts; expected an absolute path of ASCII characters, without spaces or %", path.display())]
     BadPath { path: PathBuf },
     #[error("there is no program `{name}` on this host; install it (Debian: {package})")]
     NoTool { name: &'static str, package: &'static str },
-    #[error("the thin pool {pool} is not active, so nobody can read its metadata; `lvchange -ay {pool}` activates it")]
+    #[error(
+        "the thin pool {pool} is not active, so its metadata cannot be read; activate it with `lvchange -ay {pool}`"
+    )]
     NotActive { pool: LvPath },
-    #[error("the kernel said {said:?} of the thin pool {pool}, expected what it holds; it may have failed")]
+    #[error("the kernel reported {said:?} for the thin pool {pool}, expected its usage; the pool may have failed")]
     NoPoolStatus { pool: LvPath, said: String },
     #[error(
-        "a state of the metadata of the thin pool {pool} is held already, by a backup of it for instance; try again when that has ended"
+        "a metadata snapshot of the thin pool {pool} is already held, for example by a metadata backup; try again \
+         when that has finished"
     )]
     AlreadyHeld { pool: LvPath },
-    #[error("{earlier} and {later} are not thin volumes of one pool; expected two that are")]
+    #[error("{earlier} and {later} are not thin volumes of one pool; expected two thin volumes in the same pool")]
     NotComparable { earlier: LvPath, later: LvPath },
-    #[error("`thin_delta` said what it cannot mean: {why}; expected its ranges, one after the other, to their end")]
+    #[error("`thin_delta` printed invalid output: {why}; expected a complete list of ranges, in order")]
     BadDelta { why: String },
-    #[error("the task that compared two volumes was stopped before it ended")]
+    #[error("the task that compared two volumes was stopped before it finished")]
     Stopped(#[source] tokio::task::JoinError),
 }
 

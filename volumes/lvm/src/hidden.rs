@@ -13,20 +13,22 @@ const ALL_DISKS: &str = r#"devices { use_devicesfile=0 filter=["a|.*|"] global_f
 pub enum HiddenGroup {
     /// lvmsystemid(7).
     #[error(
-        "the volume group {group} belongs to another host: its system id is {system_id:?}, and this host's is {own:?}. LVM leaves it alone \
-         here. If that host is gone for good, or was this one under another name, `vgchange -y --config 'global {{ system_id_source=\"lvmlocal\" }} \
-         local {{ system_id=\"{system_id}\" }}' --systemid \"{own}\" {group}` gives it to this one"
+        "the volume group {group} belongs to another host: its system id is {system_id:?}, and this host's is \
+         {own:?}. LVM does not use it here. If that host is permanently gone, or was this host under another name, \
+         `vgchange -y --config 'global {{ system_id_source=\"lvmlocal\" }} local {{ system_id=\"{system_id}\" }}' \
+         --systemid \"{own}\" {group}` assigns the group to this host"
     )]
     OfAnotherHost { group: GroupName, system_id: String, own: String },
     /// lvmlockd(8).
     #[error(
-        "the volume group {group} is shared between hosts under the locks of lvmlockd, expected one that is this host's alone; \
-         `vgchange --lock-type none {group}` makes it that, on the last host that uses it"
+        "the volume group {group} is shared between hosts through lvmlockd, expected a group that only this host \
+         uses; to stop sharing it, run `vgchange --lock-type none {group}` on the last host that uses it"
     )]
     Shared { group: GroupName },
     /// vgexport(8).
     #[error(
-        "the volume group {group} was taken out for another host by vgexport; if it is to be used here, `vgimport {group}`"
+        "the volume group {group} was exported for another host with vgexport; to use it here, run `vgimport \
+         {group}`"
     )]
     Exported { group: GroupName },
     /// lvmdevices(8), and filters in lvm.conf(5).

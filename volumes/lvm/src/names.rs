@@ -95,10 +95,10 @@ fn check_volume(text: &str) -> Result<(), BadName> {
     let bad = |why| BadName { what: "a logical volume's name", name: text.to_string(), why };
     check_name("a logical volume's name", text)?;
     if text.starts_with("snapshot") || text.starts_with("pvmove") {
-        return Err(bad("LVM keeps names that begin so for itself"));
+        return Err(bad("LVM reserves names with this prefix"));
     }
     if RESERVED_PARTS.iter().any(|part| text.contains(part)) {
-        return Err(bad("LVM keeps names with that part for itself"));
+        return Err(bad("LVM reserves names that contain this string"));
     }
     Ok(())
 }

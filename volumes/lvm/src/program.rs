@@ -26,7 +26,7 @@ pub enum ProgramError {
     },
     #[error("`{command}` ended with {status} after {elapsed:.1?}: {stderr}")]
     Failed { command: String, status: ExitStatus, stderr: String, elapsed: Duration },
-    #[error("`{command}` was not done after {elapsed:.1?}, its deadline{}", if *lasting { "; it goes on" } else { ", and was ended" })]
+    #[error("`{command}` did not finish by its deadline, after {elapsed:.1?}{}", if *lasting { "; it goes on" } else { ", and was ended" })]
     TooSlow { command: String, lasting: bool, elapsed: Duration },
     #[error("`{command}` printed more than {STDOUT_BYTES_MAX} bytes")]
     TooMuch { command: String },

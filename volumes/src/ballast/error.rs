@@ -19,12 +19,10 @@ pub enum BallastError {
         #[source]
         source: io::Error,
     },
-    #[error(
-        "{place} has {free} free, and {asked} of ballast cannot be taken of that; ask for less, or give it more disks"
-    )]
+    #[error("{place} has {free} free, which is not enough for {asked} of ballast; ask for less, or add disks")]
     NoRoom { place: String, free: Bytes, asked: Bytes },
-    #[error("there are {has} of ballast already, and {asked} were asked for; release that first")]
+    #[error("there are {has} of ballast already, and {asked} were requested; release the existing ballast first")]
     Smaller { has: Bytes, asked: Bytes },
-    #[error("{place} has the name of the ballast and is not ours; it is left alone")]
+    #[error("{place} has the name of the ballast but does not belong to pgstead; it is left alone")]
     NotOurs { place: String },
 }

@@ -86,7 +86,7 @@ pub fn read_tags(folder: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
         return Err(Unreadable(format!("{TAGS} has version {}, expected {VERSION}", file.version)));
     }
     if file.volume != id {
-        return Err(Unreadable(format!("{TAGS} is that of volume {}", file.volume)));
+        return Err(Unreadable(format!("{TAGS} holds the tags of volume {}", file.volume)));
     }
     Ok(Volume {
         id,

@@ -88,7 +88,9 @@ impl VolumeDriver for DirDriver {
                 Capability::Snapshot => "a snapshot of a directory is a copy of it",
                 Capability::CopyAtOnce => "its file system does not share blocks between files",
                 Capability::SizeLimit => "a directory can fill the whole file system that it is on",
-                Capability::WalPart => "a directory has no file system of its own that its log could be kept out of",
+                Capability::WalPart => {
+                    "a directory has no file system of its own, so its WAL cannot be kept on a separate one"
+                }
             },
         }
     }

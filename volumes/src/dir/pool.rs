@@ -24,13 +24,13 @@ pub enum PoolError {
     NotAbsolute { path: PathBuf },
     #[error("the pool {} is not a directory; choose another path", path.display())]
     NotADirectory { path: PathBuf },
-    #[error("the pool {} is not there and cannot be made; make it, or choose another path", path.display())]
+    #[error("the pool {} is not there and cannot be created; create it, or choose another path", path.display())]
     NotMade {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("the pool {} cannot be written to; expected a directory that this user may write", path.display())]
+    #[error("the pool {} is not writable; expected a directory that this user can write to", path.display())]
     NotWritable {
         path: PathBuf,
         #[source]
@@ -38,9 +38,9 @@ pub enum PoolError {
     },
     #[error("every user may write to the pool {}; run chmod o-w on it, or choose another path", path.display())]
     WorldWritable { path: PathBuf },
-    #[error("another process already works in the pool {}; expected one pool per node", path.display())]
+    #[error("another process is already using the pool {}; expected one pool per node", path.display())]
     InUse { path: PathBuf },
-    #[error("the pool {} could not be cleared of an unfinished volume", path.display())]
+    #[error("an unfinished volume could not be removed from the pool {}", path.display())]
     NotCleared {
         path: PathBuf,
         #[source]
@@ -281,7 +281,7 @@ impl Pool {
     fn clear_unfinished(&self) -> Result<(), VolumeError> {
         for (name, entry) in self.entries()? {
             if let Entry::Unfinished(id) = entry {
-                tracing::info!(volume = %id, pool = %self.path.display(), "cleared an unfinished volume");
+                tracing::info!(volume = %id, pool = %self.path.display(), "removed an unfinished volume");
                 self.delete_whole(&name)?;
             }
         }
@@ -346,6 +346,6 @@ pub(super) fn make_place(folder: &Path, owner: Owner) -> Result<PathBuf, VolumeE
     let data = folder.join(DATA);
     make_folder(&data, 0o700)?;
     chown(&data, Some(owner.uid), Some(owner.gid))
-        .map_err(VolumeError::io("give to the user of Postgres the folder", &data))?;
+        .map_err(VolumeError::io("make the Postgres user the owner of the directory", &data))?;
     Ok(data)
 }

@@ -48,7 +48,7 @@ impl Pool {
                 true => Ok(Snapshotted::AlreadyThere(found)),
                 false => Err(VolumeError::Unusable {
                     id: new.of,
-                    why: format!("snapshot {} is of volume {}", new.id, found.of),
+                    why: format!("snapshot {} is a snapshot of volume {}", new.id, found.of),
                 }),
             };
         }
@@ -198,7 +198,7 @@ fn read_file(folder: &Path, id: SnapshotId) -> Result<TagsFile, Unreadable> {
         return Err(Unreadable(format!("{TAGS} has version {}, expected {VERSION}", file.version)));
     }
     if file.snapshot != id {
-        return Err(Unreadable(format!("{TAGS} is that of snapshot {}", file.snapshot)));
+        return Err(Unreadable(format!("{TAGS} holds the tags of snapshot {}", file.snapshot)));
     }
     Ok(file)
 }

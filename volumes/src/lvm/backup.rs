@@ -29,7 +29,8 @@ impl Inner {
         if self.lvm.holds_metadata(&pool).await? {
             if !kept.was_cut_short() {
                 return Err(not_now(format!(
-                    "another program holds the pool's metadata; when it has ended: dmsetup message {} 0 release_metadata_snap",
+                    "another program holds the pool's metadata; when it has finished, run: dmsetup message {} 0 \
+                     release_metadata_snap",
                     self.lvm.pool_device(&pool).await?
                 )));
             }
@@ -63,7 +64,7 @@ impl Inner {
         let released = self.lvm.release_metadata(&pool).await;
         if dumped.is_err() && kept.mappings_size() >= most {
             let why = format!(
-                "the text of its metadata is larger than {most}, which is what may be taken of {}",
+                "its metadata dump is larger than {most}, the most that it may use in {}",
                 kept.folder().display()
             );
             return Err(VolumeError::NotBackedUp { pool: self.pool_path(), why });

@@ -38,28 +38,31 @@ pub enum LvmPoolError {
     #[error(transparent)]
     NoGroup(#[from] NoGroup),
     #[error(
-        "there is no thin pool {path}; make the pool (`pgstead pool create`), or correct its name in the configuration"
+        "there is no thin pool {path}; create the pool (`pgstead pool create`), or correct its name in the \
+         configuration"
     )]
     NoPool { path: LvPath },
     #[error("{path} is not a thin pool; expected one")]
     NotThin { path: LvPath },
     #[error("{} is not absolute; expected a path that begins with /", mounts.display())]
     NotAbsolute { mounts: PathBuf },
-    #[error("{} cannot be used to mount volumes in; expected a folder that this user may write", mounts.display())]
+    #[error("{} cannot be used for mounting volumes; expected a directory that this user can write to", mounts.display())]
     Mounts {
         mounts: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("others may write to {}; expected a folder of root's that nobody else may write: what they put there would be mounted over", mounts.display())]
+    #[error("others may write to {}; expected a directory that root owns and only root can write to, because volumes would \
+         be mounted over anything put there", mounts.display())]
     OthersWrite { mounts: PathBuf },
-    #[error("another process already works in {}; expected one pool per node", mounts.display())]
+    #[error("another process is already using {}; expected one pool per node", mounts.display())]
     InUse { mounts: PathBuf },
     #[error("this host lacks {programs:?}, which {} needs; install the tools of that file system", kind.as_str())]
     NoPrograms { kind: FileSystemKind, programs: Vec<&'static str> },
     #[error(
-        "the volume group {group} belongs to {others}, expected to node {node}: two nodes that write to one group destroy it. If that node is gone for good and these are its disks, \
-         `vgchange --deltag {tag} {group}` gives it to this one"
+        "the volume group {group} belongs to {others}, expected node {node}: two nodes that write to one group \
+         destroy it. If the other node is permanently gone and these are its disks, `vgchange --deltag {tag} \
+         {group}` assigns the group to this node"
     )]
     OfAnotherNode { group: GroupName, node: NodeId, others: String, tag: String },
     #[error(transparent)]
@@ -69,6 +72,6 @@ pub enum LvmPoolError {
         luks::PROGRAM
     )]
     NoCryptsetup,
-    #[error("LVM is for a daemon that runs as root; this one does not")]
+    #[error("LVM needs a daemon that runs as root; this one does not")]
     NotRoot,
 }

@@ -61,7 +61,7 @@ impl Inner {
         let name = tags::unfinished_name(id);
         let Some(left) = all.iter().find(|volume| volume.name == name) else { return Ok(()) };
         if tags::entry(left) != Some(Entry::Unfinished(id)) {
-            let why = "it has the name of an unfinished volume and not our tag".to_string();
+            let why = "it has the name of an unfinished volume but lacks pgstead's tag".to_string();
             return Err(VolumeError::Unreadable { path: left.path().device(), why });
         }
         self.delete(all, left).await
@@ -155,7 +155,7 @@ fn make_data(data: &Path, owner: Owner) -> Result<(), VolumeError> {
     // Set, not asked for at creation: the umask must not have a say.
     fs::set_permissions(data, Permissions::from_mode(0o700)).map_err(VolumeError::io("set the mode of", data))?;
     chown(data, Some(owner.uid), Some(owner.gid))
-        .map_err(VolumeError::io("give to the user of Postgres the folder", data))?;
+        .map_err(VolumeError::io("make the Postgres user the owner of the directory", data))?;
     let above = data.parent().unwrap_or(data);
     for folder in [data, above] {
         File::open(folder).and_then(|file| file.sync_all()).map_err(VolumeError::io("sync", folder))?;

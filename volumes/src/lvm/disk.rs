@@ -21,13 +21,15 @@ pub enum DiskError {
     },
     #[error("{} is not a block device; expected a disk or a partition", path.display())]
     NotADevice { path: PathBuf },
-    #[error("{} is in use: it is mounted, or has parts that are, or belongs to LVM, RAID, encryption or swap; it is left alone", path.display())]
+    #[error("{} is in use: it is mounted, has mounted partitions, or belongs to LVM, RAID, encryption or swap; it is \
+         left alone", path.display())]
     InUse { path: PathBuf },
-    #[error("{} holds {}, expected nothing; if that is of no use, --wipe deletes it", path.display(), holds.join(", "))]
+    #[error("{} holds {}, expected an empty device; if you do not need the contents, --wipe deletes them", path.display(), holds.join(", "))]
     Holds { path: PathBuf, holds: Vec<String> },
     #[error(
-        "{} holds {what}, which other disks or other hosts may need; it is left alone, with --wipe as well. Take it out by its own tools first \
-         (vgreduce and pvremove, mdadm, cryptsetup, ...), or, where nothing needs it any more, `wipefs --all {}`", path.display(), path.display()
+        "{} holds {what}, which other disks or other hosts may need; it is left alone, even with --wipe. Release it \
+         with its own tools first (vgreduce and pvremove, mdadm, cryptsetup, ...), or, if nothing needs it any \
+         more, run `wipefs --all {}`", path.display(), path.display()
     )]
     PartOfMore { path: PathBuf, what: String },
     #[error("{} has partitions ({}); name one of them, or delete them first", path.display(), parts.join(", "))]

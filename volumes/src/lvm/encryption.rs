@@ -46,11 +46,11 @@ impl Inner {
         let all = self.lvm.volumes(&self.config.group).await?;
         if all.iter().any(|held| !matches!(tags::read_encrypted(held), Ok(None | Some((_, Layout { key: None, .. })))))
         {
-            tracing::error!(folder = %self.config.keys.display(), "the pool has encrypted volumes, and their keys are not there; put them back");
+            tracing::error!(folder = %self.config.keys.display(), "the pool has encrypted volumes, but their keys are missing; put the keys back");
             return Ok(());
         }
         let made = self.keys().add()?;
-        tracing::info!(key = %made.path.display(), "made the first key of a pool that encrypts; keep a copy of it elsewhere");
+        tracing::info!(key = %made.path.display(), "created the first key of an encrypted pool; keep a copy of it elsewhere");
         Ok(())
     }
 
@@ -88,7 +88,7 @@ impl Inner {
         // Of a volume that had this id before, and was not this one.
         self.close_mapping(id).await?;
         if !luks::open(made, key, &name).await? {
-            return Err(unusable(id, "the key that it was encrypted with just now does not open it"));
+            return Err(unusable(id, "it was just encrypted, but its key does not open it"));
         }
         let mapping = luks::find(name).await?;
         mapping.map(|mapping| mapping.device).ok_or_else(|| not_listed(id))
@@ -98,7 +98,7 @@ impl Inner {
     pub async fn attach(&self, piece: &Piece) -> Result<Attached, VolumeError> {
         let Piece { held, of: id, layout } = piece;
         let id = *id;
-        let number = held.device_number.ok_or_else(|| unusable(id, "it was activated and has no device"))?;
+        let number = held.device_number.ok_or_else(|| unusable(id, "it was activated but has no device"))?;
         let device = held.path().device();
         let Some(number_of_key) = layout.key else { return Ok(Attached { device, number }) };
         let name = luks::name(id);
@@ -107,7 +107,7 @@ impl Inner {
                 return Ok(Attached { device: found.device, number: found.number });
             }
             Some(_) => {
-                tracing::warn!(volume = %id, mapping = %name, "what is open under the volume's name is on another device; closing it");
+                tracing::warn!(volume = %id, mapping = %name, "the open mapping with this volume's name is on another device; closing it");
                 luks::close(&name).await?;
             }
             None => {}
@@ -124,8 +124,8 @@ impl Inner {
     pub fn no_key(&self, id: impl Into<PartOf>, number: u32) -> VolumeError {
         let (folder, file) = (self.config.keys.display(), self.keys().file(number));
         let why = format!(
-            "it is encrypted, and no key in {folder} opens it; expected {}, with the key that it was given; put that file back, for root \
-             alone (mode 0600). Nothing of the volume was changed",
+            "it is encrypted, and no key in {folder} opens it; expected {} to hold its key; put that file back, \
+             readable only by root (mode 0600). The volume was not changed",
             file.display()
         );
         unusable(id, why)
@@ -185,5 +185,5 @@ impl Inner {
 }
 
 fn not_listed(id: PartOf) -> VolumeError {
-    unusable(id, "it was opened with its key, and the kernel does not list it")
+    unusable(id, "it was opened with its key, but the kernel does not list it")
 }

@@ -69,7 +69,7 @@ impl FromStr for FileSystemKind {
         match text {
             "ext4" => Ok(Self::Ext4),
             "xfs" => Ok(Self::Xfs),
-            other => Err(format!("{other:?} is no file system that volumes can have; expected ext4 or xfs")),
+            other => Err(format!("{other:?} is not a supported file system for volumes; expected ext4 or xfs")),
         }
     }
 }

@@ -10,7 +10,8 @@ pub enum NoGroup {
     #[error(transparent)]
     Hidden(#[from] HiddenGroup),
     #[error(
-        "there is no volume group {group} on this host; make the pool (`pgstead pool create`), or correct its name in the configuration"
+        "there is no volume group {group} on this host; create the pool (`pgstead pool create`), or correct its \
+         name in the configuration"
     )]
     NotThere { group: GroupName },
 }

@@ -61,7 +61,7 @@ impl Inner {
     pub async fn ensure_grown(&self, piece: &Piece, device: &Path) {
         // What is there can be used as it is.
         if let Err(error) = self.fill_device(piece, device).await {
-            tracing::warn!(volume = %piece.of, %error, "the file system of a volume cannot take all of its room; trying again at its next opening");
+            tracing::warn!(volume = %piece.of, %error, "a file system cannot be grown to fill its volume; will try again when the volume is next opened");
         }
     }
 }

@@ -35,18 +35,18 @@ pub enum KeyError {
     #[error("{} is not absolute; expected a path that begins with /", path.display())]
     NotAbsolute { path: PathBuf },
     #[error(
-        "others than its owner may read {0}, which is for keys of volumes; `chown root:root {0}; chmod {mode} {0}`, and take a new key \
-         (`pgstead pool rotate-key`) if somebody may have read it",
+        "users other than its owner can read {0}, which holds keys of volumes; run `chown root:root {0}; chmod \
+         {mode} {0}`, and rotate the key (`pgstead pool rotate-key`) if somebody may have read it",
         path.display()
     )]
     OthersRead { path: PathBuf, mode: &'static str },
-    #[error("{} is no key: expected a file of {KEY_BYTES_MIN} to {KEY_BYTES_MAX} bytes", path.display())]
+    #[error("{} is not a key: expected a file of {KEY_BYTES_MIN} to {KEY_BYTES_MAX} bytes", path.display())]
     NoKey { path: PathBuf },
-    #[error("{} and {} hold the same key; remove the second, which is no new one", first.display(), second.display())]
+    #[error("{} and {} hold the same key; remove the second, which is a duplicate", first.display(), second.display())]
     SameKey { first: PathBuf, second: PathBuf },
     #[error("{} has {KEYS_MAX} keys or more; remove those that the finding `key_not_needed` names", path.display())]
     TooMany { path: PathBuf },
-    #[error("somebody else makes a key in {} at this moment; look whether it is there, and try again", path.display())]
+    #[error("another process is creating a key in {}; check whether it is there, and try again", path.display())]
     InUse { path: PathBuf },
 }
 

@@ -13,11 +13,13 @@ use std::path::{Path, PathBuf};
 pub enum LoopFileError {
     #[error("{} is not absolute; expected a path that begins with /", path.display())]
     NotAbsolute { path: PathBuf },
-    #[error("{} is not there; make the pool (`pgstead pool create` with --loop-file), or correct its path in the configuration", path.display())]
+    #[error("{} is not there; create the pool (`pgstead pool create` with --loop-file), or correct its path in the \
+         configuration", path.display())]
     NotThere { path: PathBuf },
-    #[error("{} is not a plain file; expected the file that was made for the pool", path.display())]
+    #[error("{} is not a regular file; expected the file that was created for the pool", path.display())]
     NotAFile { path: PathBuf },
-    #[error("{} is not made: its folder has {free} free, and {size} were asked for; expected a tenth more than that", path.display())]
+    #[error("{} was not created: its directory has {free} free, and {size} were requested; expected free space of 10% \
+         more than that size", path.display())]
     NoRoom { path: PathBuf, size: Bytes, free: Bytes },
     #[error("{} cannot be used as a disk", path.display())]
     Io {
@@ -31,7 +33,7 @@ pub enum LoopFileError {
     Lvm(#[from] LvmError),
     #[error(transparent)]
     Program(#[from] ProgramError),
-    #[error("{} stands for several disks at once ({devices}); detach all but one (`losetup --detach`)", path.display())]
+    #[error("{} is attached to several loop devices at once ({devices}); detach all but one (`losetup --detach`)", path.display())]
     Several { path: PathBuf, devices: String },
 }
 
@@ -100,7 +102,7 @@ pub async fn attach_loop_file(path: &Path) -> Result<PathBuf, LoopFileError> {
     }
     let said = losetup().args(["--find", "--show"]).arg(&*text).lasting().output().await?;
     let device = PathBuf::from(said.stdout.trim());
-    tracing::info!(file = %path.display(), device = %device.display(), "a file stands for a disk");
+    tracing::info!(file = %path.display(), device = %device.display(), "a file is attached as a loop device");
     Ok(device)
 }
 

@@ -63,19 +63,19 @@ pub async fn open(device: &Path, key: &Key, name: &str) -> Result<bool, VolumeEr
         .args(key_file(key))
         .args([device_arg(device), name.to_string()])
         .answers([WRONG_KEY]);
-    run.output().await.map(|output| output.code == 0).map_err(failed("open what is encrypted on", device))
+    run.output().await.map(|output| output.code == 0).map_err(failed("open the encrypted volume on", device))
 }
 
 /// Refused by the kernel while something uses it.
 pub async fn close(name: &str) -> Result<(), VolumeError> {
     let run = cryptsetup("close")?.arg(name);
-    run.output().await.map(drop).map_err(failed("close what is encrypted at", &device(name)))
+    run.output().await.map(drop).map_err(failed("close the encrypted volume at", &device(name)))
 }
 
 /// Has what is open take all of its device. Whether the key is one of its keys.
 pub async fn resize(name: &str, key: &Key) -> Result<bool, VolumeError> {
     let run = cryptsetup("resize")?.args(key_file(key)).arg(name).answers([WRONG_KEY]);
-    run.output().await.map(|output| output.code == 0).map_err(failed("enlarge what is encrypted at", &device(name)))
+    run.output().await.map(|output| output.code == 0).map_err(failed("enlarge the encrypted volume at", &device(name)))
 }
 
 /// The slot that the key opens, if it is one of its keys.
@@ -154,7 +154,9 @@ fn find_in(blocks: &Path, name: &str) -> Result<Option<Mapping>, VolumeError> {
         let block = entry.map_err(VolumeError::io("list", blocks))?.path();
         // What is no mapping has no such file, and what has gone since has none any more.
         if fs::read_to_string(block.join("dm/name")).is_ok_and(|found| found.trim_end() == name) {
-            return read(&block, name).map(Some).map_err(VolumeError::io("read what the kernel says of", &block));
+            return read(&block, name)
+                .map(Some)
+                .map_err(VolumeError::io("read the kernel's information about", &block));
         }
     }
     Ok(None)
@@ -164,7 +166,7 @@ fn read(block: &Path, name: &str) -> io::Result<Mapping> {
     let number = |device: &Path| {
         let text = fs::read_to_string(device.join("dev"))?;
         let numbers = text.trim_end().split_once(':').and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
-        numbers.ok_or_else(|| io::Error::other(format!("{text:?} is no number of a device")))
+        numbers.ok_or_else(|| io::Error::other(format!("{text:?} is not a device number")))
     };
     let mut below = BTreeSet::new();
     for slave in fs::read_dir(block.join("slaves"))? {

@@ -69,30 +69,38 @@ pub enum MakePoolError {
     Program(#[from] ProgramError),
     #[error(transparent)]
     Disk(#[from] DiskError),
-    #[error("making a pool is for root; this is not")]
+    #[error("creating a pool requires root; run this as root")]
     NotRoot,
     #[error("no device was named; expected at least one, such as --device /dev/nvme1n1")]
     NoDevice,
     #[error("{} was named twice", path.display())]
     Twice { path: PathBuf },
-    #[error("{} is not what it was when it was shown; nothing was done: look again", path.display())]
+    #[error("{} has changed since it was shown; nothing was done: check it again", path.display())]
     Changed { path: PathBuf },
     #[error("{} has {size}; expected at least {DEVICE_MIN}", path.display())]
     TooSmall { path: PathBuf, size: Bytes },
     #[error(
-        "there is a volume group {group} already, which was not begun by this command; choose another name, or use it: see `[[pool]]` in node.toml"
+        "a volume group {group} already exists, and this command did not create it; choose another name, or use the \
+         group: see `[[pool]]` in node.toml"
     )]
     GroupTaken { group: GroupName },
-    #[error("{asked} of ballast cannot be: beside its data the pool leaves {left}; ask for less")]
+    #[error("{asked} of ballast does not fit: the pool leaves only {left} besides its data; ask for less")]
     TooMuchBallast { asked: Bytes, left: Bytes },
-    #[error("the volume group {group} was begun with other devices than {}; expected the same ones", devices(asked))]
+    #[error(
+        "the volume group {group} was created with devices other than {}; expected the same devices",
+        devices(asked)
+    )]
     OtherDevices { group: GroupName, asked: Vec<PathBuf> },
-    #[error("the pool could not be made, and nothing is left of it: its disks are empty")]
+    #[error("the pool could not be created, and nothing is left of it: its disks are empty")]
     TakenBack(#[source] Box<MakePoolError>),
-    #[error("the pool is not whole; when what follows is mended, the same command goes on where this one has stopped")]
+    #[error(
+        "the pool is incomplete; fix the following problem and repeat the command, which goes on from where it \
+         stopped"
+    )]
     NotWhole(#[source] Box<MakePoolError>),
     #[error(
-        "the pool could not be made, and what there is of it cannot be removed ({undoing}); the same command goes on where this one has stopped"
+        "the pool could not be created, and what is left of it cannot be removed ({undoing}); if you repeat the \
+         command, it goes on from where it stopped"
     )]
     Left {
         undoing: LvmError,

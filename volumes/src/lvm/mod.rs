@@ -125,7 +125,7 @@ impl LvmDriver {
             // Its creation was cut short before this, or somebody else has made it. Volumes that are there are used all the same.
             Kind::ThinPool { .. } => {
                 if let Err(error) = lvm.set_error_when_full(&path).await {
-                    tracing::warn!(pool = %path, %error, "cannot have writes to the pool fail at once when it is full");
+                    tracing::warn!(pool = %path, %error, "cannot configure the pool to fail writes at once when it is full");
                 }
             }
             Kind::Thin { .. } | Kind::Other => return Err(LvmPoolError::NotThin { path }),
@@ -134,7 +134,7 @@ impl LvmDriver {
         inner.open_keys().await?;
         // What never held data must not keep a node from those that do; a creation clears it again.
         if let Err(error) = inner.clear_unfinished().await {
-            tracing::warn!(pool = %path, %error, "cannot clear the pool of an unfinished volume");
+            tracing::warn!(pool = %path, %error, "cannot remove an unfinished volume from the pool");
         }
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -300,8 +300,10 @@ impl Pool {
                 return PoolState::Brimming { why: format!("{}, and is {} full", self.health, self.metadata_used) };
             }
             Health::NeedsCheck => {
-                let why =
-                    format!("{}, and takes no change before it was repaired (docs/operating/repair.md)", self.health);
+                let why = format!(
+                    "{}, and it cannot be changed until it is repaired (docs/operating/repair.md)",
+                    self.health
+                );
                 return PoolState::Brimming { why };
             }
             _ => {}
@@ -314,8 +316,9 @@ impl Pool {
             false => ("data", self.data_used),
         };
         let free = self.free();
-        let lacks =
-            |reserve: Bytes| format!("{free} are free, expected {reserve} for what its volumes may write at once");
+        let lacks = |reserve: Bytes| {
+            format!("{free} are free, expected a reserve of {reserve} for data that its volumes may write at once")
+        };
         let brim = Bytes(self.reserve.0 / 4);
         match used {
             used if used >= BRIM_LIMIT => {
@@ -354,8 +357,8 @@ impl Pool {
 impl Inner {
     async fn open(&self, id: VolumeId) -> Result<Option<Volume>, VolumeError> {
         let turn = self.turn(id);
-        let why = "something else has been done to it for longer than a moment: a check of its file system, or its device hangs; is it \
-            suspended (`dmsetup info`)?";
+        let why = "another operation on it has not finished: its file system is being checked, or its device hangs; is it \
+             suspended (`dmsetup info`)?";
         // Whoever asks, asks again: those who wait must not become more and more.
         let waiting = tokio::time::timeout(TURN_PATIENCE, turn.lock()).await;
         let _turn = waiting.map_err(|_| unusable(id, why))?;
@@ -461,7 +464,7 @@ impl Inner {
             return Err(unreadable("it is not a thin pool"));
         };
         let (data_used, metadata_used) =
-            data_used.zip(metadata_used).ok_or_else(|| unreadable("how full it is cannot be read"))?;
+            data_used.zip(metadata_used).ok_or_else(|| unreadable("its usage cannot be read"))?;
         let reserve = RESERVE.0.saturating_mul(u64::try_from(volumes).unwrap_or(u64::MAX));
         let reserve = Bytes(reserve.min(RESERVE_MAX.of(held.size).0));
         let blocks = held.size.0 / chunk.0.max(1);
@@ -473,7 +476,7 @@ impl Inner {
         for held in &all {
             let is_unfinished = matches!(tags::entry(held), Some(Entry::Unfinished(_)));
             if is_unfinished || tags::is_unfinished_snapshot(held) {
-                tracing::info!(volume = %held.name, group = %self.config.group, "cleared what was not finished");
+                tracing::info!(volume = %held.name, group = %self.config.group, "removed the remains of an unfinished operation");
                 self.delete(&all, held).await?;
             }
         }
@@ -521,7 +524,7 @@ fn unusable(of: impl Into<PartOf>, why: impl Into<String>) -> VolumeError {
     let (PartOf { volume, part }, why) = (of.into(), why.into());
     let why = match part {
         Part::Data => why,
-        Part::Wal => format!("of the part for its log: {why}"),
+        Part::Wal => format!("its WAL volume: {why}"),
     };
     VolumeError::Unusable { id: volume, why }
 }

@@ -33,7 +33,7 @@ impl Inner {
         if piece.held.device_number.is_none() {
             self.lvm.activate(&path).await?;
             let active = self.lvm.volume(&path).await?;
-            piece.held = active.ok_or_else(|| unusable(of, "it went away while it was activated"))?;
+            piece.held = active.ok_or_else(|| unusable(of, "it disappeared while it was being activated"))?;
         }
         let attached = self.attach(&piece).await?;
         let (Attached { device, number }, kind) = (&attached, piece.layout.file_system);
@@ -55,15 +55,15 @@ impl Inner {
             }
             // After an error, which may be over: it is checked and mounted again as soon as nothing uses it.
             Some(MountedAs::Stopped) => {
-                let said = "its file system takes no writes since an error";
+                let said = "its file system takes no writes after an error";
                 let pool = self.pool().await?;
                 if pool.free() == Bytes(0) {
-                    return Err(unusable(of, format!("{said}, and its pool has no room to mend it")));
+                    return Err(unusable(of, format!("{said}, and its pool has no room to repair it")));
                 }
                 if let Err(error) = self.unmount(of).await {
                     return Err(unusable(of, format!("{said}, and is in use ({error})")));
                 }
-                tracing::warn!(volume = %of, "a file system has stopped after an error; checking it and mounting it anew");
+                tracing::warn!(volume = %of, "a file system has stopped after an error; checking and remounting it");
             }
             None => {}
         }
@@ -96,7 +96,7 @@ impl Inner {
         match tokio::time::timeout(PROBE_PATIENCE, &mut asked).await {
             Ok(answer) => answer.map_err(VolumeError::Stopped)?,
             Err(_) => {
-                tracing::warn!(volume = %id, waited = ?PROBE_PATIENCE, "a file system does not answer; its device may be suspended (`dmsetup info`), or hang");
+                tracing::warn!(volume = %id, waited = ?PROBE_PATIENCE, "a file system does not answer; its device may be suspended (`dmsetup info`) or hung");
                 self.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(id, asked);
                 Ok(false)
             }
@@ -113,7 +113,8 @@ impl Inner {
         let mut open = if layout.key.is_some() { is_claimed()? } else { held.open };
         while open {
             if Tick::now().since(begun) > CLOSE_PATIENCE {
-                let why = "its device is in use, and it is not mounted where this process sees it; expected nobody else to use it";
+                let why = "its device is in use, but it is not mounted anywhere that this process can see; expected \
+                     nothing else to use it";
                 return Err(unusable(*of, why));
             }
             tokio::time::sleep(CLOSE_RETRY).await;

@@ -65,7 +65,10 @@ impl Inner {
             None => None,
             Some(name) => {
                 let there = companion(all, held).ok_or_else(|| {
-                    Unreadable(format!("its log is in the logical volume {name}, which is not there, and without it the data is of no use"))
+                    Unreadable(format!(
+                        "its WAL is in the logical volume {name}, which is not there; the data is unusable without \
+                         it"
+                    ))
                 })?;
                 Some(piece(there, Part::Wal, tags::read(there, id, &PathBuf::new())?.1))
             }

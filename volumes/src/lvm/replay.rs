@@ -27,12 +27,12 @@ impl Inner {
         if !gave_up && !self.is_unchecked(id) && !is_dirty(device).await? {
             return Ok(());
         }
-        tracing::info!(volume = %id, "a volume was not unmounted in good order; replaying its log and checking it");
+        tracing::info!(volume = %id, "a volume was not unmounted cleanly; replaying its file system log and checking it");
         // Before the replay: from then on nothing of the file system itself says that it was not checked.
-        put(&mark).map_err(VolumeError::io("note an unchecked volume in", &mark))?;
+        put(&mark).map_err(VolumeError::io("mark a volume as unchecked in", &mark))?;
         let place = self.mount_point(id);
         if let Err(error) = mount(FileSystemKind::Xfs, device, &place).await {
-            tracing::warn!(volume = %id, %error, "the log of a volume cannot be replayed; looking for the reason");
+            tracing::warn!(volume = %id, %error, "the file system log of a volume cannot be replayed; looking for the reason");
             filesystem::check(FileSystemKind::Xfs, device, Check::Whole).await?;
             return Err(error);
         }

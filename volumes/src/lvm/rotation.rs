@@ -159,7 +159,7 @@ impl Inner {
         changed?;
         let tag = |number| BTreeSet::from([tags::key_tag(number)]);
         self.lvm.change_tags(&path, &tag(newest.number), &tag(had)).await?;
-        tracing::info!(volume = %name, key = newest.number, "what is encrypted has a new key");
+        tracing::info!(volume = %name, key = newest.number, "an encrypted volume has a new key");
         Ok(())
     }
 
@@ -174,7 +174,7 @@ impl Inner {
                 luks::add_key(&device, with, newest).await?;
                 let slot = luks::slot_of(&device, newest).await?;
                 slot.ok_or_else(|| {
-                    unusable(id, "it was given a new key, which does not open it; it keeps the one that it had")
+                    unusable(id, "it was given a new key, which does not open it; it keeps its old key")
                 })?
             }
         };

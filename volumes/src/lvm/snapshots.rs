@@ -24,7 +24,7 @@ impl Inner {
             let found = self.read_snapshot(there, new.id)?;
             return match found.of == new.of {
                 true => Ok(Snapshotted::AlreadyThere(found)),
-                false => Err(unusable(new.of, format!("snapshot {} is of volume {}", new.id, found.of))),
+                false => Err(unusable(new.of, format!("snapshot {} is a snapshot of volume {}", new.id, found.of))),
             };
         }
         let Some(found) = self.find(&held, new.of)? else { return Ok(Snapshotted::NotThere) };
@@ -61,7 +61,7 @@ impl Inner {
             if let Err(error) = self.copy(&piece.held, name, tags, SnapshotUse::Kept).await {
                 // Half of one takes room until the next start.
                 if let Err(error) = self.remove_snapshot(new.id).await {
-                    tracing::warn!(snapshot = %new.id, %error, "cannot remove what there is of a snapshot that could not be taken");
+                    tracing::warn!(snapshot = %new.id, %error, "cannot remove the remains of a failed snapshot");
                 }
                 return Err(error);
             }
@@ -112,7 +112,8 @@ impl Inner {
             .map_err(|Unreadable(why)| VolumeError::Unreadable { path: origin.path().device(), why })?;
         if owner != new.owner {
             let why = format!(
-                "snapshot {from} is of a volume of user {}:{}, expected {}:{}: Postgres could not read what is in it",
+                "snapshot {from} is from a volume owned by user {}:{}, expected {}:{}: Postgres could not read its \
+                 files",
                 owner.uid, owner.gid, new.owner.uid, new.owner.gid
             );
             return Err(unusable(new.id, why));
@@ -123,7 +124,8 @@ impl Inner {
             (Some(_), Some(wal)) => Some(wal),
             (Some(name), None) => {
                 let why = format!(
-                    "snapshot {from} has lost its log, which was in {name}, and is of no use without; remove it"
+                    "snapshot {from} has lost its log (WAL), which was in {name}, and is unusable without it; \
+                     remove the snapshot"
                 );
                 return Err(unusable(new.id, why));
             }
@@ -192,7 +194,10 @@ impl Inner {
             blocking(move || Ok(filesystem::mounts()?.into_iter().any(|mount| devices.contains(&mount.device_number))));
         if in_use.await? {
             let path = held.path().device();
-            return Err(VolumeError::Unreadable { path, why: "it is mounted, which nothing of ours does".to_string() });
+            return Err(VolumeError::Unreadable {
+                path,
+                why: "it is mounted, but not by a process of ours".to_string(),
+            });
         }
         // Cut short in between, what is left of it must not pass for a whole one.
         let mut held = held.clone();

@@ -142,7 +142,7 @@ pub fn read_snapshot(held: &LogicalVolume, id: SnapshotId) -> Result<Snapshot, U
     let of: VolumeId = parsed(held, "volume")?;
     let named: SnapshotId = parsed(held, "snapshot")?;
     if named != id {
-        return Err(Unreadable(format!("its tags are those of snapshot {named}")));
+        return Err(Unreadable(format!("its tags belong to snapshot {named}")));
     }
     let (volume, _) = read(held, of, Path::new(""))?;
     let expires = match value(held, "expires_unix_ms") {

@@ -32,7 +32,7 @@ pub enum Rejected {
     #[error("node {node} cannot be reached: {why}")]
     Unreachable { node: NodeId, why: String },
     /// It may or may not have been done.
-    #[error("whether it was done is unknown: {why}")]
+    #[error("the outcome is unknown: {why}")]
     Unknown { why: String },
     #[error("{why}")]
     Internal { why: String },

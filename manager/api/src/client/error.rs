@@ -12,13 +12,14 @@ pub enum ClientError {
     Ca(#[from] BadCa),
     /// Nothing was asked.
     #[error(
-        "no server of the profile can be reached: {}; check that a daemon runs there, and the servers in the profile",
+        "no server in the profile is reachable: {}; check the servers in the profile, and that a daemon runs on them",
         .tried.iter().map(|(server, why)| format!("{server}: {why}")).collect::<Vec<_>>().join("; ")
     )]
     Unreachable { tried: Vec<(String, String)> },
     /// Asked, and it may or may not have been done.
     #[error(
-        "{server} broke off ({why}); whether it was done is unknown: look at the present state before asking again"
+        "the request to {server} was interrupted ({why}); the outcome is unknown: check the current state before \
+         you try again"
     )]
     Lost { server: String, why: String },
     #[error("{0}")]

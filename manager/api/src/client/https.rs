@@ -63,7 +63,7 @@ impl fmt::Display for Server {
 pub enum BadCa {
     #[error("the CA is not a PEM certificate")]
     Pem(#[source] rustls::pki_types::pem::Error),
-    #[error("the CA has no certificate in it; expected -----BEGIN CERTIFICATE-----")]
+    #[error("the CA contains no certificate; expected -----BEGIN CERTIFICATE-----")]
     Empty,
     #[error("the CA cannot be used")]
     Unusable(#[source] rustls::Error),

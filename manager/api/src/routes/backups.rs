@@ -37,7 +37,7 @@ struct ListParams {
 
 /// The backups of a cluster and the times that can be restored, for each repository.
 #[utoipa::path(get, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "listBackups",
-    params(("cluster" = String, Path, description = "Name or id, also of a cluster that is gone"), ListParams), responses(
+    params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster"), ListParams), responses(
     (status = 200, body = Vec<ArchiveView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -50,7 +50,7 @@ async fn list(
     Ok(Json(app.backups()?.archives(&asked, params.repository.as_deref()).await?))
 }
 
-/// Takes a backup. The answer comes within seconds, with the progress or the result.
+/// Takes a backup. Responds within seconds with the progress or the result.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "takeBackup",
     params(("cluster" = String, Path, description = "Name or id")), request_body = Option<TakeBackup>, responses(
     (status = 200, body = JobView),
@@ -68,7 +68,7 @@ async fn take(
     run(&app, cluster, body.repository, body.id, JobAsked::Backup { member, full: body.full }).await
 }
 
-/// Reads all backups and all WAL of a cluster in one repository. The answer comes within seconds, with the progress or the result.
+/// Reads all backups and WAL of a cluster in one repository. Responds within seconds with the progress or the result.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/backups/verify", tag = "backups", operation_id = "verifyBackups",
     params(("cluster" = String, Path, description = "Name or id")), request_body = Option<VerifyBackups>, responses(
     (status = 200, body = JobView),
@@ -103,7 +103,7 @@ fn repository_of(cluster: &ClusterRecord, asked: Option<&str>) -> Result<String,
     })
 }
 
-/// Names the present moment, so that a restore can go to it.
+/// Creates a named restore point.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/restore-points", tag = "backups", operation_id = "createRestorePoint",
     params(("cluster" = String, Path, description = "Name or id")), request_body = NewRestorePoint, responses(
     (status = 200, body = RestorePointView),
@@ -123,9 +123,9 @@ async fn mark(
     Ok(Json(RestorePointView { name: body.name, position: position.to_string() }))
 }
 
-/// Makes a cluster from backups. A target that cannot be reached is refused before anything is made.
+/// Creates a cluster from backups. An unreachable target is refused before anything is created.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/restore", tag = "backups", operation_id = "restoreCluster",
-    params(("cluster" = String, Path, description = "Name or id, also of a cluster that is gone")), request_body = RestoreBody, responses(
+    params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster")), request_body = RestoreBody, responses(
     (status = 200, body = RestoreView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),

@@ -47,7 +47,7 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
     cut(&page, all, |cluster| ClusterSummary::new(&look.world(), cluster)).map(Json)
 }
 
-/// Makes a cluster. The answer names the operation that ends when the cluster serves.
+/// Creates a cluster. The returned operation ends when the cluster accepts connections.
 #[utoipa::path(post, path = "/v1/clusters", tag = "clusters", operation_id = "createCluster", request_body = SpecSchema, responses(
     (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -58,7 +58,7 @@ async fn create(State(app): State<App>, Body(spec): Body<ClusterSpec>) -> Result
     Ok(accepted(app.create_cluster(spec).await?))
 }
 
-/// One cluster, by name or id, with why it is as it is.
+/// One cluster, by name or id, with an explanation of its state.
 #[utoipa::path(get, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "getCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = ClusterView, headers(("etag" = String, description = "The revision, for If-Match"))),
@@ -76,7 +76,7 @@ async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Response, P
 #[serde(deny_unknown_fields)]
 struct NoParams {}
 
-/// Deletes a cluster with all its data, at once and for ever.
+/// Deletes a cluster with all its data, immediately and permanently.
 #[utoipa::path(delete, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "deleteCluster",
     params(
         ("cluster" = String, Path, description = "Name or id"),
@@ -99,16 +99,18 @@ async fn delete(
     Ok(accepted(app.delete_cluster(cluster, None, revision).await?))
 }
 
-/// How a cluster is deleted that can be given back.
+/// Options for a deletion that can be undone.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TrashBody {
-    /// For so long it can be given back, such as `24h`, up to `90d`; then it is removed.
+    /// How long the cluster can be undeleted, such as `24h`, up to `90d`. After that it is removed.
     pub keep: String,
 }
 
-/// Deletes a cluster so that it can be given back for a while: its members are stopped, and keep all that they have. A path of its own:
-/// a controller of an earlier build refuses it, where it would take a `DELETE` with more to say for one without.
+/// Deletes a cluster so that it can be undeleted for a while.
+///
+/// Its members are stopped and keep their data. This is a separate path so that an older controller refuses the
+/// request. It would ignore an extra parameter on `DELETE` and remove the data.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/trash", tag = "clusters", operation_id = "trashCluster",
     params(
         ("cluster" = String, Path, description = "Name or id"),
@@ -132,7 +134,7 @@ async fn trash(
     Ok(accepted(app.delete_cluster(cluster, Some(keep), revision).await?))
 }
 
-/// Gives back a cluster that was deleted and is kept still. The operation ends when it serves.
+/// Brings back a deleted cluster that is still kept. The operation ends when the cluster accepts connections.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/undelete", tag = "clusters", operation_id = "undeleteCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
@@ -144,7 +146,7 @@ async fn undelete(State(app): State<App>, Asked(asked): Asked) -> Result<Respons
     Ok(accepted(app.undelete_cluster(cluster).await?))
 }
 
-/// Changes the spec of a running cluster. The operation ends when the cluster is what it says.
+/// Changes the spec of a running cluster. The operation ends when the cluster matches the spec.
 #[utoipa::path(patch, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "updateCluster",
     params(
         ("cluster" = String, Path, description = "Name or id"),
@@ -174,42 +176,45 @@ async fn update(
             answer => return Ok(accepted(answer?)),
         }
     }
-    let why = "the cluster changed each time while this was being recorded; nothing was done, ask again";
+    let why = "the cluster changed during every attempt to record this request; nothing was done, try again";
     Err(Problem::new(Code::Conflict, why))
 }
 
-/// A cluster to be made of another one's data.
+/// A cluster to create from another cluster's data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForkCluster {
-    /// Of the new cluster, new if absent. Asked for again with the same one it is the same fork: so whoever asks can wait for one that takes
-    /// longer to be begun than an answer may, where a snapshot is a copy.
+    /// The new cluster's id; generated if absent. Repeat the request with the same id to keep waiting for the same
+    /// fork. If the snapshot is a copy, starting the fork can take longer than one request allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "uuid")]
     pub id: Option<ClusterId>,
-    /// Of the new cluster.
+    /// The name of the new cluster.
     pub name: String,
-    /// Members in all; 1 if absent. The first one is made where the data is, the others are copies of it.
+    /// Number of members; 1 if absent. The first is created on the node that has the data, and the others are copied
+    /// from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<u8>,
-    /// Of this member as it is now, by name or id; of the leader if absent.
+    /// The member whose current data is forked, by name or id; the leader if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// Of this snapshot, by id.
+    /// The id of the snapshot to fork.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<String>,
-    /// Roles keep the passwords that they have in the source. Without it only the owner can log in, with a new one.
+    /// Keeps the source's passwords for roles other than the owner. Otherwise only the owner and the roles in the spec
+    /// can log in, with new passwords.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_passwords: bool,
-    /// Its Postgres gets a system identifier of its own, for tools that tell databases by it. That takes a recovery of its own before it
-    /// serves, and all further members are copied.
+    /// Gives the fork a new system identifier, for tools that use it to tell clusters apart. This needs an extra
+    /// recovery before the fork accepts connections, and all further members are copied.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub new_system_identifier: bool,
 }
 
-/// Makes a cluster that begins with the data of this one, as it is now or was when a snapshot was taken, and has nothing to do with it
-/// from then on. It has the source's database, owner and settings, and passwords, certificates and timelines of its own. The answer
-/// names the operation that ends when it serves.
+/// Creates an independent cluster from this cluster's current data or from a snapshot.
+///
+/// The fork has the source's database, owner and settings, but its own passwords, certificates and timelines. The
+/// returned operation ends when the fork accepts connections.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/forks", tag = "clusters", operation_id = "forkCluster",
     params(("cluster" = String, Path, description = "The source, by name or id")),
     request_body = ForkCluster, responses(
@@ -228,13 +233,13 @@ async fn fork(State(app): State<App>, Asked(asked): Asked, Body(body): Body<Fork
     let source = find_cluster(&look.record, &asked)?;
     let of = match (&body.member, &body.snapshot) {
         (Some(_), Some(_)) => {
-            let why = "member and snapshot both say what the fork is made of; leave one out";
+            let why = "member and snapshot both name a source for the fork; give only one";
             return Err(Problem::new(Code::Invalid, why));
         }
         (None, Some(id)) => {
             let (node, snapshot) = super::snapshots::find(&look, id)?;
             if snapshot.cluster != source.id {
-                let why = format!("snapshot {id} is of another cluster than {}", source.spec.name);
+                let why = format!("snapshot {id} does not belong to cluster {}", source.spec.name);
                 return Err(Problem::new(Code::Invalid, why));
             }
             ForkOf::Snapshot(node, snapshot)
@@ -253,7 +258,7 @@ async fn fork(State(app): State<App>, Asked(asked): Asked, Body(body): Body<Fork
     Ok(accepted(app.fork_cluster(source.id, asked).await?))
 }
 
-/// Restarts every member, standbys first, one at a time, the leader last by a switchover.
+/// Restarts every member, one at a time: standbys first, then the leader with a switchover.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/restart", tag = "clusters", operation_id = "restartCluster",
     params(
         ("cluster" = String, Path, description = "Name or id"),

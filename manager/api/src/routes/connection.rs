@@ -20,9 +20,9 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub struct ConnectionParams {
-    /// The cluster's owner if absent. Only roles whose password is recorded.
+    /// A role whose password is recorded; the cluster's owner if absent.
     pub role: Option<String>,
-    /// The cluster's own if absent.
+    /// The cluster's own database if absent.
     pub database: Option<String>,
 }
 

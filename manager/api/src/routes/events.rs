@@ -21,17 +21,17 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct EventParams {
-    /// Events after this sequence number; from the oldest that is kept if absent.
+    /// Only events after this sequence number. If absent, the list starts at the oldest retained event.
     after: Option<u64>,
-    /// At most so many, 1 to 1000; 100 if absent.
+    /// Maximum number of items, 1 to 1000; 100 if absent.
     limit: Option<usize>,
-    /// Only this cluster's, by name or id.
+    /// Only events of this cluster, by name or id.
     cluster: Option<String>,
-    /// If there is none yet, wait so long for one, such as `30s`: up to 60s.
+    /// How long to wait if there is no event yet, such as `30s`; up to 60s.
     wait: Option<String>,
 }
 
-/// Events in their order. `missed` says how many were asked for and are kept no more.
+/// Events in order. `missed` counts the requested events that are no longer retained.
 #[utoipa::path(get, path = "/v1/events", tag = "events", operation_id = "listEvents", params(EventParams), responses(
     (status = 200, body = EventsView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

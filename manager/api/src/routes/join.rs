@@ -16,7 +16,7 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(join))
 }
 
-/// Shows `JoinRequest` to readers.
+/// A host's request to join the deployment. Mirrors `JoinRequest`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = JoinRequest)]
 #[serde(deny_unknown_fields)]
@@ -33,7 +33,7 @@ struct JoinRequestSchema {
     csr_pem: String,
 }
 
-/// Shows `JoinAnswer` to readers.
+/// The response to a join request. Mirrors `JoinAnswer`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = JoinAnswer)]
 struct JoinAnswerSchema {

@@ -31,23 +31,23 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(check_failover))
 }
 
-/// Whither and when.
+/// The target and time of a switchover.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SwitchoverBody {
-    /// The member to lead next, by name or id; the closest standby if absent.
+    /// The member to promote, by name or id; the closest standby if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// Begin at this time, in RFC 3339 with an offset. It is given up when it could not begin within 5 minutes.
+    /// Start at this time (RFC 3339, with an offset). The switchover is abandoned if it cannot start within 5 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
-    /// Begin in the next maintenance window of the spec, and not outside of it.
+    /// Start only within the cluster's next maintenance window.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_window: bool,
-    /// Back to the leader before the last switchover.
+    /// Switch back to the member that led before the last switchover.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
-    /// Go on in spite of warnings, such as long transactions that it will end.
+    /// Proceed despite warnings, such as long transactions that would be aborted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overrule: bool,
 }
@@ -57,9 +57,9 @@ pub struct SwitchoverBody {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct CheckParams {
-    /// The member to lead next, by name or id; the closest standby if absent.
+    /// The member to promote, by name or id; the closest standby if absent.
     pub to: Option<String>,
-    /// Back to the leader before the last switchover.
+    /// Switch back to the member that led before the last switchover.
     #[serde(default)]
     pub undo: bool,
 }
@@ -77,7 +77,7 @@ fn target(cluster: &ClusterRecord, to: Option<&str>, undo: bool) -> Result<Optio
 fn undone(cluster: &ClusterRecord) -> Result<MemberId, Problem> {
     let name = |id: MemberId| cluster.members.get(&id).map_or_else(|| id.to_string(), |member| member.name.clone());
     let Some(last) = cluster.planned.last else {
-        return Err(Problem::new(Code::Conflict, "no switchover of this cluster was done, so there is none to undo"));
+        return Err(Problem::new(Code::Conflict, "this cluster has had no switchover, so there is none to undo"));
     };
     match cluster.leadership {
         Leadership::Confirmed { leader } if leader == last.to && cluster.members.contains_key(&last.from) => {
@@ -86,7 +86,8 @@ fn undone(cluster: &ClusterRecord) -> Result<MemberId, Problem> {
         Leadership::Confirmed { leader } => Err(Problem::new(
             Code::Conflict,
             format!(
-                "the last switchover went from {} to {}, and {} has come to lead since; name the member to lead with `to`",
+                "the last switchover went from {} to {}, but {} has become the leader since; name the new leader \
+                 with `to`",
                 name(last.from),
                 name(last.to),
                 name(leader)
@@ -108,7 +109,7 @@ fn when(
         (Some(at), false) => {
             let at = WallTime::parse(at).map_err(|error| invalid(format!("`at`: {error}")))?;
             if at < now {
-                return Err(invalid(format!("{at} is over, now it is {now}; leave `at` out to begin at once")));
+                return Err(invalid(format!("{at} is in the past (it is now {now}); omit `at` to start at once")));
             }
             if at > now.plus(AHEAD_MAX) {
                 return Err(invalid(format!("{at} is more than a year away; expected an earlier time")));
@@ -126,7 +127,7 @@ fn when(
     }
 }
 
-/// Changes the leader in a planned way: clients wait, nothing is lost, the old leader becomes a standby.
+/// Makes a planned change of leader. Clients wait, nothing is lost, and the old leader becomes a standby.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/switchover", tag = "clusters", operation_id = "switchover",
     params(
         ("cluster" = String, Path, description = "Name or id"),
@@ -153,7 +154,7 @@ async fn switchover(
     Ok(accepted(app.switchover(cluster, asked, revision).await?))
 }
 
-/// Takes back a switchover that was asked for later.
+/// Cancels a scheduled switchover.
 #[utoipa::path(delete, path = "/v1/clusters/{cluster}/switchover", tag = "clusters", operation_id = "cancelSwitchover",
     params(
         ("cluster" = String, Path, description = "Name or id"),
@@ -171,7 +172,7 @@ async fn cancel(State(app): State<App>, Asked(asked): Asked, IfMatch(revision): 
     Ok(accepted(app.cancel_switchover(cluster, revision).await?))
 }
 
-/// What stands in the way of a switchover now: everything at once. Changes nothing.
+/// Lists everything that would block a switchover now. Changes nothing.
 #[utoipa::path(get, path = "/v1/clusters/{cluster}/switchover/check", tag = "clusters", operation_id = "checkSwitchover",
     params(("cluster" = String, Path, description = "Name or id"), CheckParams), responses(
     (status = 200, body = SwitchoverCheckView),
@@ -193,20 +194,21 @@ async fn check_switchover(
     Ok(Json(SwitchoverCheckView::new(&look.world(), find_cluster(&look.record, &cluster.to_string())?, &checked)))
 }
 
-/// A person accepts the loss of what only absent members may have.
+/// An operator's consent to lose commits that only unreachable members may have.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FailoverBody {
-    /// The member to lead, by name or id.
+    /// The member to promote, by name or id.
     pub to: String,
     /// Must be true: commits that were acknowledged may be lost.
     pub accept_data_loss: bool,
-    /// Who says so, for the record; at most 100 bytes.
+    /// Who accepts the loss, for the record; at most 100 bytes.
     pub by: String,
 }
 
-/// Elects a leader although too few members can promise that nothing is lost. Refused while an ordinary election could
-/// succeed. Kept in the cluster's history for ever.
+/// Forces a failover when too few members are reachable to rule out data loss.
+///
+/// It is refused while a normal election could succeed. It stays in the cluster's history permanently.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/failover", tag = "clusters", operation_id = "forceFailover",
     params(
         ("cluster" = String, Path, description = "Name or id"),

@@ -16,19 +16,21 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(begin, cancel))
 }
 
-/// Who moves, and where to.
+/// The member to move and its destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MoveBody {
-    /// By name or id. It may not lead.
+    /// The member, by name or id. It must not be the leader.
     pub member: String,
-    /// The node for the new one, by name or id; the best one for the cluster if absent.
+    /// The node for the new member, by name or id; the best node for the cluster if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
 }
 
-/// Replaces a member by a new one on another node. The new one is copied and counts beside it before the old one leaves and its volume is
-/// removed. The answer names the operation that ends when the old one is a member no more.
+/// Replaces a member with a new one on another node.
+///
+/// The old member leaves, and its volume is removed, only after the new one has been copied and is ready. The returned
+/// operation ends when the old member has left.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/move", tag = "members", operation_id = "moveMember",
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = MoveBody, responses(
@@ -52,11 +54,11 @@ async fn begin(State(app): State<App>, Asked(asked): Asked, Body(body): Body<Mov
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct CancelParams {
-    /// Only if this member is being moved, by name or id.
+    /// Cancel only if this member (name or id) is the one being moved.
     pub member: Option<String>,
 }
 
-/// Takes a move back: the new member goes, and the old one stays. Not once the old one has left.
+/// Cancels a move: the new member is removed and the old one stays. Refused once the old member has left.
 #[utoipa::path(delete, path = "/v1/clusters/{cluster}/move", tag = "members", operation_id = "cancelMove",
     params(("cluster" = String, Path, description = "Name or id"), CancelParams), responses(
     (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation that has ended"))),

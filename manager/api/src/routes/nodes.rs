@@ -40,15 +40,17 @@ async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Json<NodeVi
     Ok(Json(NodeView::new(&look.world(), find_node(&look.record, &asked)?)))
 }
 
-/// Whether a node takes members.
+/// Whether a node accepts new members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceBody {
     pub service: NodeServiceView,
 }
 
-/// Takes a node out of service, or back. While it is draining, the leaders on it hand over, and its members are replaced by new ones on
-/// other nodes, a few at a time; the node's own view says how many are left, and its findings what is in the way.
+/// Takes a node out of service, or returns it to service.
+///
+/// While a node drains, its leaders hand over and its members are replaced on other nodes, a few at a time. The node's
+/// view shows how many members are left, and its findings show what blocks the drain.
 #[utoipa::path(put, path = "/v1/nodes/{node}/service", tag = "nodes", operation_id = "setNodeService",
     params(("node" = String, Path, description = "Name or id")), request_body = ServiceBody, responses(
     (status = 200, body = NodeView),
@@ -66,7 +68,7 @@ async fn set_service(
     Ok(Json(NodeView::new(&look.world(), find_node(&look.record, &node.to_string())?)))
 }
 
-/// Removes a node that holds no members. It may not come back under its old id.
+/// Removes a node that holds no members. It cannot rejoin under its old id.
 #[utoipa::path(delete, path = "/v1/nodes/{node}", tag = "nodes", operation_id = "removeNode",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 204, description = "Removed"),

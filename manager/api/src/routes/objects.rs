@@ -36,7 +36,7 @@ fn cluster_of(app: &App, asked: &str) -> Result<ClusterRecord, Problem> {
 }
 
 fn unexpected() -> Problem {
-    Problem::new(Code::Internal, "the leader's node did not answer what was asked; are all hosts of the same version?")
+    Problem::new(Code::Internal, "the leader's node gave an unexpected answer; do all hosts run the same version?")
 }
 
 async fn change(app: &App, cluster: &str, asked: ObjectsAsked) -> Result<Json<ChangedView>, Problem> {
@@ -46,7 +46,7 @@ async fn change(app: &App, cluster: &str, asked: ObjectsAsked) -> Result<Json<Ch
     }
 }
 
-/// All roles but Postgres' and pgstead's own.
+/// All roles except the internal roles of Postgres and pgstead.
 #[utoipa::path(get, path = "/v1/clusters/{cluster}/roles", tag = "objects", operation_id = "listRoles",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = Vec<RoleView>),
@@ -69,18 +69,18 @@ async fn list_roles(State(app): State<App>, Asked(asked): Asked) -> Result<Json<
 #[serde(deny_unknown_fields)]
 pub struct CreateRole {
     pub name: String,
-    /// Whether one can log in as it, with a password that pgstead makes and `getConnection` answers with. Yes if absent.
+    /// Whether the role can log in; `true` if absent. pgstead generates the password, and `getConnection` returns it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<bool>,
-    /// Roles whose rights it has too, such as `pg_read_all_data`.
+    /// Roles that it becomes a member of, such as `pg_read_all_data`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub member_of: BTreeSet<String>,
-    /// So many sessions at a time.
+    /// Maximum number of concurrent sessions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection_limit: Option<u16>,
 }
 
-/// Makes a role. One that is there stays as it is.
+/// Creates a role. An existing role is not changed.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/roles", tag = "objects", operation_id = "createRole",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateRole, responses(
     (status = 200, body = ChangedView),
@@ -112,13 +112,15 @@ async fn drop_role(State(app): State<App>, AskedBoth(asked, name): AskedBoth) ->
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PasswordBody {
-    /// The password that the role has now, where somebody has set it by SQL: it is recorded. A new one is made if absent.
+    /// The role's current password, to record one that was set with SQL. If absent, a new password is generated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub present: Option<Secret>,
 }
 
-/// Gives a role a new password, or records the one that it has. Sessions that are open go on. `getConnection` answers with it.
+/// Gives a role a new password, or records its current one.
+///
+/// Open sessions continue. `getConnection` returns the password.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/roles/{role}/password", tag = "objects", operation_id = "changePassword",
     params(("cluster" = String, Path, description = "Name or id"), ("role" = String, Path, description = "Its name")),
     request_body = Option<PasswordBody>, responses(
@@ -134,7 +136,7 @@ async fn change_password(
     let cluster = cluster_of(&app, &asked)?;
     let password = match body.present {
         Some(present) if present.expose().is_empty() || present.expose().len() > PASSWORD_BYTES_MAX => {
-            let why = format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes");
+            let why = format!("a password must be 1 to {PASSWORD_BYTES_MAX} bytes long");
             return Err(Problem::new(Code::Invalid, why));
         }
         Some(present) => PasswordAsked::TakeOver(present),
@@ -144,7 +146,7 @@ async fn change_password(
     Ok(Json(PasswordView { role, in_effect }))
 }
 
-/// All databases but templates.
+/// All databases except templates.
 #[utoipa::path(get, path = "/v1/clusters/{cluster}/databases", tag = "objects", operation_id = "listDatabases",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = Vec<DatabaseView>),
@@ -168,12 +170,12 @@ pub struct CreateDatabase {
     /// A role; the cluster's owner if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// Made in it.
+    /// Extensions to create in the database.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub extensions: BTreeSet<String>,
 }
 
-/// Makes a database. One that is there stays, and gets the extensions that it lacks.
+/// Creates a database. If it already exists, only missing extensions are added.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/databases", tag = "objects", operation_id = "createDatabase",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateDatabase, responses(
     (status = 200, body = ChangedView),
@@ -193,7 +195,7 @@ async fn create_database(
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct DropDatabase {
-    /// Ends the sessions in it. Without it a database in use is refused.
+    /// Terminates the database's sessions. Otherwise a database that is in use cannot be dropped.
     force: Option<bool>,
 }
 
@@ -218,7 +220,7 @@ async fn drop_database(
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct InDatabase {
-    /// Only of this one.
+    /// Only extensions of this database.
     database: Option<String>,
 }
 
@@ -245,12 +247,12 @@ async fn list_extensions(
 #[serde(deny_unknown_fields)]
 pub struct CreateExtension {
     pub name: String,
-    /// The cluster's own if absent.
+    /// The cluster's own database if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<String>,
 }
 
-/// Makes an extension in a database, with those that it needs. Refused where the host of a member lacks it.
+/// Creates an extension and its dependencies in a database. Refused if any member's host lacks the extension.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/extensions", tag = "objects", operation_id = "createExtension",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateExtension, responses(
     (status = 200, body = ChangedView),
@@ -270,9 +272,9 @@ async fn create_extension(
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct DropExtension {
-    /// From this one; the cluster's own if absent.
+    /// The database to drop it from; the cluster's own if absent.
     database: Option<String>,
-    /// With whatever uses it.
+    /// Also drops the objects that depend on it.
     cascade: Option<bool>,
 }
 

@@ -22,7 +22,7 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(list)).routes(routes!(show))
 }
 
-/// Running operations and the ended ones that are still kept.
+/// Running operations, and finished operations that are still retained.
 #[utoipa::path(get, path = "/v1/operations", tag = "operations", operation_id = "listOperations", params(PageParams), responses(
     (status = 200, body = Page<OperationView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -37,11 +37,11 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct ShowParams {
-    /// Answer only when it has ended, or after this time, such as `30s`: up to 60s.
+    /// How long to wait for the operation to end before responding, such as `30s`; up to 60s.
     wait: Option<String>,
 }
 
-/// One operation. With `wait`, answers when it has ended or the time is over, whichever comes first.
+/// One operation. With `wait`, responds when the operation ends or the wait times out.
 #[utoipa::path(get, path = "/v1/operations/{operation}", tag = "operations", operation_id = "getOperation",
     params(("operation" = String, Path, description = "Id"), ShowParams), responses(
     (status = 200, body = OperationView),

@@ -23,19 +23,19 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct PlacementParams {
-    /// Members in all: 1 to 7; 3 if absent.
+    /// Number of members, including the leader: 1 to 7; 3 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<u8>,
-    /// In these regions only, with commas between them.
+    /// The allowed regions, separated by commas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<String>,
-    /// In so many zones at least.
+    /// Minimum number of zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zones_min: Option<u8>,
-    /// In pools of this class; in those of the class of each node's first one if absent.
+    /// The class of pool to use; the class of each node's first pool if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_class: Option<String>,
-    /// Some of `latency=10,free=30,health=20,idle=40`.
+    /// Weights for any of the terms of a node's score, such as `latency=10,free=30,health=20,idle=40`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(value_type = Option<String>)]
     pub placement_weights: Option<PlacementWeights>,
@@ -53,8 +53,10 @@ impl PlacementParams {
     }
 }
 
-/// Where the members of a new cluster would go now. Every node is told of, with the first hard rule that speaks against it, or its score
-/// and what that is made of. The same decision places them.
+/// Where the members of a new cluster would be placed now.
+///
+/// Lists every node with the first hard rule that excludes it, or with its score and the score's terms. Actual
+/// placement uses the same logic.
 #[utoipa::path(get, path = "/v1/placement", tag = "placement", operation_id = "explainPlacement", params(PlacementParams), responses(
     (status = 200, body = PlacementView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -70,7 +72,7 @@ async fn of_new(
     Ok(Json(PlacementView::new(&app.record(), None, &spec, &found)))
 }
 
-/// Where one more member of a cluster would go now, and how the members that it has are placed.
+/// Where a cluster's next member would be placed now, and how its existing members are placed.
 #[utoipa::path(get, path = "/v1/clusters/{cluster}/placement", tag = "placement", operation_id = "explainClusterPlacement",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = PlacementView),

@@ -29,7 +29,9 @@ async fn list(State(app): State<App>) -> Json<Vec<RepositoryView>> {
     Json(record.repositories.values().map(|held| RepositoryView::new(&record, held)).collect())
 }
 
-/// Adds a repository, and creates it if the place has none. The same repository under the same name gets the new URL and credentials.
+/// Adds a repository, and creates it if none exists at the URL.
+///
+/// Adding the same repository again under the same name updates its URL and credentials.
 #[utoipa::path(post, path = "/v1/repositories", tag = "backups", operation_id = "addRepository",
     request_body = AddRepository, responses(
     (status = 204, description = "Added"),
@@ -84,7 +86,7 @@ async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Has every node write, read, list and delete a small object.
+/// Checks that every node can write, read, list and delete a small object.
 #[utoipa::path(post, path = "/v1/repositories/{repository}/check", tag = "backups", operation_id = "checkRepository",
     params(("repository" = String, Path, description = "Name")), responses(
     (status = 200, body = Vec<ReachView>),

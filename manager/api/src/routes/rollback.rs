@@ -17,25 +17,27 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(begin, cancel))
 }
 
-/// Where to go back to: one of the two.
+/// The target of a rollback: either `snapshot` or `undo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RollBackBody {
-    /// This snapshot, by id: of the cluster, or of one that it has taken the place of.
+    /// The id of a snapshot of this cluster, or of a cluster that it replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<String>,
-    /// What was kept aside by the last rollback.
+    /// Swap back to the cluster that the last rollback kept aside.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
-    /// Name of what the cluster is now, which is kept aside; one that is free if absent.
+    /// The name under which the current cluster is kept aside; an unused name is chosen if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_as: Option<String>,
 }
 
-/// Makes a cluster from the snapshot, and once it has all its members has it take this one's place: the name, the gateways' ports, the
-/// passwords and certificates that clients know. This one is kept as it is then, under another name, and takes no clients; it goes when
-/// it is deleted, and a rollback with `undo` exchanges the two again. The answer names the operation that ends when the place
-/// is taken, a moment before clients are let in.
+/// Rolls a cluster back to a snapshot.
+///
+/// A new cluster is created from the snapshot. Once it has all its members, it takes over the name, gateway ports,
+/// passwords and certificates. The old cluster is kept under another name until it is deleted, and accepts no clients.
+/// A rollback with `undo` swaps the two again. The returned operation ends at the takeover, just before clients can
+/// connect.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/rollback", tag = "clusters", operation_id = "rollBackCluster",
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = RollBackBody, responses(
@@ -55,21 +57,21 @@ async fn begin(
             let (node, snapshot) = super::snapshots::find(&look, id)?;
             let of_it = look.record.clusters.get(&snapshot.cluster).and_then(|held| held.aside);
             if snapshot.cluster != cluster.id && of_it.is_none_or(|aside| aside.to != cluster.id) {
-                let why = format!("snapshot {id} is of another cluster than {}", cluster.spec.name);
+                let why = format!("snapshot {id} does not belong to cluster {}", cluster.spec.name);
                 return Err(Problem::new(Code::Invalid, why));
             }
             RollBackAsked::To { node, snapshot, keep_as: body.keep_as }
         }
         (None, true) => RollBackAsked::Undo { keep_as: body.keep_as },
         _ => {
-            let why = "expected either snapshot, which to go back to, or undo, which takes the last rollback back";
+            let why = "expected either snapshot (the snapshot to roll back to) or undo (to undo the last rollback)";
             return Err(Problem::new(Code::Invalid, why));
         }
     };
     Ok(accepted(app.roll_back(cluster.id, to).await?))
 }
 
-/// Takes a rollback back that has not been done yet. The cluster stays as it is, and what was made for it is deleted.
+/// Cancels a rollback in progress. The cluster is unchanged, and its replacement is deleted.
 #[utoipa::path(delete, path = "/v1/clusters/{cluster}/rollback", tag = "clusters", operation_id = "cancelRollback",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),

@@ -33,7 +33,7 @@ pub struct DifferenceView {
     pub needs_restart: bool,
 }
 
-/// What a change would do; there is nothing in it where the cluster is as asked already.
+/// What a change would do. Empty if the cluster already matches the request.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct UpdateCheckView {
     pub differences: Vec<DifferenceView>,
@@ -75,7 +75,7 @@ fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<Vec<Differen
             }
             Ok(fields)
         }
-        _ => Err(Problem::new(Code::Internal, "a spec is an object")),
+        _ => Err(Problem::new(Code::Internal, "a spec must be an object")),
     };
     let (before, after): (Map<String, Value>, Map<String, Value>) = (fields(before)?, fields(after)?);
     let said = |fields: &Map<String, Value>, name: &String| match fields.get(name) {
@@ -95,7 +95,9 @@ fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<Vec<Differen
     Ok(each.filter(|one| one.before != one.after).collect())
 }
 
-/// Restarts every member in the next maintenance window, standbys first, one at a time. The operation ends when that is done.
+/// Restarts every member in the next maintenance window, standbys first, one at a time.
+///
+/// The operation ends when all members have restarted.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/restart/planned", tag = "clusters", operation_id = "planRestart",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
@@ -107,7 +109,7 @@ async fn plan_restart(State(app): State<App>, Asked(asked): Asked) -> Result<Res
     Ok(accepted(app.restart_cluster(cluster, RestartWhen::InWindow, None).await?))
 }
 
-/// Takes back a restart that waits for the maintenance window.
+/// Cancels a restart that is waiting for the maintenance window.
 #[utoipa::path(delete, path = "/v1/clusters/{cluster}/restart/planned", tag = "clusters", operation_id = "cancelRestart",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),

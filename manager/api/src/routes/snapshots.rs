@@ -27,28 +27,28 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(list)).routes(routes!(take)).routes(routes!(remove))
 }
 
-/// What to take.
+/// A snapshot to take.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TakeSnapshot {
-    /// Its id, new if absent. Asked for again with the same one it is the same snapshot: so whoever asks can wait for one that takes longer
-    /// than an answer may.
+    /// The snapshot's id; generated if absent. If the snapshot takes longer than one request allows, repeat the request
+    /// with the same id to keep waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "uuid")]
     pub id: Option<SnapshotId>,
-    /// Of this member, by name or id; of the leader if absent.
+    /// The member to snapshot, by name or id; the leader if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// Of this volume instead, which was the cluster's and no member has any more.
+    /// A volume to snapshot instead: one of the cluster's that no longer belongs to a member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "uuid")]
     pub volume: Option<VolumeId>,
-    /// For how long to keep it, such as `12h` or `7d`; until it is removed if absent.
+    /// How long to keep the snapshot, such as `12h` or `7d`. If absent, it is kept until it is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<String>,
 }
 
-/// All snapshots that nodes have told of.
+/// All snapshots that nodes have reported.
 #[utoipa::path(get, path = "/v1/snapshots", tag = "volumes", operation_id = "listSnapshots", params(PageParams), responses(
     (status = 200, body = Page<SnapshotView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -75,7 +75,7 @@ pub(super) fn find(look: &Look, asked: &str) -> Result<(NodeId, SnapshotSeen), P
     found.ok_or_else(|| Problem::not_found("snapshot", asked))
 }
 
-/// Takes a snapshot: the volume of one member as it is now, as the end of its host's power would leave it.
+/// Takes a crash-consistent snapshot of one member's volume.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/snapshots", tag = "volumes", operation_id = "takeSnapshot",
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = Option<TakeSnapshot>, responses(
@@ -145,7 +145,8 @@ fn orphan(look: &Look, cluster: &ClusterRecord, asked: VolumeId) -> Result<Snaps
         Some(_) => {
             let name = &cluster.spec.name;
             let text = format!(
-                "volume {asked} is no whole volume that was one of {name}; `pgstead volume list` shows whose it was"
+                "volume {asked} is not a complete volume that belonged to {name}; `pgstead volume list` shows its \
+                 former owner"
             );
             Err(Problem::new(Code::Conflict, text))
         }

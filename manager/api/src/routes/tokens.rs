@@ -21,16 +21,16 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(create))
 }
 
-/// What to make.
+/// A join token to create.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewToken {
-    /// How long it can be used, such as `30m` or `24h`: up to 7 days, 1 hour if absent.
+    /// How long the token is valid, such as `30m` or `24h`: up to 7 days, 1 hour if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<String>,
 }
 
-/// Makes a token with which one host may join.
+/// Creates a join token for one host.
 #[utoipa::path(post, path = "/v1/tokens", tag = "nodes", operation_id = "createToken", request_body = Option<NewToken>, responses(
     (status = 201, body = TokenView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

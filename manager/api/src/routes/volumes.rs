@@ -18,7 +18,7 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(list)).routes(routes!(remove))
 }
 
-/// All volumes: of members, and those that nodes have found and no member has.
+/// All volumes, including those that belong to no member.
 #[utoipa::path(get, path = "/v1/volumes", tag = "volumes", operation_id = "listVolumes", params(PageParams), responses(
     (status = 200, body = Page<VolumeView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -43,10 +43,10 @@ fn all(look: &Look) -> BTreeMap<VolumeId, VolumeView> {
     all
 }
 
-/// Removes a volume that no member has, with all its data. A member's own is refused.
+/// Removes a volume that belongs to no member, with all its data. A member's volume is refused.
 #[utoipa::path(delete, path = "/v1/volumes/{volume}", tag = "volumes", operation_id = "removeVolume",
     params(("volume" = String, Path, description = "Id")), responses(
-    (status = 204, description = "Out of the inventory; its data is deleted by and by"),
+    (status = 204, description = "Removed; its data is deleted in the background"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -56,7 +56,8 @@ async fn remove(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCod
     let volume = found.ok_or_else(|| Problem::not_found("volume", &asked))?;
     if volume.path.is_none() {
         let member = volume.member.map_or_else(String::new, |member| member.name);
-        let text = format!("volume {asked} is that of {member}; it goes with its member, not alone");
+        let text =
+            format!("volume {asked} belongs to {member}; it goes with its member and cannot be removed separately");
         return Err(Problem::new(Code::Conflict, text));
     }
     app.remove_volume(volume.node.id, volume.id).await?;

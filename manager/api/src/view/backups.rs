@@ -47,7 +47,7 @@ pub struct ReachView {
     pub failure: Option<String>,
 }
 
-/// Every moment between these two can be restored.
+/// A time range in which any point can be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RangeView {
     pub from: String,
@@ -60,11 +60,11 @@ impl From<Restorable> for RangeView {
     }
 }
 
-/// What one repository holds of a cluster.
+/// A cluster's backups and WAL in one repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ArchiveView {
     pub repository: String,
-    /// Why the repository cannot be read now. All else is empty then.
+    /// Why the repository cannot be read now. If set, the other fields are empty.
     pub failure: Option<String>,
     /// Oldest first.
     pub restorable: Vec<RangeView>,
@@ -75,7 +75,7 @@ pub struct ArchiveView {
     /// Objects that are known to be damaged.
     pub damaged: Vec<String>,
     pub verified_at: Option<String>,
-    /// Of backups and WAL together.
+    /// Total size of backups and WAL.
     pub stored_bytes: u64,
 }
 
@@ -87,7 +87,7 @@ pub struct BackupView {
     pub took_ms: u64,
     /// The member that was read: its name, or its id if it is gone.
     pub member: String,
-    /// Of the database's files.
+    /// Size of the database's files.
     pub size_bytes: u64,
     /// The part of those files that was read.
     pub read_bytes: u64,
@@ -97,14 +97,14 @@ pub struct BackupView {
     pub flaw: Option<String>,
 }
 
-/// A backup or a verification. One that has failed is answered with a problem.
+/// A backup or a verification. A failed job is returned as a problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JobView {
     #[schema(value_type = String, format = "uuid")]
     pub id: BackupId,
-    /// For people: bytes, rate and time left, or what it waits for.
+    /// Human-readable progress: bytes, rate and time left, or what the job is waiting for.
     pub progress: String,
-    /// What the repository holds after it; `null` while it runs.
+    /// The repository's contents after the job; `null` while it runs.
     pub result: Option<ArchiveView>,
 }
 
@@ -121,7 +121,7 @@ pub struct RestoredView {
     pub repository: String,
     #[schema(value_type = String, format = "uuid")]
     pub backup: BackupId,
-    /// The data is as it was then.
+    /// The point in time that the data reflects.
     pub moment: String,
     /// Replay ends here.
     pub position: String,

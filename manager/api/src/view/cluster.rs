@@ -14,46 +14,46 @@ use pgstead_types::{ClusterId, Epoch, Lsn, OperationId, SnapshotId, Timeline};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// One Postgres system.
+/// One Postgres cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterView {
     #[schema(value_type = String, format = "uuid")]
     pub id: ClusterId,
     pub name: String,
-    /// Grows with every change; the ETag.
+    /// Increases with every change; used as the ETag.
     pub revision: u64,
     pub created_at: String,
     pub health: Health,
-    /// What the health rests on, in one sentence.
+    /// The reason for the health status, in one sentence.
     pub why: String,
     pub postgres_major: u16,
-    /// Whose data it began with, where it is a fork.
+    /// The source of the data, if the cluster is a fork.
     pub forked: Option<ForkedView>,
-    /// The backup that it began with.
+    /// The backup that the cluster was restored from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoredView>,
     /// One entry for each of its repositories.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<ProtectionView>,
-    /// The cluster that takes its place, or has taken it: until it has it back, this one takes no clients.
+    /// The cluster that is replacing this one, or has replaced it. This one accepts no clients until that is undone.
     pub kept_aside_by: Option<ClusterRef>,
-    /// The cluster whose place it is to take.
+    /// The cluster that this one will replace.
     pub takes_place_of: Option<ClusterRef>,
-    /// It is deleted, and can be given back until then.
+    /// Set if the cluster is deleted. It can be undeleted until this time.
     #[serde(default)]
     pub deleted_until: Option<String>,
     #[schema(value_type = SpecSchema)]
     pub spec: ClusterSpec,
     pub ports: PortsView,
-    /// Grows with every change of leader.
+    /// Increases with every change of leader.
     #[schema(value_type = u64)]
     pub epoch: Epoch,
     pub phase: Phase,
-    /// Why the election is open, in snake case; `null` unless it is.
+    /// The reason for the election, in snake case; `null` if no election is open.
     #[schema(value_type = Option<String>)]
     pub electing_because: Option<EpochReason>,
     pub leader: Option<MemberRef>,
-    /// The timeline that the epoch's leader has or shall have.
+    /// The timeline that this epoch's leader uses or will use.
     #[schema(value_type = Option<u32>)]
     pub timeline: Option<Timeline>,
     pub sync_set: SyncSetView,
@@ -64,20 +64,20 @@ pub struct ClusterView {
     pub slots: Option<SlotsView>,
     /// One entry per promotion, oldest first.
     pub history: Vec<HistoryView>,
-    /// A switchover that begins later.
+    /// A scheduled switchover.
     pub scheduled: Option<ScheduledView>,
-    /// Changes of leader that a person has forced, oldest first.
+    /// Forced failovers, oldest first.
     pub forced: Vec<ForcedView>,
     /// The operation under way, if there is one.
     #[schema(value_type = Option<String>, format = "uuid")]
     pub operation: Option<OperationId>,
-    /// Whether the controller's observations are in this answer. Without them every member's `observed` is `null`.
+    /// Whether this response includes the controller's observations. If not, every member's `observed` is `null`.
     pub observed: bool,
     /// Most severe first.
     pub findings: Vec<FindingView>,
 }
 
-/// Where the data of a fork came from. What it was taken from may be gone.
+/// The source of a fork's data. The source may no longer exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ForkedView {
     #[schema(value_type = String, format = "uuid")]
@@ -86,7 +86,7 @@ pub struct ForkedView {
     pub name: String,
     #[schema(value_type = String, format = "uuid")]
     pub snapshot: SnapshotId,
-    /// The data is as it was then.
+    /// The point in time that the data reflects.
     pub taken_at: String,
 }
 
@@ -104,7 +104,7 @@ pub struct ClusterSummary {
     pub epoch: Epoch,
     pub phase: Phase,
     pub leader: Option<MemberRef>,
-    /// Members that run as the record wants; `null` when the controller could not be asked.
+    /// Number of healthy members; `null` if the controller is unreachable.
     pub members_well: Option<u32>,
     pub members: u32,
     pub rpo: RpoView,
@@ -130,7 +130,7 @@ pub enum Health {
     Unknown,
 }
 
-/// Where the present epoch has got to.
+/// The phase of the current epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
@@ -146,7 +146,7 @@ pub enum Phase {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PortsView {
-    /// The members' own Postgres.
+    /// The port of Postgres itself on each member.
     pub postgres: u16,
     /// The gateways' read-write port.
     pub read_write: u16,
@@ -154,24 +154,24 @@ pub struct PortsView {
     pub read_only: u16,
 }
 
-/// Whose acknowledgement counts.
+/// The standbys that count towards synchronous commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SyncSetView {
     /// Names of the standbys. While an election is open: the last leader's set.
     pub members: Vec<String>,
     /// How many of them must have a commit on disk before it is acknowledged.
     pub needed: u8,
-    /// What it is being changed to, in words; `null` unless it is.
+    /// A description of the set that it is changing to; `null` if no change is in progress.
     pub becoming: Option<String>,
-    /// Of the set, how many stream to the leader now; `null` when that is not known.
+    /// How many standbys in the set are streaming from the leader; `null` if unknown.
     pub streaming: Option<u32>,
 }
 
-/// The recovery point objective as it is now.
+/// The current recovery point objective.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RpoView {
     pub state: RpoState,
-    /// For people.
+    /// A human-readable explanation.
     pub text: String,
 }
 
@@ -191,7 +191,7 @@ pub enum RpoState {
     Unknown,
 }
 
-/// A promotion that happened.
+/// A past promotion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HistoryView {
     #[schema(value_type = u64)]
@@ -204,9 +204,9 @@ pub struct HistoryView {
     pub fork_lsn: Lsn,
     /// Its name, or its id when it has left the cluster.
     pub leader: String,
-    /// What it may have lost, for people; `null` where it lost nothing.
+    /// A description of the possible data loss; `null` if nothing was lost.
     pub possible_loss: Option<String>,
-    /// The same in bytes of log, at least; `null` also where that is not known.
+    /// A lower bound of the possible loss, in bytes of WAL; `null` if nothing was lost or the amount is unknown.
     pub possible_loss_bytes: Option<u64>,
 }
 
@@ -362,7 +362,8 @@ impl RpoView {
         if config.asynchronous {
             return of(
                 RpoState::Asynchronous,
-                "what the standbys have not received yet, if the leader is lost: commits wait for no standby"
+                "any commits that the standbys have not received yet, if the leader is lost: commits do not wait \
+                 for a standby"
                     .to_string(),
             );
         }
@@ -382,8 +383,8 @@ impl RpoView {
             Some(streaming) => of(
                 RpoState::WritesWait,
                 format!(
-                    "0, and writes wait: {streaming} of the {needed} standbys that must have a commit on disk stream; \
-                     what was acknowledged is on {} disks",
+                    "0, and writes wait: {streaming} of the {needed} standbys that must have a commit on disk are \
+                     streaming; acknowledged commits are on {} disks",
                     needed + 1
                 ),
             ),
@@ -406,9 +407,9 @@ fn alone_text(world: &World<'_>, cluster: &ClusterRecord) -> String {
     });
     match nearest {
         Some(bytes) => {
-            format!("unbounded: the leader acknowledges alone, and the nearest standby is {bytes} behind it")
+            format!("unbounded: the leader commits without a standby, and the nearest standby is {bytes} behind it")
         }
-        None => "unbounded: the leader acknowledges alone, and no standby streams from it".to_string(),
+        None => "unbounded: the leader commits without a standby, and no standby streams from it".to_string(),
     }
 }
 
@@ -436,17 +437,22 @@ fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> 
     let leader = cluster.leadership.leader().map(|id| member_name(cluster, id)).unwrap_or_default();
     match &cluster.leadership {
         _ if cluster.creating.is_some() && !cluster.is_confirmed() => {
-            return (Health::Creating, format!("the first leader, {leader}, is being made"));
+            return (Health::Creating, format!("the first leader, {leader}, is being created"));
         }
         Leadership::Electing { .. } => {
             return (Health::NoLeader, format!("epoch {} has no leader yet: members are promising", cluster.epoch));
         }
-        Leadership::Chosen { .. } => return (Health::NoLeader, format!("{leader} is chosen and is to be promoted")),
+        Leadership::Chosen { .. } => {
+            return (Health::NoLeader, format!("{leader} is elected and waiting to be promoted"));
+        }
         Leadership::Promoted { .. } => {
             let needed = cluster.config().map_or(0, |config| config.sync_set.needed);
             return (
                 Health::NoLeader,
-                format!("{leader} is promoted; {needed} of its standbys must have that on disk before clients come in"),
+                format!(
+                    "{leader} is promoted; {needed} of its standbys must have the promotion on disk before clients \
+                     can connect"
+                ),
             );
         }
         Leadership::Confirmed { .. } => {}
@@ -456,13 +462,13 @@ fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> 
     }
     let alone = cluster.config().is_some_and(|config| config.asynchronous);
     let Some(primary) = world.leading(cluster) else {
-        return (Health::NoLeader, format!("{leader} leads by the record and is not seen to run as the primary"));
+        return (Health::NoLeader, format!("{leader} is the recorded leader, but is not seen running as the primary"));
     };
     let trouble = |member: &MemberView| Some(format!("{} ({})", member.name, writes::trouble(world, member.id)?));
     if primary.access != ClientAccess::Open && cluster.aside.is_none() {
         let of_leader = members.iter().filter(|member| member.role == Role::Leader).find_map(trouble);
         return match of_leader {
-            Some(leader) => (Health::NoLeader, format!("{leader} leads and lets no clients in")),
+            Some(leader) => (Health::NoLeader, format!("{leader} leads and accepts no clients")),
             None => (Health::NoLeader, format!("{leader} leads and does not let clients in yet")),
         };
     }
@@ -471,7 +477,10 @@ fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> 
     if streaming < u32::from(set.needed) {
         return (
             Health::WritesWait,
-            format!("{streaming} of the {} standbys that must have a commit on disk stream to {leader}", set.needed),
+            format!(
+                "{streaming} of the {} standbys that must have a commit on disk are streaming from {leader}",
+                set.needed
+            ),
         );
     }
     if let Some(why) = writes::refused(world, cluster, primary) {
@@ -479,7 +488,7 @@ fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> 
     }
     if set.needed < cluster.spec.needed() {
         let text = match set.needed {
-            0 => format!("{leader} acknowledges commits alone: no standby is there to have them too"),
+            0 => format!("{leader} commits without a standby: none is there to receive the commits"),
             needed => format!("commits need {needed} standbys now, and {} by the spec", cluster.spec.needed()),
         };
         return (Health::Degraded, text);

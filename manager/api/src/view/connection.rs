@@ -18,7 +18,7 @@ const HOSTS_MAX: usize = 8;
 /// The gateways keep it from the server, to which some drivers pass it on; members have nobody who would.
 const THROUGH_GATEWAYS: &str = "&connect_timeout=10";
 
-/// Strings for libpq and the drivers that follow it. Save `ca_pem` as the file that `sslrootcert` names.
+/// Connection strings for libpq and compatible drivers. Save `ca_pem` as the file that `sslrootcert` names.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConnectionView {
     pub database: String,
@@ -30,7 +30,7 @@ pub struct ConnectionView {
     pub read_only: Endpoints,
     /// To the members themselves; the driver finds the leader by `target_session_attrs=read-write`.
     pub direct: Endpoints,
-    /// For consumers of logical slots; absent where the spec asks for no `logical_replication`.
+    /// For consumers of logical slots; absent unless the spec enables `logical_replication`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<ConsumerView>,
     /// The cluster's own CA.
@@ -42,14 +42,14 @@ pub struct ConnectionView {
 pub struct ConsumerView {
     pub user: String,
     pub password: String,
-    /// With the password, to the leader wherever it is.
+    /// Includes the password, and connects to the current leader.
     pub url: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Endpoints {
-    /// With the password. It sets no time limit for connecting, which some drivers hand on to the server: add `connect_timeout=5` for
-    /// libpq.
+    /// Includes the password. It sets no connection timeout, because some drivers pass that option on to the server.
+    /// Add `connect_timeout=5` for libpq.
     pub url: String,
     pub hosts: Vec<String>,
     /// The same on every host.

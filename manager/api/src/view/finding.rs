@@ -6,7 +6,7 @@ use pgstead_types::{Finding, Severity};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// An observed fact that explains what is done or not done.
+/// An observed fact that explains why pgstead acts or does not act.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FindingView {
     /// `info`, `warning` or `error`.
@@ -60,9 +60,10 @@ pub(super) fn not_observed(world: &World<'_>) -> FindingView {
 fn no_quorum(world: &World<'_>) -> Option<FindingView> {
     let why = world.raft.no_quorum.as_ref()?;
     let message = format!(
-        "the Raft group has no quorum: {why}. Until a majority of the voters answers again, no change is recorded, no failover happens, \
-         and nothing lost is replaced; leaders go on while enough standbys vouch for them. Start the daemons there, or mend \
-         the network between the voters; if they are lost for good, see docs/recovery.md"
+        "the Raft group has no quorum: {why}. Until a majority of the voters is reachable again, no change is \
+         recorded, no failover happens, and nothing lost is replaced. Leaders keep serving while enough standbys \
+         agree not to elect another one. Start the voters' daemons, or repair the network between them. If they are \
+         permanently lost, see docs/recovery.md"
     );
     Some(FindingView::new(world, &Finding::error("no_quorum", message)))
 }

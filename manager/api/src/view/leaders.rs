@@ -8,18 +8,18 @@ use pgstead_types::{Epoch, MemberId, OperationId, Severity};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What a switchover would be now.
+/// The result of checking whether a switchover is possible now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SwitchoverCheckView {
     /// Nothing blocks it.
     pub clear: bool,
-    /// What blocks it are warnings only, which `overrule` passes over.
+    /// Only warnings block the switchover, so `overrule` would allow it.
     pub overrulable: bool,
     pub from: Option<MemberRef>,
     pub to: Option<MemberRef>,
     /// How far the target is behind.
     pub lag_bytes: Option<u64>,
-    /// Everything at once. An error blocks, a warning blocks unless it is overruled, the rest does not.
+    /// All findings. Errors block the switchover, warnings block it unless overruled, and other findings do not.
     pub findings: Vec<FindingView>,
 }
 
@@ -41,19 +41,19 @@ impl SwitchoverCheckView {
 /// What a forced failover would lose, as far as is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailoverCheckView {
-    /// It may be done, if the loss is accepted.
+    /// The failover is allowed if the loss is accepted.
     pub allowed: bool,
     pub to: String,
     /// The epoch that it would open.
     #[schema(value_type = u64)]
     pub epoch: Epoch,
-    /// Members that do not answer and may hold what was acknowledged.
+    /// Unreachable members that may hold acknowledged commits.
     pub missing: Vec<String>,
-    /// How far any log of the cluster was ever seen to reach.
+    /// The highest WAL position ever seen on any member.
     pub known_end: Option<String>,
-    /// How far the log of `to` reaches.
+    /// The end of the WAL on `to`.
     pub reaches: Option<String>,
-    /// Bytes of log between the two; `null` when nobody can know.
+    /// Bytes of WAL between `reaches` and `known_end`; `null` if unknown.
     pub gap_bytes: Option<u64>,
     pub members: Vec<FailoverMemberView>,
     /// Why it is refused.
@@ -64,9 +64,9 @@ pub struct FailoverCheckView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailoverMemberView {
     pub name: String,
-    /// Its node answers, and its data is complete.
+    /// Its node is reachable, and its data is complete.
     pub here: bool,
-    /// How far its log reaches by its last report.
+    /// The end of its WAL, as last reported.
     pub reaches: Option<String>,
 }
 
@@ -91,7 +91,7 @@ impl FailoverCheckView {
     }
 }
 
-/// A switchover that begins later.
+/// A scheduled switchover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduledView {
     #[schema(value_type = String, format = "uuid")]
@@ -99,7 +99,7 @@ pub struct ScheduledView {
     /// The closest standby at that time if `null`.
     pub to: Option<String>,
     pub not_before: String,
-    /// From here on it is missed.
+    /// The switchover is abandoned if it has not started by this time.
     pub not_after: String,
 }
 
@@ -114,7 +114,7 @@ impl ScheduledView {
     }
 }
 
-/// A change of leader that a person has forced.
+/// A failover that an operator forced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ForcedView {
     #[schema(value_type = u64)]
@@ -123,14 +123,15 @@ pub struct ForcedView {
     /// Who accepted the loss.
     pub by: String,
     pub to: String,
-    /// Members that were away.
+    /// Members that were unreachable.
     pub missing: Vec<String>,
-    /// How far any log was known to reach.
+    /// The highest WAL position that was known on any member.
     pub known_end: Option<String>,
-    /// How far the log of `to` reached.
+    /// The end of the WAL on `to` at that time.
     pub reached: Option<String>,
     pub gap_bytes: Option<u64>,
-    /// Members whose data was declared lost. Empty when enough promised after all: then nothing was lost.
+    /// Members whose data was declared lost. Empty if enough members took part in the election after all, so nothing
+    /// was lost.
     pub retired: Vec<String>,
 }
 

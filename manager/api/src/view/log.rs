@@ -10,23 +10,23 @@ use pgstead_types::{ClusterId, NodeId, OperationId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A long piece of work.
+/// A long-running operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OperationView {
     #[schema(value_type = String, format = "uuid")]
     pub id: OperationId,
-    /// `create_cluster`, `delete_cluster`, `restart_cluster`, `update_cluster`, `switchover`, `forced_failover`, `move_member` or
-    /// `roll_back_cluster`.
+    /// `create_cluster`, `delete_cluster`, `undelete_cluster`, `restart_cluster`, `update_cluster`, `switchover`,
+    /// `forced_failover`, `move_member` or `roll_back_cluster`.
     #[schema(value_type = String, example = "create_cluster")]
     pub kind: OperationKind,
-    /// Kept also after the cluster is gone.
+    /// Kept even after the cluster is removed.
     pub cluster: ClusterRef,
     pub started_at: String,
     pub state: OperationStateView,
     pub ended_at: Option<String>,
     /// Why it failed.
     pub failure: Option<String>,
-    /// What it is at, while it runs.
+    /// The current step, while the operation runs.
     pub progress: Option<String>,
 }
 
@@ -88,12 +88,12 @@ fn describe_rollback(record: &Record, operation: OperationId) -> String {
     let name = &taker.spec.name;
     match of {
         Some(of) if of.aside.is_some_and(|aside| aside.to == taker.id) => {
-            format!("{} lets go of its clients, and {name} takes its place", of.spec.name)
+            format!("{} is disconnecting its clients, and {name} is taking its place", of.spec.name)
         }
         _ if taker.creating.is_some() => {
             format!("{name} is being made: {}", describe_progress(OperationKind::CreateCluster, taker))
         }
-        _ => format!("{name} is to be all that its spec says"),
+        _ => format!("waiting for {name} to match its spec"),
     }
 }
 
@@ -104,7 +104,7 @@ fn describe_move(cluster: &ClusterRecord, operation: OperationId) -> String {
     let (new, old) = (member_name(cluster, moving.to), member_name(cluster, moving.member));
     match cluster.is_leaving(moving.member) {
         true => format!("{new} counts, and {old} is leaving"),
-        false => format!("{new} is to count before {old} leaves"),
+        false => format!("waiting for {new} to count as a standby before {old} leaves"),
     }
 }
 
@@ -113,7 +113,7 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
         Leadership::Electing { .. } => format!("electing a leader in epoch {}", cluster.epoch),
         Leadership::Chosen { leader } => format!("{} is to be promoted", member_name(cluster, *leader)),
         Leadership::Promoted { leader } => {
-            format!("{} is promoted; its standbys are to stream from it", member_name(cluster, *leader))
+            format!("{} is promoted; waiting for its standbys to stream from it", member_name(cluster, *leader))
         }
         Leadership::Confirmed { leader } => format!("{} leads", member_name(cluster, *leader)),
     };
@@ -128,7 +128,7 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
             cluster.members.len(),
             cluster.spec.members,
             match moving(cluster).as_slice() {
-                [] => "the controller chooses who leaves".to_string(),
+                [] => "the controller is choosing which member leaves".to_string(),
                 names => names.join(", "),
             }
         ),
@@ -152,7 +152,7 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
                     format!("{from} writes a checkpoint before it hands over to {to}")
                 }
                 (Leadership::Confirmed { leader }, true) if *leader == switchover.from => {
-                    format!("{from} lets go of its clients and stops cleanly for {to}")
+                    format!("{from} is disconnecting its clients and stopping cleanly to hand over to {to}")
                 }
                 _ => leading(),
             }
@@ -176,7 +176,7 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventView {
-    /// Resume after the last one seen by `after`.
+    /// To resume, pass the last sequence number that you saw as `after`.
     pub sequence: u64,
     pub at: String,
     /// In snake case, such as `leader_confirmed`.
@@ -184,7 +184,7 @@ pub struct EventView {
     pub message: String,
     #[schema(value_type = Option<String>, format = "uuid")]
     pub cluster: Option<ClusterId>,
-    /// `null` also when the cluster is gone.
+    /// `null` if the event has no cluster, or the cluster no longer exists.
     pub cluster_name: Option<String>,
     #[schema(value_type = Option<String>, format = "uuid")]
     pub node: Option<NodeId>,
@@ -206,13 +206,13 @@ impl EventView {
     }
 }
 
-/// Events in their order.
+/// Events in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventsView {
     pub events: Vec<EventView>,
-    /// Ask again with `after` set to it. `null` while nothing has ever happened.
+    /// Pass this as `after` in the next request. `null` if there has never been an event.
     pub next_after: Option<u64>,
-    /// Events after the asked one that are kept no more.
+    /// Number of requested events that are no longer retained.
     pub missed: u64,
 }
 

@@ -19,19 +19,20 @@ pub struct MemberView {
     pub node: NodeRef,
     #[schema(value_type = String, format = "uuid")]
     pub volume: VolumeId,
-    /// Which life of its data: raised when it is rewound or copied anew.
+    /// Identifies the copy of its data. Increases when the member is rewound or rebuilt.
     pub incarnation: u32,
-    /// By the record.
+    /// The role that the control plane has recorded.
     pub role: Role,
-    /// Whether its acknowledgement counts.
+    /// Whether it counts towards synchronous commit.
     pub in_sync_set: bool,
-    /// `settled`; `joining` while the change of the number of members that added it is under way; `leaving` once it is to go.
+    /// `settled`; `joining` while the change that added the member is in progress; or `leaving` once it is due to be
+    /// removed.
     #[serde(default)]
     #[schema(value_type = String, pattern = "^(settled|joining|leaving)$")]
     pub standing: Standing,
-    /// The member that it is to stream from, by the record; `null` for the leader, and while nobody leads.
+    /// The member that it should replicate from; `null` for the leader, and while there is no leader.
     pub upstream: Option<String>,
-    /// Its last report; `null` when the controller could not be asked or has not heard of it yet.
+    /// Its last report; `null` if the controller is unreachable or has no report yet.
     pub observed: Option<MemberObserved>,
 }
 
@@ -42,15 +43,15 @@ pub enum Role {
     Standby,
 }
 
-/// What the member's node last said of it.
+/// The last report on a member from its node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberObserved {
     /// Time since the report arrived.
     pub age_ms: u64,
-    /// Too old to say what is.
+    /// The report is too old to be reliable.
     pub stale: bool,
     pub state: MemberState,
-    /// Why, where the state has a reason.
+    /// The reason for the state, if there is one.
     pub why: Option<String>,
     pub data: DataState,
     #[schema(value_type = Option<u32>)]
@@ -61,9 +62,9 @@ pub struct MemberObserved {
     /// Standbys only.
     #[schema(value_type = Option<String>)]
     pub replayed_lsn: Option<Lsn>,
-    /// How far its disk is behind the leader's; `null` for the leader and when it cannot be told.
+    /// How far its flushed WAL is behind the leader's; `null` for the leader, or if unknown.
     pub lag_bytes: Option<u64>,
-    /// How far its readers are behind the leader's disk.
+    /// How far its replay is behind the leader's flushed WAL.
     pub replay_lag_bytes: Option<u64>,
     /// The epoch that it has promised.
     #[schema(value_type = u64)]
@@ -113,16 +114,16 @@ pub enum Access {
     Open,
 }
 
-/// A step and how it goes.
+/// A step and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WorkingView {
     /// In snake case, such as `clone`.
     pub step: String,
     pub elapsed_ms: u64,
     pub attempt: u32,
-    /// 0 to 100, where the step can tell.
+    /// 0 to 100, if the step reports progress.
     pub percent: Option<u8>,
-    /// Why the last attempt failed, while the next one waits.
+    /// Why the last attempt failed, while a retry is pending.
     pub error: Option<String>,
 }
 

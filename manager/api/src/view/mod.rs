@@ -46,7 +46,7 @@ use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, TokenId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Something by its id and the name that people know it by.
+/// A reference by id and name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterRef {
     #[schema(value_type = String, format = "uuid")]
@@ -68,22 +68,22 @@ pub struct NodeRef {
     pub name: String,
 }
 
-/// Long work has begun; it goes on whether or not anybody waits for it.
+/// An operation has started. It continues whether or not a client waits for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AcceptedView {
-    /// `GET /v1/operations/{operation}?wait=30s` answers when it has ended.
+    /// `GET /v1/operations/{operation}?wait=30s` waits for it to end.
     #[schema(value_type = String, format = "uuid")]
     pub operation: OperationId,
     #[schema(value_type = String, format = "uuid")]
     pub cluster: ClusterId,
 }
 
-/// A join token, shown this once.
+/// A join token, shown only once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TokenView {
     #[schema(value_type = String, format = "uuid")]
     pub id: TokenId,
-    /// The whole text that `pgstead node join` takes.
+    /// The complete token to pass to `pgstead node join`.
     pub token: String,
     pub expires_at: String,
 }

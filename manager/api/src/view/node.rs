@@ -30,12 +30,12 @@ pub struct NodeView {
     #[serde(default)]
     pub votes: bool,
     pub members: Vec<NodeMember>,
-    /// `null` when the controller could not be asked.
+    /// `null` if the controller is unreachable.
     pub observed: Option<NodeObserved>,
     pub findings: Vec<FindingView>,
 }
 
-/// Whether a node takes members.
+/// Whether a node accepts new members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeServiceView {
@@ -76,21 +76,22 @@ pub struct NodeMember {
 /// A node as the controller sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeObserved {
-    /// It reports, and it answers the controller.
+    /// The node sends reports and responds to the controller.
     pub reachable: bool,
-    /// Time since its last report; `null` when there was none since this controller began.
+    /// Time since its last report; `null` if it has not reported since this controller started.
     pub silent_ms: Option<u64>,
     /// Why the controller cannot reach it, though it reports.
     #[serde(default)]
     pub unreached: Option<String>,
-    /// The version of its daemon; `null` where that is too old to say.
+    /// The version of its daemon; `null` if the daemon is too old to report it.
     #[serde(default)]
     pub version: Option<String>,
-    /// The one that is configured first comes first, and its class is for clusters that ask for none. Empty when the node has not said yet.
+    /// The first configured pool is listed first, and its class is the default for clusters. Empty until the node has
+    /// reported.
     pub pools: Vec<PoolView>,
 }
 
-/// How full a pool of a node is, by a look of some seconds ago.
+/// The usage of a node's pool, measured a few seconds ago.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PoolView {
     pub name: String,
@@ -101,14 +102,14 @@ pub struct PoolView {
     /// Sizes are in bytes.
     pub total: u64,
     pub used: u64,
-    /// Free for volumes; less than the difference where a file system reserves some for root.
+    /// Space available for volumes. Excludes any space that the file system reserves for root.
     pub free: u64,
-    /// How full the pool's own bookkeeping is, in percent, where it has a size of its own.
+    /// Percentage of the pool's metadata space in use, if the pool has separate metadata space.
     pub metadata_used_percent: Option<u8>,
-    /// Set aside, to be given back by `pgstead pool ballast release` on the host.
+    /// Reserved space, which `pgstead pool ballast release` on the host frees.
     pub ballast: u64,
     pub state: PoolStateView,
-    /// What was found and what was expected, where the state is not `fine`.
+    /// What was found and what was expected, if the state is not `fine`.
     pub why: Option<String>,
 }
 

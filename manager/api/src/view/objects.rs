@@ -11,13 +11,13 @@ pub struct RoleView {
     pub name: String,
     pub login: bool,
     pub superuser: bool,
-    /// Roles whose rights it has.
+    /// Roles that it is a member of.
     pub member_of: BTreeSet<String>,
-    /// Sessions at a time; `null` is no limit.
+    /// Maximum number of concurrent sessions; `null` means no limit.
     pub connection_limit: Option<u16>,
-    /// `recorded`: `getConnection` answers with it; `unknown`: it was set by SQL; `none`.
+    /// `recorded` (`getConnection` returns it), `unknown` (it was set with SQL) or `none`.
     pub password: PasswordState,
-    /// The cluster's spec asks for it.
+    /// Whether the cluster's spec lists it.
     pub in_spec: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct DatabaseView {
     pub locale: String,
     /// Clients that are connected to it.
     pub sessions: u32,
-    /// The cluster's spec asks for it.
+    /// Whether the cluster's spec lists it.
     pub in_spec: bool,
 }
 
@@ -46,22 +46,22 @@ pub struct ExtensionView {
     pub database: String,
     pub name: String,
     pub version: String,
-    /// The leader's host has this version, which `ALTER EXTENSION ... UPDATE` leads to; `null` where it is up to date.
+    /// The version on the leader's host that `ALTER EXTENSION ... UPDATE` would install; `null` if up to date.
     pub newer_version: Option<String>,
 }
 
-/// What became of a request to make or drop something.
+/// The result of a request to create or drop an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChangedView {
-    /// `false`: it was so already.
+    /// `false` if nothing needed to change.
     pub changed: bool,
 }
 
-/// What became of a password.
+/// The result of a password change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PasswordView {
     pub role: String,
-    /// One can log in with it. `false`: it is recorded, and the leader takes it as soon as there is one.
+    /// Whether the password works yet. If `false`, it is recorded and will be applied as soon as there is a leader.
     pub in_effect: bool,
 }
 
@@ -104,31 +104,31 @@ impl From<ExtensionSeen> for ExtensionView {
     }
 }
 
-/// A role as asked for. What is not said stays as it is. (Shows `pgstead_types::objects::RoleSpec` to readers.)
+/// The desired state of a role. Omitted fields are unchanged. Mirrors `pgstead_types::objects::RoleSpec`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RoleSpec)]
 #[serde(deny_unknown_fields)]
 pub struct RoleSchema {
-    /// Whether one can log in as it, with a password that pgstead makes. Yes for a new one.
+    /// Whether the role can log in, with a password that pgstead generates. Defaults to `true` for a new role.
     #[schema(required = false)]
     login: Option<bool>,
-    /// Roles whose rights it has too, such as `pg_read_all_data`. None is taken away.
+    /// Roles that it is a member of, such as `pg_read_all_data`. Other memberships are not revoked.
     #[schema(required = false)]
     member_of: BTreeSet<String>,
-    /// So many sessions at a time.
+    /// Maximum number of concurrent sessions.
     #[schema(required = false)]
     connection_limit: Option<u16>,
 }
 
-/// A database as asked for. What is not said stays as it is. (Shows `pgstead_types::objects::DatabaseSpec` to readers.)
+/// The desired state of a database. Omitted fields are unchanged. Mirrors `pgstead_types::objects::DatabaseSpec`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = DatabaseSpec)]
 #[serde(deny_unknown_fields)]
 pub struct DatabaseSchema {
-    /// The cluster's owner for a new one.
+    /// Defaults to the cluster's owner for a new database.
     #[schema(required = false)]
     owner: Option<String>,
-    /// None is taken away.
+    /// Extensions that must exist. Other extensions are not dropped.
     #[schema(required = false)]
     extensions: BTreeSet<String>,
 }

@@ -11,35 +11,36 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// Where members would be placed now, and why not elsewhere. Nothing is changed by asking.
+/// Where members would be placed now, and why other nodes are not chosen. The request changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PlacementView {
-    /// Whose next member it is; `null` for the members of a cluster that is not there yet.
+    /// The cluster that would get another member; `null` for a new cluster.
     pub cluster: Option<ClusterRef>,
-    /// Nodes that are wanted.
+    /// Number of nodes needed.
     pub wanted: u64,
     /// The version of Postgres that they must have.
     pub postgres_major: Option<u16>,
-    /// By the spec: only there; anywhere if empty.
+    /// The regions that the spec allows; any region if empty.
     pub regions: Vec<String>,
-    /// By the spec: in so many zones at least.
+    /// The minimum number of zones that the spec requires.
     pub zones_min: Option<u8>,
-    /// By the spec: in pools of this class; in those of the class of each node's first one if `null`.
+    /// The class of pool that the spec requires; the class of each node's first pool if `null`.
     pub storage_class: Option<String>,
     pub weights: WeightsView,
-    /// The nodes in their order. The first one of a new cluster leads first. Fewer than are wanted where it is refused.
+    /// The chosen nodes, in order. A new cluster's leader starts on the first. Fewer than `wanted` if the placement is
+    /// refused.
     pub chosen: Vec<NodeRef>,
-    /// What is answered to whoever asks for it now; `null` where it is done.
+    /// Why the placement would be refused now; `null` if it would succeed.
     pub refused: Option<String>,
-    /// The members that there are, each judged as if it had no node yet.
+    /// The existing members, each evaluated as if it had no node yet.
     pub present: Vec<PresentView>,
-    /// How many nodes each hard rule speaks against.
+    /// How many nodes each hard rule excludes.
     pub against: BTreeMap<String, u64>,
-    /// All of them: those that are chosen, those that would be next, and those that a hard rule speaks against.
+    /// All nodes: the chosen ones, the next candidates, and those that a hard rule excludes.
     pub nodes: Vec<PlacementNodeView>,
 }
 
-/// How much each term counts in the score, beside the others.
+/// The relative weight of each term in the score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WeightsView {
     pub latency: u16,
@@ -48,53 +49,54 @@ pub struct WeightsView {
     pub idle: u16,
 }
 
-/// A member that is there.
+/// An existing member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PresentView {
     pub member: MemberRef,
-    /// Its node. What it has of this member is not counted.
+    /// Its node, evaluated without this member.
     pub at: PlacementNodeView,
-    /// Where it would be placed now; `null` where no node is better than its own.
+    /// Where it would be placed now; `null` if no node is better than its own.
     pub better: Option<NodeRef>,
 }
 
-/// A node as it was judged.
+/// The evaluation of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PlacementNodeView {
     pub node: NodeRef,
     pub region: String,
     pub zone: String,
-    /// Its place among the nodes that are chosen, from 1 on.
+    /// Its rank among the chosen nodes, starting at 1.
     pub chosen: Option<u64>,
-    /// The first hard rule that speaks against it.
+    /// The first hard rule that excludes the node.
     pub against: Option<AgainstView>,
-    /// Members of the cluster in its zone, and in its region, when it was chosen or could have been last. Fewer go first.
+    /// Number of the cluster's members in the node's zone when the node was chosen or last considered. `in_region`
+    /// counts the same for its region. Nodes with fewer are preferred.
     pub in_zone: u64,
     pub in_region: u64,
-    /// The mean of the four terms by their weights. It decides among nodes whose zone and region have as few.
+    /// The weighted mean of the four terms. It decides between nodes that tie on `in_zone` and `in_region`.
     pub score_permille: u16,
-    /// 1000 up to 5 ms to the controller and back, 500 for 10 ms; 1000 where that is not known.
+    /// 1000 for a round trip to the controller of up to 5 ms, 500 for 10 ms; 1000 if unknown.
     pub latency_permille: u16,
-    /// How much of its pool is free, in steps of 50; 500 where that is not known.
+    /// The free share of its pool, in steps of 50; 500 if unknown.
     pub free_permille: u16,
-    /// 1000 less 500 for each error about the node, and 250 for each warning and each member that is not well.
+    /// 1000, minus 500 for each error about the node, and minus 250 for each warning and each unhealthy member.
     pub health_permille: u16,
-    /// How little of it is taken: by what it has least left of, room or members.
+    /// How lightly the node is loaded, judged mainly by disk usage or member count, whichever is the higher load.
     pub idle_permille: u16,
-    /// Of its reports to the controller; `null` where it has not said.
+    /// Round-trip time of its reports to the controller; `null` if not reported.
     pub round_trip_us: Option<u64>,
     /// Members of all clusters on it, and how many of them lead.
     pub members: u64,
     pub leaders: u64,
 }
 
-/// A hard rule that speaks against a node.
+/// A hard rule that excludes a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgainstView {
     /// `not_reachable`, `out_of_service`, `other_region`, `no_postgres`, `has_member`, `has_volume`, `lacks_software`,
-    /// `no_pool_of_class`, `no_room` or `zone_taken`, looked at in this order.
+    /// `no_pool_of_class`, `no_room` or `zone_taken`, checked in this order.
     pub rule: String,
-    /// For people.
+    /// A human-readable explanation.
     pub why: String,
 }
 

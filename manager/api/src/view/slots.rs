@@ -8,16 +8,17 @@ use pgstead_types::slots::{SlotKind, SlotSeen, WalBudget};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The leader's replication slots, some seconds ago.
+/// The leader's replication slots, as of a few seconds ago.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlotsView {
-    /// How much log a slot may keep; beyond it the one furthest behind is lost first. `null` for no limit.
+    /// How much WAL a slot may retain; `null` means no limit. Slots that exceed it are invalidated, the furthest behind
+    /// first.
     pub budget_bytes: Option<u64>,
-    /// The budget follows the room on the leader's volume.
+    /// Whether the budget is derived from the space on the leader's volume.
     pub automatic: bool,
     /// How many slots there are.
     pub total: u32,
-    /// Those that keep most first, 64 at most.
+    /// At most 64 slots, starting with those that retain the most WAL.
     pub slots: Vec<SlotView>,
 }
 
@@ -25,7 +26,7 @@ pub struct SlotsView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlotView {
     pub name: String,
-    /// The member whose slot it is; `null` for those that people have made.
+    /// The member that uses the slot; `null` for slots that users created.
     pub member: Option<String>,
     /// `physical` or `logical`.
     #[schema(value_type = String, example = "logical")]
@@ -34,17 +35,18 @@ pub struct SlotView {
     pub database: Option<String>,
     /// The output plugin of a logical slot.
     pub plugin: Option<String>,
-    /// Somebody streams from it now.
+    /// Whether a client is streaming from the slot.
     pub active: bool,
-    /// Log that is kept for it; `null` where none is.
+    /// WAL retained for the slot; `null` if none.
     pub retained_bytes: Option<u64>,
-    /// Transactions since the oldest one whose rows vacuum must leave for it; `null` where it needs none.
+    /// Age, in transactions, of the oldest transaction whose rows vacuum must keep for the slot; `null` if none.
     pub rows_age: Option<u32>,
     /// It can never be used again.
     pub lost: bool,
-    /// To survive failovers: before Postgres 17 every logical one, where there is logical replication.
+    /// Whether the slot is meant to survive failovers. Before Postgres 17 this applies to every logical slot if logical
+    /// replication is enabled.
     pub failover: bool,
-    /// Standbys that have a complete copy of it: when one of them leads, it goes on there.
+    /// Standbys that have a complete copy of the slot. The slot survives if one of them becomes the leader.
     pub ready_on: Vec<String>,
 }
 

@@ -11,19 +11,19 @@ use utoipa::ToSchema;
 pub struct SnapshotView {
     #[schema(value_type = String, format = "uuid")]
     pub id: SnapshotId,
-    /// The cluster and the member whose volume it was taken of; their ids for names when they are gone.
+    /// The cluster and member that the snapshot was taken from. Ids replace their names if they no longer exist.
     pub cluster: ClusterRef,
     pub member: MemberRef,
     pub node: NodeRef,
     #[schema(value_type = String, format = "uuid")]
     pub volume: VolumeId,
-    /// What it was taken for: `asked`, by a person; `scheduled`, by the cluster's spec.
+    /// Why it was taken: `asked` (on request), `scheduled` (by the cluster's spec), `fork`, `rewind` or `other`.
     #[schema(value_type = String)]
     pub why: SnapshotWhy,
     pub created_at: String,
-    /// When it goes by itself; `null`: it is kept until it is removed.
+    /// When it is removed automatically; `null` if it does not expire.
     pub expires_at: Option<String>,
-    /// How much the volume could hold then, in bytes.
+    /// The volume's capacity at the time, in bytes.
     pub size: u64,
 }
 

@@ -13,75 +13,77 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
-/// A cluster as asked for. Unknown keys are refused. (Shows `pgstead_types::spec::ClusterSpec` to readers.)
+/// The desired state of a cluster. Unknown keys are refused. Mirrors `pgstead_types::spec::ClusterSpec`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ClusterSpec)]
 #[serde(deny_unknown_fields)]
 pub struct SpecSchema {
     /// 1 to 40 lower-case letters, digits and hyphens, beginning with a letter. Unique in the deployment.
     name: String,
-    /// Members in all, the leader counted: 1 to 7. Default 3.
+    /// Number of members, including the leader: 1 to 7. Default 3.
     #[schema(required = false, default = 3)]
     members: u8,
-    /// Standbys that must have a commit on disk before it is acknowledged. Default 1, and 0 for one member.
+    /// How many standbys must have a commit on disk before it is acknowledged. Default 1, or 0 with one member.
     #[schema(required = false)]
     sync_replicas: Option<u8>,
-    /// What happens when fewer standbys than that are there: `strict`, commits wait; `available`, they go on with fewer;
-    /// `asynchronous`, they never wait.
+    /// What happens when fewer than `sync_replicas` standbys are available. `strict`: commits wait. `available`:
+    /// commits continue with fewer standbys. `asynchronous`: commits never wait.
     #[schema(required = false, default = "strict", value_type = String)]
     durability: Durability,
-    /// The database made for the application.
+    /// The database to create for the application.
     #[schema(required = false, default = "app")]
     database: String,
-    /// The role that owns it and logs in with a password.
+    /// The role that owns the database and logs in with a password.
     #[schema(required = false, default = "app")]
     owner: String,
-    /// What becomes of a leader whose Postgres ended while its node is well: `failover`, another member leads at once;
-    /// `restart`, it is preferred where it is back within two seconds, twice in ten minutes at most.
+    /// What happens when the leader's Postgres exits on a healthy node. `failover`: another member takes over
+    /// immediately. `restart`: the old leader is preferred if it is back within two seconds, at most twice in ten
+    /// minutes.
     #[schema(required = false, default = "failover", value_type = String)]
     on_leader_crash: OnLeaderCrash,
-    /// `zone`: outside the leader's zone one standby of a zone streams from the leader and feeds those beside it, except where
-    /// the sync set would keep less than one standby more than a commit needs.
+    /// `zone`: in each zone other than the leader's, one standby replicates from the leader and the others replicate
+    /// from it, provided that the sync set keeps one more standby than a commit needs.
     #[schema(required = false, default = "none", value_type = String)]
     cascade: Cascade,
-    /// Postgres settings, without those that the cluster's safety rests on.
+    /// Postgres settings, except those that the cluster's safety depends on.
     #[schema(required = false)]
     settings: BTreeMap<String, String>,
-    /// How much memory a member's Postgres is meant to use, such as `8GB`: settings follow from it, unless they are set by hand.
+    /// Memory for each member's Postgres, such as `8GB`. Settings are derived from it unless they are set explicitly.
     #[schema(required = false, value_type = Option<String>)]
     memory: Option<MemorySize>,
-    /// The same where `memory` is absent: a quarter of what its hosts had left when it was created. It limits nothing.
+    /// Used to derive settings if `memory` is absent: a quarter of the hosts' remaining memory when the cluster was
+    /// created. It is not a limit.
     #[schema(required = false, value_type = Option<String>)]
     memory_default: Option<MemorySize>,
     /// When planned work may disturb clients, in UTC, such as `Sun 02:00-04:00`.
     #[schema(required = false)]
     maintenance_window: Option<String>,
-    /// How much log a replication slot may keep on the leader before it is lost, the one furthest behind first: `auto`, a share
-    /// of the room on the volume; or a size such as `8GB`, 256MB at least.
+    /// How much WAL a replication slot may retain on the leader: a size such as `8GB` (at least 256MB), or `auto` for a
+    /// share of the volume's space. Slots that exceed it are invalidated, the furthest behind first.
     #[schema(required = false, default = "auto", value_type = String)]
     slot_wal_budget: WalBudget,
-    /// Whether there are consumers of logical slots: a role of their own (see the connection), which can make slots once every
-    /// member was restarted since. From Postgres 17 on those made with `failover => true` survive a change of leader, before that those
-    /// made before the last start of the standbys.
+    /// Creates a role for consumers of logical slots (see `getConnection`). The role can create slots once every member
+    /// has restarted with this setting. On Postgres 17 and later, a slot survives a change of leader if it was created
+    /// with `failover => true`. On older versions it survives if it was created before the standbys last started.
     #[schema(required = false, default = false)]
     logical_replication: bool,
-    /// How large members' volumes are made, and grown to while the cluster runs, such as `200GB`, 512MB at least; without it the
-    /// pool decides. A volume never gets smaller. Those of driver `dir` have no size.
+    /// Size of each member's volume, such as `200GB` (at least 512MB); the pool's setting if absent. Volumes grow while
+    /// the cluster runs, and never shrink. Volumes in `dir` pools have no size.
     #[schema(required = false, value_type = Option<String>)]
     volume_size: Option<VolumeSize>,
-    /// Up to where a volume that has become nearly full grows by itself; without it none does.
+    /// A nearly full volume grows automatically up to this size. If absent, there is no automatic growth.
     #[schema(required = false, value_type = Option<String>)]
     volume_limit: Option<VolumeSize>,
-    /// When it does that, and by how much: a share of it or a size, 64MB at least.
+    /// When a volume grows and by how much: a percentage or a size, at least 64MB.
     #[schema(required = false, default = "below 20% add 25%", value_type = String)]
     volume_growth: VolumeGrowth,
-    /// How large a volume of its own the log of each member gets, such as `20GB`, so that neither it nor the data fills the other's; at least
-    /// twice `max_wal_size`. Without it both are on one. A volume that was made without gets none, one that has it grows. Not in pools of
-    /// driver `dir`.
+    /// Size of a separate WAL volume for each member, such as `20GB`; at least twice `max_wal_size`. It keeps WAL and
+    /// data from using up each other's space. If absent, they share one volume. Existing WAL volumes grow, but a member
+    /// that was created without one does not get one. Not available in `dir` pools.
     #[schema(required = false, value_type = Option<String>)]
     wal_volume_size: Option<VolumeSize>,
-    /// When snapshots of the leader's volume are taken by themselves, and for how long they are kept: `off`, or such as
-    /// `every 6h keep 7d`, in minutes (`m`), hours or days; every 5 minutes at most, and 90 kept at most.
+    /// How often to snapshot the leader's volume and how long to keep the snapshots, such as `every 6h keep 7d`, or
+    /// `off`. Units are minutes (`m`), hours or days. The shortest interval is 5 minutes, and at most 90 are kept.
     #[schema(required = false, default = "off", value_type = String)]
     snapshots: SnapshotSchedule,
     /// The repositories that get its WAL and its backups, by name. Without one it has no backups.
@@ -90,41 +92,41 @@ pub struct SpecSchema {
     /// How often backups are taken and which are kept, by age or count: such as `daily keep 14d, weekly keep 8`.
     #[schema(required = false, default = "daily keep 14d")]
     backups: String,
-    /// How far back every moment can be restored, in `m`, `h`, `d` or `w`.
+    /// How far back point-in-time recovery reaches, in `m`, `h`, `d` or `w`.
     #[schema(required = false, default = "7d")]
     recovery_window: String,
-    /// How often a restore is tried: `off`, `daily`, `weekly`, `monthly`, or such as `every 3d`.
+    /// How often to run a test restore: `off`, `daily`, `weekly`, `monthly`, or an interval such as `every 3d`.
     #[schema(required = false, default = "off")]
     drills: String,
     /// The repository that new standbys get their data from. Without one they copy the leader.
     build_from: Option<String>,
-    /// After how long a member whose node is lost is replaced by a new one on another node: such as `10m`, in seconds (`s`, 10 at
-    /// least), minutes, hours or days, or `off`.
+    /// How long a node may be lost before its member is replaced on another node, such as `10m`, or `off`. Units are
+    /// seconds (`s`, at least 10), minutes, hours or days.
     #[schema(required = false, default = "10m", value_type = String)]
     replace_after: ReplaceAfter,
-    /// Members are placed in these regions only, 20 at most; in any where there are none.
+    /// The regions allowed for members, at most 20; any region if empty.
     #[schema(required = false)]
     regions: BTreeSet<String>,
-    /// Members are placed so that they are in so many zones at least: 1 to as many as there are members. A new member that would not
-    /// bring that about is refused, unless it brings the cluster nearer to it.
+    /// Minimum number of zones that the members span, from 1 to the number of members. A new member is refused unless
+    /// the cluster then meets the minimum or comes closer to it.
     #[schema(required = false)]
     zones_min: Option<u8>,
-    /// Members' volumes are made in pools of this class, those that there are already stay where they are; in pools of the class of each
-    /// node's first one where none is named.
+    /// The class of pool for members' volumes; the class of each node's first pool if absent. Existing volumes do not
+    /// move.
     #[schema(required = false)]
     storage_class: Option<String>,
-    /// How much each term of a node's score counts among nodes that spread members equally well: some of `latency`, `free`, `health` and
-    /// `idle`, 0 to 100 each, not all 0; what is not named counts as by default.
+    /// Weights for the score that ranks nodes which spread members equally well: any of `latency`, `free`, `health` and
+    /// `idle`, 0 to 100 each, not all 0. Omitted terms keep their default weight.
     #[schema(required = false, default = "latency=10,free=30,health=20,idle=40", value_type = String)]
     placement_weights: PlacementWeights,
-    /// How much each member's Postgres may read and write on the device of its volume; changed while it runs. Without a limit as much
-    /// as the device gives.
+    /// Limits on how much each member's Postgres may read and write on its volume's device. They can be changed while
+    /// it runs. By default there is no limit.
     #[schema(required = false)]
     io_limits: IoLimitsSchema,
-    /// Roles that are to be there, beside the owner, by name. Others are left alone.
+    /// Roles that must exist besides the owner, by name. Other roles are left alone.
     #[schema(required = false)]
     roles: BTreeMap<String, RoleSchema>,
-    /// Databases that are to be there, by name, with their extensions. Others are left alone.
+    /// Databases that must exist, by name, with their extensions. Other databases are left alone.
     #[schema(required = false)]
     databases: BTreeMap<String, DatabaseSchema>,
 }

@@ -13,24 +13,24 @@ use utoipa::ToSchema;
 pub struct VolumeView {
     #[schema(value_type = String, format = "uuid")]
     pub id: VolumeId,
-    /// The cluster and the member that have it, or had it.
+    /// The cluster and member that the volume belongs to, or belonged to.
     pub cluster: Option<ClusterRef>,
     pub member: Option<MemberRef>,
     pub node: NodeRef,
     pub state: VolumeState,
-    /// Whether the node has it, by its last report; `null` when there is none.
+    /// Whether the node has the volume, as last reported; `null` if there is no report.
     pub present: Option<bool>,
-    /// Where it lies on its node; only of one that no member has.
+    /// Its path on the node; only for a volume that belongs to no member.
     pub path: Option<String>,
-    /// When it was made; only of one that no member has.
+    /// When it was created; only for a volume that belongs to no member.
     pub created_at: Option<String>,
-    /// How much it may hold, in bytes, where its driver says.
+    /// Its capacity in bytes, if the driver reports one.
     pub size: Option<u64>,
     /// Why it cannot be read.
     pub why: Option<String>,
 }
 
-/// Whose a volume is.
+/// The ownership of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum VolumeState {

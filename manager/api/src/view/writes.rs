@@ -26,7 +26,7 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
         && set.members.iter().filter(|life| streams(**life)).count() < usize::from(set.needed)
     {
         return Some(format!(
-            "fewer standbys stream to {name} than the {} that must have a commit on disk",
+            "fewer standbys stream from {name} than the {} that must have a commit on disk",
             set.needed
         ));
     }

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum RepositoryCommands {
-    /// Add a repository, and create it if the place has none. Run it again to change the credentials
+    /// Add a repository, and create it if none exists at the URL. Run the command again to change the credentials
     #[command(after_help = "Without --recovery-key-file the command shows a new key and asks you to type it back.\n\n\
         Examples:\n  pgstead repository add near --url /mnt/backups\n  \
         pgstead repository add far --url s3://backups/prod --credentials-file far.toml --recovery-key-file far.key")]
@@ -34,12 +34,13 @@ pub enum RepositoryCommands {
     List,
     /// Show a repository and the clusters that it holds
     Show { name: String },
-    /// Have every host write, read and delete a small object. An append-only repository must refuse the deletion
+    /// Check that every host can write, read and delete a small object. An append-only repository must refuse the
+    /// deletion
     Check { name: String },
     /// Forget a repository. Its files stay, and only its recovery key opens them again
     Remove {
         name: String,
-        /// Do not ask to type the name
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
@@ -107,11 +108,11 @@ pub enum BackupCommands {
         #[arg(long)]
         full: bool,
     },
-    /// List backups and the times that can be restored, also of a cluster that is gone
+    /// List backups and restorable time ranges, even for a deleted cluster
     List(ArchiveArgs),
     /// Read all backups and all WAL, and report what is damaged
     Verify(ArchiveArgs),
-    /// Name the present moment, for a restore with --named
+    /// Create a restore point, for a restore with --named
     Mark {
         /// Name or id
         cluster: String,
@@ -196,7 +197,7 @@ fn moment(text: &str, now: WallTime, zone: &TimeZone) -> Result<Moment, String> 
 
 #[derive(Args, Clone, Debug)]
 pub struct RestoreArgs {
-    /// The cluster that was backed up, by name or id. It may be gone
+    /// The cluster that was backed up, by name or id. It may have been deleted
     pub source: String,
     /// The name of the new cluster
     pub name: String,
@@ -208,7 +209,7 @@ pub struct RestoreArgs {
     /// Restore from this repository [default: one that reaches the target]
     #[arg(long)]
     pub repository: Option<String>,
-    /// Members in all: 1 to 7 [default: 1]
+    /// Number of members, including the leader: 1 to 7 [default: 1]
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,
     /// Roles other than the owner keep the passwords that they have in the backup
@@ -229,10 +230,10 @@ pub struct BackupPolicyArgs {
     /// How often backups are taken and which are kept, such as "daily keep 14d, weekly keep 8w" [new clusters: daily keep 14d]
     #[arg(long, value_name = "SCHEDULE")]
     pub backups: Option<BackupSchedule>,
-    /// How far back every moment can be restored [new clusters: 7d]
+    /// How far back point-in-time recovery reaches [new clusters: 7d]
     #[arg(long, value_name = "TIME")]
     pub recovery_window: Option<RecoveryWindow>,
-    /// How often a restore is tried, such as weekly [new clusters: off]
+    /// How often to run a test restore, such as weekly [new clusters: off]
     #[arg(long, value_name = "INTERVAL")]
     pub drills: Option<DrillSchedule>,
     /// New standbys get their data from this repository instead of the leader; or none

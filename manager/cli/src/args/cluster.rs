@@ -20,24 +20,26 @@ use std::time::Duration;
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum ClusterCommands {
-    /// Create a cluster and wait until it serves
+    /// Create a cluster and wait until it accepts connections
     #[command(after_help = "Examples:\n  pgstead cluster create app\n  pgstead cluster create app --members 5 \
         --sync-replicas 2 --set max_connections=200\n  pgstead cluster create app --file app.toml")]
     Create(CreateArgs),
-    /// Make a cluster that begins with the data of another one, as it is now or was at a snapshot, and wait until it serves. It has
-    /// passwords, certificates and timelines of its own, no slots, and its subscriptions stand still
+    /// Create a cluster from another cluster's current data or from a snapshot, and wait until it accepts connections.
+    /// The fork has its own passwords, certificates and timelines. It has no replication slots, and its subscriptions
+    /// do not run
     #[command(
         after_help = "Examples:\n  pgstead cluster fork app app-test\n  pgstead cluster fork app app-test --member app-2 \
         --members 3\n  pgstead cluster fork app yesterday --snapshot 0193…"
     )]
     Fork(ForkArgs),
-    /// Make a new cluster from backups, as the source was at any moment, and wait until it serves
+    /// Restore backups into a new cluster, to any point in time, and wait until it accepts connections
     #[command(after_help = "Examples:\n  pgstead cluster restore app app-tuesday --at \"2026-12-15 14:03:20+01\"\n  \
         pgstead cluster restore app app-copy --latest --members 3 --dry-run")]
     Restore(RestoreArgs),
-    /// Go back to a snapshot, or to any moment in the backups. A cluster is made from it, with as many members, and takes this one's place: name,
-    /// connection strings, passwords. Until then this one serves; then it is kept under another name and takes no clients. What was
-    /// written after that moment is there alone
+    /// Roll a cluster back to a snapshot, or to any point in time in its backups. A new cluster with the same number of
+    /// members takes over its name, connection strings and passwords. The old cluster serves clients until then.
+    /// Afterwards it is kept under another name and accepts no clients. Only the old cluster has the data written after
+    /// the rollback target
     #[command(
         after_help = "Examples:\n  pgstead cluster rollback app --to 0193…\n  pgstead cluster rollback app --at 14:03\n  pgstead cluster rollback app --undo\n  pgstead cluster \
         rollback app --cancel"
@@ -45,32 +47,32 @@ pub enum ClusterCommands {
     Rollback(RollbackArgs),
     /// List clusters
     List,
-    /// Show one cluster and why it is as it is
+    /// Show one cluster and explain its state
     Show {
         /// Name or id
         #[arg(value_name = "CLUSTER")]
         name: String,
     },
-    /// Delete a cluster: it is stopped, and can be given back for a day
+    /// Delete a cluster: it is stopped, and can be undeleted for a day
     #[command(after_help = "Examples:\n  pgstead cluster delete app\n  pgstead cluster undelete app\n  \
         pgstead cluster delete app --now")]
     Delete {
         /// Name or id
         #[arg(value_name = "CLUSTER")]
         name: String,
-        /// How long it can be given back; up to 90d
+        /// How long the cluster can be undeleted, up to 90d
         #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "24h", conflicts_with = "now")]
         keep: Duration,
-        /// Remove all its data at once, also of one that was deleted before
+        /// Remove all its data immediately. This also works on a cluster that is already deleted
         #[arg(long)]
         now: bool,
-        /// Do not ask to type the name
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Give back a cluster that was deleted, as it was
+    /// Bring a deleted cluster back as it was
     Undelete {
         /// Name or id
         #[arg(value_name = "CLUSTER")]
@@ -88,23 +90,23 @@ pub enum ClusterCommands {
         /// Name or id
         #[arg(value_name = "CLUSTER")]
         name: String,
-        /// Do it in the next maintenance window of the cluster's spec
+        /// Restart in the cluster's next maintenance window
         #[arg(long, conflicts_with_all = ["no_wait", "timeout"])]
         in_window: bool,
-        /// Take back a restart that waits for the maintenance window
+        /// Cancel a restart that is waiting for the maintenance window
         #[arg(long, conflicts_with_all = ["in_window", "no_wait", "timeout"])]
         cancel: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Change the leader in a planned way; nothing acknowledged is lost
+    /// Make a planned change of leader; no acknowledged commit is lost
     #[command(
         after_help = "Examples:\n  pgstead cluster switchover app --dry-run\n  pgstead cluster switchover app --to \
         app-2 --at 2026-11-29T02:00:00Z\n  pgstead cluster switchover app --in-window\n  pgstead cluster switchover app --undo"
     )]
     Switchover(SwitchoverArgs),
-    /// Make a member lead although too few can promise that nothing is lost: shows what may be lost, and does it only
-    /// with --accept-data-loss
+    /// Force a member to lead when too few members are reachable to rule out data loss. Shows what may be lost, and
+    /// proceeds only with --accept-data-loss
     Failover(FailoverArgs),
     /// Print connection strings, with the password
     #[command(
@@ -126,25 +128,25 @@ pub struct SwitchoverArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// The member to lead next; the closest standby if absent
+    /// The member to promote [default: the closest standby]
     #[arg(long, value_name = "MEMBER")]
     pub to: Option<String>,
     /// Show everything that blocks it, and change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Begin at this time, in RFC 3339 with an offset; given up if it cannot begin within 5 minutes
+    /// Start at this time (RFC 3339, with an offset). The switchover is abandoned if it cannot start within 5 minutes
     #[arg(long, value_name = "TIME", conflicts_with_all = ["dry_run", "timeout"])]
     pub at: Option<String>,
-    /// Begin in the next maintenance window of the cluster's spec, and not outside of it
+    /// Start only within the cluster's next maintenance window
     #[arg(long, conflicts_with_all = ["at", "dry_run", "timeout"])]
     pub in_window: bool,
-    /// Take back one that was asked for later
+    /// Cancel a scheduled switchover
     #[arg(long, conflicts_with_all = ["to", "at", "in_window", "undo", "overrule", "dry_run", "timeout"])]
     pub cancel: bool,
-    /// Back to the leader before the last switchover
+    /// Switch back to the member that led before the last switchover
     #[arg(long, conflicts_with = "to")]
     pub undo: bool,
-    /// Go on in spite of warnings, such as long transactions that it will end
+    /// Proceed despite warnings, such as long transactions that would be aborted
     #[arg(long)]
     pub overrule: bool,
     #[command(flatten)]
@@ -156,13 +158,13 @@ pub struct FailoverArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// The member to lead: of those that are here, the one whose log reaches farthest
+    /// The member to promote: the reachable member whose WAL is furthest ahead
     #[arg(long, value_name = "MEMBER")]
     pub to: String,
-    /// Give up acknowledged commits that only the missing members have
+    /// Accept the loss of acknowledged commits that only the missing members have
     #[arg(long)]
     pub accept_data_loss: bool,
-    /// Do not ask to type the name
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub yes: bool,
     #[command(flatten)]
@@ -173,62 +175,67 @@ pub struct FailoverArgs {
 pub struct CreateArgs {
     /// 1 to 40 lower-case letters, digits and hyphens, beginning with a letter
     pub name: String,
-    /// Members in all, the leader counted: 1 to 7 [default: 3]
+    /// Number of members, including the leader: 1 to 7 [default: 3]
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,
-    /// Standbys that must have a commit on disk before it is acknowledged [default: 1; 0 for one member, and where durability is asynchronous]
+    /// How many standbys must have a commit on disk before it is acknowledged [default: 1; 0 with one member or
+    /// asynchronous durability]
     #[arg(long, value_name = "K")]
     pub sync_replicas: Option<u8>,
-    /// strict: commits wait while fewer standbys than that are there. available: after a moment they go on with fewer, at last
-    /// with the leader alone, and say so. asynchronous: they never wait, and a failover may lose what no standby had yet, and
-    /// says how much [default: strict]
+    /// What happens when too few standbys are available. strict: commits wait. available: after a short delay, commits
+    /// continue with fewer standbys or none, and pgstead reports it. asynchronous: commits never wait; a failover may
+    /// lose those that no standby has received, and pgstead reports how much [default: strict]
     #[arg(long, value_name = "HOW", value_parser = durability)]
     pub durability: Option<Durability>,
-    /// zone: outside the leader's zone one standby of a zone streams from the leader and feeds those beside it, as far as the
-    /// sync set keeps one standby more than a commit needs. none: the leader feeds everybody [default: none]
+    /// zone: in each zone other than the leader's, one standby replicates from the leader and the others replicate from
+    /// it, provided that the sync set keeps one more standby than a commit needs. none: all standbys replicate from the
+    /// leader [default: none]
     #[arg(long, value_name = "HOW", value_parser = cascade)]
     pub cascade: Option<Cascade>,
-    /// The database made for the application [default: app]
+    /// The database to create for the application [default: app]
     #[arg(long, value_name = "NAME")]
     pub database: Option<String>,
-    /// The role that owns it and logs in with a password [default: app]
+    /// The role that owns the database and logs in with a password [default: app]
     #[arg(long, value_name = "NAME")]
     pub owner: Option<String>,
     /// A Postgres setting; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub set: Vec<(String, String)>,
-    /// Memory for each member, such as 8GB. Postgres settings follow from it, unless they are set, and a member that uses more is slowed down
-    /// [default: settings for a quarter of what its hosts have left, and no limit]
+    /// Memory for each member, such as 8GB. pgstead derives Postgres settings from it unless you set them, and
+    /// throttles a member that uses more [default: settings for a quarter of the hosts' remaining memory, and no limit]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<MemorySize>,
     /// When planned work may disturb clients, in UTC, such as "Sun 02:00-04:00"
     #[arg(long, value_name = "WINDOW")]
     pub maintenance_window: Option<String>,
-    /// How much log a replication slot may keep on the leader before it is lost, the one furthest behind first: a size such as
-    /// 8GB, or auto, a share of the room on the volume [default: auto]
+    /// How much WAL a replication slot may retain on the leader: a size such as 8GB, or auto for a share of the
+    /// volume's space. Slots that exceed it are invalidated, the furthest behind first [default: auto]
     #[arg(long, value_name = "SIZE")]
     pub slot_wal_budget: Option<WalBudget>,
-    /// A role for consumers of logical slots: change data capture, subscriptions. Slots survive a change of leader: from Postgres 17
-    /// on those made with failover => true, before that those made before the last start of the standbys
+    /// Create a role for consumers of logical slots (change data capture, subscriptions). On Postgres 17 and later, a
+    /// slot survives a change of leader if it was created with failover => true. On older versions it survives if it
+    /// was created before the standbys last started
     #[arg(long)]
     pub logical_replication: bool,
-    /// How large members' volumes are made, such as 200GB; of pools of driver lvm [default: what the pool says]
+    /// Size of each member's volume, such as 200GB; lvm pools only [default: the pool's setting]
     #[arg(long, value_name = "SIZE")]
     pub volume_size: Option<VolumeSize>,
-    /// Let a volume that has become nearly full grow by itself, up to this size
+    /// Grow a nearly full volume automatically, up to this size
     #[arg(long, value_name = "SIZE")]
     pub volume_limit: Option<VolumeSize>,
-    /// Let it do that when less than a share of it is free, by a share of it or a size, such as "below 20% add 25%"
+    /// When and how much a volume grows, such as "below 20% add 25%": a threshold of free space, then a percentage or
+    /// size to add
     #[arg(long, value_name = "RULE")]
     pub volume_growth: Option<VolumeGrowth>,
-    /// Give the log of each member a volume of its own, such as 20GB, so that neither it nor the data can fill the other's; of pools of
-    /// driver lvm
+    /// Give each member a separate WAL volume of this size, such as 20GB, so that WAL and data cannot use up each
+    /// other's space; lvm pools only
     #[arg(long, value_name = "SIZE")]
     pub wal_volume_size: Option<VolumeSize>,
-    /// Take snapshots of the leader's volume by themselves, and keep them for so long, such as "every 6h keep 7d"; in pools of driver dir each is a copy
+    /// How often to snapshot the leader's volume and how long to keep the snapshots, such as "every 6h keep 7d". In a
+    /// dir pool each snapshot is a copy
     #[arg(long, value_name = "SCHEDULE")]
     pub snapshots: Option<SnapshotSchedule>,
-    /// Replace a member whose node is lost by a new one on another node after so long, such as 1h; or off [default: 10m]
+    /// How long a node may be lost before its member is replaced on another node, such as 1h; or off [default: 10m]
     #[arg(long, value_name = "TIME")]
     pub replace_after: Option<ReplaceAfter>,
     #[command(flatten)]
@@ -237,7 +244,7 @@ pub struct CreateArgs {
     pub backup: BackupPolicyArgs,
     #[command(flatten)]
     pub io_limits: IoLimitArgs,
-    /// A spec in TOML or JSON, or - to read it from standard input; the other options win over it
+    /// A spec in TOML or JSON, or - for standard input; other options override it
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
     #[command(flatten)]
@@ -246,25 +253,27 @@ pub struct CreateArgs {
 
 #[derive(Args, Clone, Debug)]
 pub struct ForkArgs {
-    /// The cluster with the data, by name or id
+    /// The cluster to fork, by name or id
     #[arg(value_name = "SOURCE")]
     pub source: String,
-    /// Of the new cluster
+    /// The name of the new cluster
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Of this member as it is now [default: the leader]
+    /// Fork the current data of this member [default: the leader]
     #[arg(long, value_name = "MEMBER", conflicts_with = "snapshot")]
     pub member: Option<String>,
-    /// Of this snapshot, as `pgstead snapshot list` shows it
+    /// Fork this snapshot (see `pgstead snapshot list`)
     #[arg(long, value_name = "SNAPSHOT")]
     pub snapshot: Option<SnapshotId>,
-    /// Members in all: 1 to 7. The first one is made where the data is, the others are copies of it [default: 1]
+    /// Number of members: 1 to 7. The first is created on the node that has the data, and the others are copied from it
+    /// [default: 1]
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,
-    /// Leave roles but the owner the passwords that they have in the source; without it only the owner and roles in the spec can log in
+    /// Keep the source's passwords for roles other than the owner. Otherwise only the owner and the roles in the spec
+    /// can log in
     #[arg(long)]
     pub keep_passwords: bool,
-    /// Give its Postgres a system identifier of its own, for tools that tell databases by it
+    /// Give the fork a new system identifier, for tools that use it to tell clusters apart
     #[arg(long)]
     pub new_system_identifier: bool,
     #[command(flatten)]
@@ -277,7 +286,7 @@ pub struct RollbackArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// This snapshot, as `pgstead snapshot list` shows it
+    /// Roll back to this snapshot (see `pgstead snapshot list`)
     #[arg(long, value_name = "SNAPSHOT")]
     pub to: Option<SnapshotId>,
     #[command(flatten)]
@@ -288,16 +297,17 @@ pub struct RollbackArgs {
     /// Show the plan of a rollback from backups, and change nothing
     #[arg(long, conflicts_with_all = ["to", "undo", "cancel"])]
     pub dry_run: bool,
-    /// Exchange the cluster again with what the last rollback has kept. What was written since the rollback is kept aside then
+    /// Swap back to the cluster that the last rollback kept. The current cluster is then kept aside, with the data
+    /// written since the rollback
     #[arg(long)]
     pub undo: bool,
-    /// Take back a rollback that is under way: the cluster stays as it is, and what was made for the rollback is deleted
+    /// Cancel a rollback in progress. The cluster is unchanged, and its replacement is deleted
     #[arg(long, conflicts_with_all = ["keep_as", "no_wait", "timeout", "yes"])]
     pub cancel: bool,
-    /// Under this name is kept what the cluster is now [default: its name with -kept or -undone]
+    /// Keep the current cluster under this name [default: its name with -kept or -undone]
     #[arg(long, value_name = "NAME")]
     pub keep_as: Option<String>,
-    /// Do not ask to type the name
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub yes: bool,
     #[command(flatten)]
@@ -314,43 +324,47 @@ pub struct UpdateArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// Members in all, the leader counted: 1 to 7. The data of members that leave is removed
+    /// Number of members, including the leader: 1 to 7. The data of removed members is deleted
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,
-    /// Standbys that must have a commit on disk before it is acknowledged
+    /// How many standbys must have a commit on disk before it is acknowledged
     #[arg(long, value_name = "K")]
     pub sync_replicas: Option<u8>,
-    /// What happens when fewer standbys than that are there. strict: commits wait. available: after a moment they go on with
-    /// fewer. asynchronous: they never wait for any; clients are held for a moment at the change to it and from it
+    /// What happens when too few standbys are available. strict: commits wait. available: after a short delay, commits
+    /// continue with fewer standbys. asynchronous: commits never wait. A change to or from asynchronous pauses clients
+    /// briefly
     #[arg(long, value_name = "HOW", value_parser = durability)]
     pub durability: Option<Durability>,
-    /// How much log a replication slot may keep on the leader before it is lost, the one furthest behind first: a size such as
-    /// 8GB, or auto, a share of the room on the volume
+    /// How much WAL a replication slot may retain on the leader: a size such as 8GB, or auto for a share of the
+    /// volume's space. Slots that exceed it are invalidated, the furthest behind first
     #[arg(long, value_name = "SIZE")]
     pub slot_wal_budget: Option<WalBudget>,
-    /// zone: outside the leader's zone one standby of a zone feeds those beside it. none: the leader feeds everybody
+    /// zone: in each zone other than the leader's, one standby replicates to the others. none: all standbys replicate
+    /// from the leader
     #[arg(long, value_name = "HOW", value_parser = cascade)]
     pub cascade: Option<Cascade>,
-    /// A role for consumers of logical slots, who can make some after the next `cluster restart`; false locks them out
+    /// Create a role for consumers of logical slots. They can create slots after the next `cluster restart`; false
+    /// locks them out
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub logical_replication: Option<bool>,
-    /// How much every member's volume is to hold, such as 200GB: they grow while Postgres runs, and never get smaller
+    /// Size of each member's volume, such as 200GB. Volumes grow while Postgres runs, and never shrink
     #[arg(long, value_name = "SIZE")]
     pub volume_size: Option<VolumeSize>,
-    /// Let a volume that has become nearly full grow by itself, up to this size
+    /// Grow a nearly full volume automatically, up to this size
     #[arg(long, value_name = "SIZE")]
     pub volume_limit: Option<VolumeSize>,
-    /// Let it do that when less than a share of it is free, by a share of it or a size, such as "below 20% add 25%"
+    /// When and how much a volume grows, such as "below 20% add 25%": a threshold of free space, then a percentage or
+    /// size to add
     #[arg(long, value_name = "RULE")]
     pub volume_growth: Option<VolumeGrowth>,
-    /// How much the log may hold of members that have a volume of its own for it, such as 20GB, and how large that is made for new members:
-    /// those that have none stay without
+    /// Size of the separate WAL volume, such as 20GB, for new members and members that already have one. Other members
+    /// do not get one
     #[arg(long, value_name = "SIZE")]
     pub wal_volume_size: Option<VolumeSize>,
-    /// Take snapshots of the leader's volume by themselves, and keep them for so long, such as "every 6h keep 7d"; or off
+    /// How often to snapshot the leader's volume and how long to keep the snapshots, such as "every 6h keep 7d"; or off
     #[arg(long, value_name = "SCHEDULE")]
     pub snapshots: Option<SnapshotSchedule>,
-    /// Replace a member whose node is lost by a new one on another node after so long, such as 1h; or off
+    /// How long a node may be lost before its member is replaced on another node, such as 1h; or off
     #[arg(long, value_name = "TIME")]
     pub replace_after: Option<ReplaceAfter>,
     /// Place new members in this region only; may be repeated. Members that are elsewhere stay until they are moved
@@ -359,37 +373,38 @@ pub struct UpdateArgs {
     /// Place new members in any region
     #[arg(long)]
     pub any_region: bool,
-    /// Place new members so that the cluster is in so many zones at least; 1 asks for nothing
+    /// Place new members so that the cluster spans at least N zones; 1 removes the requirement
     #[arg(long, value_name = "N")]
     pub zones_min: Option<u8>,
-    /// Make the volumes of new members in pools of this class. Those that are there stay where they are
+    /// Create the volumes of new members in pools of this class. Existing volumes do not move
     #[arg(long, value_name = "CLASS")]
     pub storage_class: Option<String>,
-    /// How much each term of a node's score counts, 0 to 100 each, some of latency, free, health and idle
+    /// Weights for a node's score, 0 to 100 each, for any of latency, free, health and idle
     #[arg(long, value_name = "TERM=N,…")]
     pub placement_weights: Option<PlacementWeights>,
     #[command(flatten)]
     pub backup: BackupPolicyArgs,
     #[command(flatten)]
     pub io_limits: IoLimitArgs,
-    /// Give a Postgres setting another value; may be repeated. Postgres checks it first
+    /// Change a Postgres setting; may be repeated. Postgres checks the value first
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub set: Vec<(String, String)>,
-    /// Give a Postgres setting its default again; may be repeated
+    /// Reset a Postgres setting to its default; may be repeated
     #[arg(long, value_name = "NAME")]
     pub unset: Vec<String>,
-    /// Memory for each member, such as 8GB. Postgres settings follow from it, unless they are set, and a member that uses more is slowed
-    /// down. `none` removes the size: no limit, and no settings that follow from it
+    /// Memory for each member, such as 8GB. pgstead derives Postgres settings from it unless you set them, and
+    /// throttles a member that uses more. `none` removes the limit and the derived settings
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<MemoryWanted>,
-    /// Restart members one by one for settings that take effect only then: now, or in-window, in the next maintenance window. Without it
-    /// they wait for `pgstead cluster restart`
+    /// When to restart members, one at a time, for settings that need a restart: now, or in-window for the next
+    /// maintenance window. Otherwise those settings wait for `pgstead cluster restart`
     #[arg(long, value_name = "WHEN")]
     pub restart: Option<RestartAsked>,
     /// When planned work may disturb clients, in UTC, such as "Sun 02:00-04:00"; or none
     #[arg(long, value_name = "WINDOW")]
     pub maintenance_window: Option<String>,
-    /// A spec in TOML or JSON; the other options win over it. What it leaves out stays, and a table of settings replaces all of them
+    /// A spec in TOML or JSON; other options override it. Omitted fields are unchanged, but a settings table replaces
+    /// all settings
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
     /// Show what would change and what needs a restart, and change nothing

@@ -26,10 +26,10 @@ pub enum Output {
 /// Whether and how long to wait for long work.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct WaitArgs {
-    /// Begin the work and do not wait for its end
+    /// Start the operation and do not wait for it to finish
     #[arg(long, conflicts_with = "timeout")]
     pub no_wait: bool,
-    /// Wait at most so long, such as 30s or 1h; the work goes on after that
+    /// How long to wait, such as 30s or 1h; the operation continues after a timeout
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "15m")]
     pub timeout: Duration,
 }

@@ -9,25 +9,25 @@ pub struct ConnectionArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// Connect as this role, whose password pgstead knows [default: the cluster's owner]
+    /// Connect as this role; pgstead must know its password [default: the cluster's owner]
     #[arg(long, value_name = "ROLE")]
     pub role: Option<String>,
     /// Connect to this database [default: the cluster's own]
     #[arg(long, value_name = "DATABASE")]
     pub database: Option<String>,
-    /// Print the cluster's CA alone, for `> ca.pem`
+    /// Print only the cluster's CA certificate, for `> ca.pem`
     #[arg(long, conflicts_with_all = ["format", "endpoint", "save", "ca_file"])]
     pub ca: bool,
-    /// Print one string, in the form that a driver or program takes
+    /// Print one connection string, in the format for this driver or program
     #[arg(long, value_enum, value_name = "FORM")]
     pub format: Option<Format>,
-    /// Connect that string to this
+    /// The endpoint that the --format string connects to
     #[arg(long, value_enum, value_name = "END", default_value_t, requires = "format")]
     pub endpoint: Endpoint,
     /// Write the CA and the strings into this directory, in files that only you can read. The strings then name the CA by its absolute path
     #[arg(long, value_name = "DIR")]
     pub save: Option<PathBuf>,
-    /// Name this file as the CA, where the application's host has it [default: ca.pem]
+    /// The path of the CA file on the application's host [default: ca.pem]
     #[arg(long, value_name = "FILE", conflicts_with = "save")]
     pub ca_file: Option<PathBuf>,
 }

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum DatabaseCommands {
-    /// Create a database. One that exists stays as it is, and gets the extensions that it lacks
+    /// Create a database. If it already exists, only missing extensions are added
     #[command(
         after_help = "Examples:\n  pgstead database create app shop\n  pgstead database create app shop --owner shop \
         --extension pg_trgm"
@@ -29,7 +29,7 @@ pub enum DatabaseCommands {
         #[arg(value_name = "CLUSTER")]
         cluster: String,
     },
-    /// Drop a database with all its data, at once and for ever
+    /// Drop a database with all its data, immediately and permanently
     Drop {
         /// The cluster, by name or id
         #[arg(value_name = "CLUSTER")]
@@ -37,10 +37,10 @@ pub enum DatabaseCommands {
         /// Name of the database
         #[arg(value_name = "DATABASE")]
         name: String,
-        /// End the sessions in it
+        /// Terminate the sessions connected to the database
         #[arg(long)]
         force: bool,
-        /// Do not ask to type the name
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
@@ -48,7 +48,7 @@ pub enum DatabaseCommands {
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum RoleCommands {
-    /// Create a role with a password of its own. One that exists stays as it is
+    /// Create a role with its own password. An existing role is not changed
     #[command(
         after_help = "Examples:\n  pgstead role create app reporter --member-of pg_read_all_data\n  pgstead cluster connection app \
         --role reporter"
@@ -60,13 +60,13 @@ pub enum RoleCommands {
         /// Name of the new role
         #[arg(value_name = "ROLE")]
         name: String,
-        /// Give it the rights of this role, such as pg_read_all_data; may be repeated
+        /// Grant membership in this role, such as pg_read_all_data; may be repeated
         #[arg(long, value_name = "ROLE")]
         member_of: Vec<String>,
         /// Create a group role that cannot log in
         #[arg(long)]
         no_login: bool,
-        /// Let it have this many sessions at a time
+        /// Limit the role to N concurrent sessions
         #[arg(long, value_name = "N")]
         connection_limit: Option<u16>,
     },
@@ -89,7 +89,7 @@ pub enum RoleCommands {
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum ExtensionCommands {
-    /// Create an extension, with those that it needs. The host of every member must have its package
+    /// Create an extension and its dependencies. Its package must be installed on every member's host
     #[command(
         after_help = "Examples:\n  pgstead extension create app pg_trgm\n  pgstead extension create app vector --database shop"
     )]
@@ -124,7 +124,7 @@ pub enum ExtensionCommands {
         /// Drop it from this database [default: the cluster's own]
         #[arg(long, value_name = "DATABASE")]
         database: Option<String>,
-        /// Drop columns, indexes and whatever else uses it too
+        /// Also drop columns, indexes and other objects that depend on it
         #[arg(long)]
         cascade: bool,
     },
@@ -139,7 +139,7 @@ pub struct PasswordArgs {
     /// The role whose password changes; consumers of logical slots use pgstead_consumer [default: the cluster's owner]
     #[arg(long, value_name = "ROLE")]
     pub role: Option<String>,
-    /// Make a new password. Open sessions go on; new ones need it at once
+    /// Generate a new password. Open sessions continue; new sessions need it immediately
     #[arg(long)]
     pub rotate: bool,
     /// Record the password that the role has now, after somebody changed it by SQL. It is read from the terminal or standard input

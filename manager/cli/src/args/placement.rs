@@ -6,24 +6,24 @@ use pgstead_types::placement::PlacementWeights;
 /// Of a new cluster.
 #[derive(Args, Clone, Debug)]
 pub struct PlacementArgs {
-    /// Place members in this region only; may be repeated [default: in any]
+    /// Place members in this region only; may be repeated [default: any region]
     #[arg(long = "region", value_name = "REGION")]
     pub regions: Vec<String>,
-    /// Place members so that they are in so many zones at least
+    /// Spread members over at least N zones
     #[arg(long, value_name = "N")]
     pub zones_min: Option<u8>,
-    /// Make members' volumes in pools of this class [default: the class of each node's first pool]
+    /// Create members' volumes in pools of this class [default: the class of each node's first pool]
     #[arg(long, value_name = "CLASS")]
     pub storage_class: Option<String>,
-    /// How much each term of a node's score counts, 0 to 100 each, some of them [default: latency=10,free=30,health=20,idle=40]
+    /// Weights for any of the terms of a node's score, 0 to 100 each [default: latency=10,free=30,health=20,idle=40]
     #[arg(long, value_name = "TERM=N,…")]
     pub placement_weights: Option<PlacementWeights>,
 }
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum PlacementCommands {
-    /// Show where one more member of a cluster would go and how those that it has are placed, or where the members of a new cluster would
-    /// go: every node with the rule that speaks against it, or its score. Changes nothing
+    /// Show how a cluster's members are placed and where the next would go, or where a new cluster's members would go.
+    /// Lists each node with its score or the rule that excludes it. Changes nothing
     #[command(
         after_help = "Examples:\n  pgstead placement explain app\n  pgstead placement explain --members 3 --region eu --zones-min 3\n  \
         pgstead placement explain --members 3 --placement-weights latency=100 --output json"
@@ -33,7 +33,7 @@ pub enum PlacementCommands {
 
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
-    /// Of one more member of this cluster, by name or id [default: of a new cluster]
+    /// Explain where this cluster's next member would go, by name or id [default: a new cluster]
     #[arg(value_name = "CLUSTER", conflicts_with_all = ["members", "regions", "zones_min", "storage_class", "placement_weights"])]
     pub name: Option<String>,
     /// Members of the new cluster: 1 to 7 [default: 3]
@@ -41,7 +41,7 @@ pub struct ExplainArgs {
     pub members: Option<u8>,
     #[command(flatten)]
     pub asked: PlacementArgs,
-    /// Show so many nodes, and count the others; JSON has them all
+    /// Show the first N nodes and count the rest; JSON output includes all nodes
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub top: usize,
 }

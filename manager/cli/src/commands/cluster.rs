@@ -15,7 +15,8 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
             let spec = spec::read(args, screen.input)?;
             let accepted = client.create_cluster(&spec).await?;
             let done = format!(
-                "cluster {0} serves; `pgstead cluster connection {0}` prints how to connect, `pgstead psql {0}` does",
+                "cluster {0} serves; `pgstead cluster connection {0}` prints how to connect, and `pgstead psql {0}` \
+                 opens a session",
                 spec.name
             );
             finish(client, &accepted, args.wait, screen, &done).await
@@ -50,7 +51,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Restart { name, in_window, cancel, wait } => {
             if *cancel {
                 client.cancel_restart(name).await?;
-                return screen.text(&format!("the restart of {name} that was planned is taken back\n"));
+                return screen.text(&format!("the planned restart of {name} is taken off the schedule\n"));
             }
             if *in_window {
                 let accepted = client.plan_restart(name).await?;

@@ -26,7 +26,7 @@ pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>
     if let Some(folder) = &args.save {
         let files = save(folder, &view, args.format.unwrap_or(Format::Uri))?;
         let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
-        screen.note(&format!("written, for you alone to read: {}", names.join(", ")))?;
+        screen.note(&format!("written, readable only by you: {}", names.join(", ")))?;
     } else if args.format.is_some() && args.ca_file.is_none() {
         tell_where_ca_belongs(&args.name, &view, &ca, screen)?;
     }
@@ -65,7 +65,7 @@ fn string(args: &ConnectionArgs, format: Format, view: &ConnectionView, ca: &str
     match format.reaches(&login) {
         true => Ok(format.write(login)),
         false => Err(Failure::usage(
-            "what takes this format does not look for the leader among the members; expected `--endpoint read-write`",
+            "clients that use this format cannot find the leader among the members; expected `--endpoint read-write`",
         )),
     }
 }

@@ -32,13 +32,14 @@ pub async fn delete(
 
 pub async fn undelete(name: &str, wait: WaitArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let accepted = client.undelete_cluster(name).await?;
-    finish(client, &accepted, wait, screen, &format!("cluster {name} is back and serves")).await
+    finish(client, &accepted, wait, screen, &format!("cluster {name} is back and serving")).await
 }
 
 fn stopped(name: &str) -> String {
     format!(
-        "cluster {name} is deleted: it is stopped, and its data is kept for a while (`pgstead cluster show {name}` says until when); \
-         `pgstead cluster undelete {name}` gives it back, `pgstead cluster delete {name} --now` removes it for ever"
+        "cluster {name} is deleted: it is stopped, and its data is kept until the time shown by `pgstead cluster \
+         show {name}`. `pgstead cluster undelete {name}` brings it back; `pgstead cluster delete {name} --now` \
+         removes it permanently"
     )
 }
 
@@ -47,10 +48,10 @@ fn confirm(cluster: &ClusterView, keep: Option<Duration>, screen: &mut Screen<'_
     let (name, count) = (&cluster.name, cluster.members.len());
     let text = match keep {
         Some(_) => format!(
-            "This stops cluster {name} with its {count} members. Until its time is over `pgstead cluster undelete {name}` gives it back; \
-             then all its data is removed."
+            "This stops cluster {name} and its {count} members. `pgstead cluster undelete {name}` can bring it back \
+             until its retention period ends; then all its data is removed."
         ),
-        None => format!("This deletes cluster {name} with its {count} members and all their data, for ever."),
+        None => format!("This permanently deletes cluster {name}, its {count} members and all their data."),
     };
     type_the_name(name, &text, "deleting", screen)
 }

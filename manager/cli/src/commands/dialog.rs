@@ -17,7 +17,7 @@ pub(super) async fn finish(
 ) -> Result<(), Failure> {
     if asked.no_wait {
         return screen.show(accepted, |accepted, _| {
-            format!("begun; follow it with `pgstead operation wait {}`", accepted.operation)
+            format!("started; follow it with `pgstead operation wait {}`", accepted.operation)
         });
     }
     let ended = wait::for_end(client, accepted.operation, asked.timeout, screen).await?;
@@ -31,12 +31,12 @@ pub(super) fn type_the_name(name: &str, text: &str, doing: &str, screen: &mut Sc
             "{doing} {name} needs an answer and there is no terminal; give --yes if you are sure"
         )));
     }
-    write!(screen.err, "{text}\nType {name} to go on: ")?;
+    write!(screen.err, "{text}\nType {name} to continue: ")?;
     screen.err.flush()?;
     let mut answer = String::new();
     screen.input.read_line(&mut answer)?;
     if answer.trim() == name {
         return Ok(());
     }
-    Err(Failure::new(Exit::Refused, format!("nothing was done: what was typed is not {name}")))
+    Err(Failure::new(Exit::Refused, format!("nothing was done: you did not type {name}")))
 }

@@ -54,6 +54,6 @@ pub async fn run(args: &EventsArgs, client: &Client, screen: &mut Screen<'_>) ->
 fn note_missed(view: &EventsView, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match view.missed {
         0 => Ok(()),
-        missed => screen.note(&format!("{missed} older events are kept no more")),
+        missed => screen.note(&format!("{missed} older events were discarded; no more history is kept")),
     }
 }

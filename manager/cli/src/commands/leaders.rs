@@ -36,8 +36,8 @@ pub async fn switchover(args: &SwitchoverArgs, client: &Client, screen: &mut Scr
         let cluster = client.cluster(name).await?;
         return screen.show(&accepted, |accepted, _| match &cluster.scheduled {
             Some(scheduled) => format!(
-                "scheduled: it begins between {} and {}; `pgstead cluster switchover {name} --cancel` takes it back, \
-                 `pgstead operation wait {}` waits for its end",
+                "scheduled: it begins between {} and {}; `pgstead cluster switchover {name} --cancel` cancels it, \
+                 and `pgstead operation wait {}` waits for it to finish",
                 scheduled.not_before, scheduled.not_after, accepted.operation
             ),
             None => format!("it has begun; follow it with `pgstead operation wait {}`", accepted.operation),
@@ -73,7 +73,7 @@ pub async fn failover(args: &FailoverArgs, client: &Client, screen: &mut Screen<
     if !args.yes {
         let shown = render::failover_check(&check, screen.width);
         let text = format!(
-            "{shown}\n\nThis makes {} lead {} and gives up what only the missing have.",
+            "{shown}\n\nThis makes {} the leader of {} and discards any commits that only the missing members have.",
             check.to, cluster.name
         );
         type_the_name(&cluster.name, &text, "forcing a failover of", screen)?;

@@ -34,7 +34,7 @@ async fn move_to(
     let all = client.members().await?;
     let member = all.into_iter().find(|member| member.name == name || member.id.to_string() == name);
     let Some(member) = member else {
-        let text = format!("no member {name:?} in this deployment; `pgstead member list` has them all");
+        let text = format!("no member {name:?} in this deployment; `pgstead member list` shows all members");
         return Err(Failure::new(Exit::NotFound, text));
     };
     let cluster = member.cluster.id.to_string();

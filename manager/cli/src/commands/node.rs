@@ -15,8 +15,9 @@ pub async fn run(command: &NodeCommands, client: &Client, screen: &mut Screen<'_
         NodeCommands::Show { name } => screen.show(&client.node(name).await?, render::node),
         NodeCommands::Cordon { name } => {
             let node = client.set_node_service(name, NodeServiceView::Cordoned).await?;
-            screen
-                .show(&node, |node, _| format!("{} takes no new members; `pgstead node uncordon` ends that", node.name))
+            screen.show(&node, |node, _| {
+                format!("{} takes no new members until you run `pgstead node uncordon`", node.name)
+            })
         }
         NodeCommands::Uncordon { name } => {
             let node = client.set_node_service(name, NodeServiceView::Open).await?;
@@ -40,7 +41,7 @@ async fn drain(name: &str, asked: WaitArgs, client: &Client, screen: &mut Screen
     let drained = wait::for_empty(client, name, asked.timeout, screen).await?;
     screen.show(&drained, |node: &NodeView, _| {
         format!(
-            "{} has no members any more; stop it, or have it take members again with `pgstead node uncordon {}`",
+            "{} has no members any more; stop it, or allow new members on it with `pgstead node uncordon {}`",
             node.name, node.name
         )
     })

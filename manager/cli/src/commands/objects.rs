@@ -31,8 +31,10 @@ pub async fn databases(command: &DatabaseCommands, client: &Client, screen: &mut
         }
         DatabaseCommands::Drop { cluster, name, force, yes } => {
             if !yes {
-                let text =
-                    format!("Database {name} of cluster {cluster} goes with all its data, at once and for ever.");
+                let text = format!(
+                    "This deletes database {name} of cluster {cluster} with all its data, at once and \
+                         permanently."
+                );
                 type_the_name(name, &text, "dropping", screen)?;
             }
             let changed = client.drop_database(cluster, name, *force).await?;
@@ -93,11 +95,12 @@ pub async fn password(args: &PasswordArgs, client: &Client, screen: &mut Screen<
     let changed = client.change_password(name, &role, present).await?;
     screen.show(&changed, |changed, _| {
         let done = match (args.take_over, changed.in_effect) {
-            (true, _) => format!("the present password of role {role} is recorded"),
+            (true, _) => format!("the current password of role {role} is recorded"),
             (false, true) => format!("role {role} has a new password; new sessions need it from now on"),
             (false, false) => {
                 format!(
-                    "role {role} gets a new password as soon as the cluster has a leader; until then the old one holds"
+                    "role {role} gets a new password as soon as the cluster has a leader; until then the old one \
+                     stays valid"
                 )
             }
         };
@@ -110,14 +113,14 @@ pub async fn password(args: &PasswordArgs, client: &Client, screen: &mut Screen<
 fn read_password(role: &str, screen: &mut Screen<'_>) -> Result<Secret, Failure> {
     let mut text = String::new();
     if screen.asks && console::user_attended() {
-        write!(screen.err, "Present password of role {role}: ")?;
+        write!(screen.err, "Current password of role {role}: ")?;
         screen.err.flush()?;
         text = console::Term::stderr().read_secure_line()?;
     } else {
         screen.input.read_line(&mut text)?;
     }
     match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(Failure::usage("no password was given; expected it on standard input, alone on its line")),
+        "" => Err(Failure::usage("no password was given; expected it on standard input, on a line of its own")),
         password => Ok(Secret::new(password)),
     }
 }

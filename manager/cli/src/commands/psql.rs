@@ -17,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub async fn run(args: &PsqlArgs, client: &Client) -> Result<(), Failure> {
     let connection = super::connection::of(client, &args.name, args.role.as_ref(), args.database.as_ref()).await?;
     let failed = |error: std::io::Error| {
-        Failure::failed(format!("the files for psql cannot be written: {error}; check the temporary folder"))
+        Failure::failed(format!("the files for psql cannot be written: {error}; check the temporary directory"))
     };
     let files = Files::write(&connection).map_err(failed)?;
     let status = spawn(environment(&connection, args.read_only, &files), &args.args).await?;
@@ -26,7 +26,7 @@ pub async fn run(args: &PsqlArgs, client: &Client) -> Result<(), Failure> {
         Some(0) => Ok(()),
         // psql has said why itself.
         Some(_) => Err(Failure::failed("")),
-        None => Err(Failure::failed("psql was ended by a signal")),
+        None => Err(Failure::failed("psql was terminated by a signal")),
     }
 }
 
@@ -75,8 +75,9 @@ async fn spawn(
     environment: Vec<(&'static str, OsString)>,
     args: &[OsString],
 ) -> Result<std::process::ExitStatus, Failure> {
-    let failed =
-        |error| Failure::failed(format!("the system gives no signals ({error}); check its limits and try again"));
+    let failed = |error| {
+        Failure::failed(format!("cannot set up signal handling ({error}); check the system's limits and try again"))
+    };
     let mut terminated = signal(SignalKind::terminate()).map_err(failed)?;
     let mut command = tokio::process::Command::new("psql");
     // What the person has set for other servers must not win over this cluster's.
@@ -93,7 +94,7 @@ async fn spawn(
     loop {
         tokio::select! {
             status = child.wait() => {
-                return status.map_err(|error| Failure::failed(format!("psql cannot be waited for: {error}")));
+                return status.map_err(|error| Failure::failed(format!("cannot wait for psql: {error}")));
             }
             // Whoever ends this command means psql, which would go on without it.
             Some(()) = terminated.recv() => {

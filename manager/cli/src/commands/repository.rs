@@ -12,7 +12,7 @@ use pgstead_types::backups::RecoveryKey;
 use serde_json::json;
 
 const KEEP_IT: &str =
-    "Keep this key away from the database hosts. If they are all lost, nothing else opens the backups.";
+    "Keep this key away from the database hosts. If they are all lost, only this key can decrypt the backups.";
 
 pub async fn run(command: &RepositoryCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
@@ -62,7 +62,12 @@ pub async fn run(command: &RepositoryCommands, client: &Client, screen: &mut Scr
         }
         RepositoryCommands::Remove { name, yes } => {
             if !yes {
-                type_the_name(name, "The files stay. Only the recovery key opens them again.", "removing", screen)?;
+                type_the_name(
+                    name,
+                    "The files are kept. Only the recovery key can decrypt them afterwards.",
+                    "removing",
+                    screen,
+                )?;
             }
             client.remove_repository(name).await?;
             screen.show(&json!({ "removed": name }), |_, _| format!("repository {name} is removed; its files stay"))
@@ -74,7 +79,7 @@ fn new_key() -> Result<RecoveryKey, Failure> {
     let mut key = [0; 20];
     match rustix::rand::getrandom(&mut key, rustix::rand::GetRandomFlags::empty()) {
         Ok(count) if count == key.len() => Ok(RecoveryKey(key)),
-        _ => Err(Failure::failed("the kernel gives no random numbers; try again")),
+        _ => Err(Failure::failed("cannot get random numbers from the kernel; try again")),
     }
 }
 
@@ -93,7 +98,7 @@ fn confirm_new_key(screen: &mut Screen<'_>) -> Result<RecoveryKey, Failure> {
     let (key, mut typed) = (new_key()?, String::new());
     write!(
         screen.err,
-        "The recovery key is\n\n    {}\n\n{KEEP_IT}\nType it from your copy to go on: ",
+        "The recovery key is\n\n    {}\n\n{KEEP_IT}\nType it from your copy to continue: ",
         key.written().expose()
     )?;
     screen.err.flush()?;

@@ -30,8 +30,8 @@ pub async fn in_place(
     if !args.yes && !dry_run {
         let plan = client.restore(cluster, &RestoreBody { dry_run: true, ..body.clone() }).await?.plan;
         let text = format!(
-            "Clients of {} will find the data of {}. The cluster serves until the restore is complete. Later writes are kept aside, \
-             and clients will not see them.",
+            "Clients of {} will see the data of {}. The cluster keeps serving until the restore is complete. Later \
+             writes are kept aside, and clients will not see them.",
             plan.source.name, plan.moment
         );
         type_the_name(&plan.source.name, &text, "rolling back", screen)?;

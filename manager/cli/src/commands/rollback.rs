@@ -11,13 +11,15 @@ pub async fn run(args: &RollbackArgs, client: &Client, screen: &mut Screen<'_>) 
     let name = &args.name;
     if args.cancel {
         let cancelled = client.cancel_rollback(name).await?;
-        return screen.show(&cancelled, |_, _| format!("the rollback of {name} is cancelled; it stays as it is"));
+        return screen
+            .show(&cancelled, |_, _| format!("the rollback of {name} is cancelled; the cluster is unchanged"));
     }
     let cluster = client.cluster(name).await?;
     // By id: another cluster may have the name meanwhile.
     let id = cluster.id.to_string();
     let done = format!(
-        "{0} is what it was; `pgstead cluster list` shows what is kept aside, and `pgstead cluster rollback {0} --undo` exchanges them again",
+        "{0} is back in its earlier state; `pgstead cluster list` shows the cluster that is kept aside, and \
+         `pgstead cluster rollback {0} --undo` swaps them again",
         cluster.name
     );
     if args.to.is_none() && !args.undo {
@@ -38,15 +40,16 @@ pub async fn run(args: &RollbackArgs, client: &Client, screen: &mut Screen<'_>) 
                     Failure::usage(format!("there is no snapshot {id}; `pgstead snapshot list` shows them"))
                 })?;
                 format!(
-                    "Clients of {} will find what it was at {taken}. It serves until that is made, which takes room for {} more members; \
-                     what is written after that time is kept aside and not seen by clients.",
+                    "Clients of {} will see its data as of {taken}. Data written after that time is kept aside, and \
+                     clients will not see it. The cluster keeps serving while the rollback is prepared, which needs \
+                     space for {} more members.",
                     cluster.name,
                     cluster.members.len()
                 )
             }
             None => format!(
-                "Clients of {} will find what the last rollback has kept aside. What is written since that rollback is kept aside \
-                 instead, and not seen by clients.",
+                "Clients of {} will see the data that the last rollback kept aside. Data written since that \
+                 rollback is kept aside instead, and clients will not see it.",
                 cluster.name
             ),
         };

@@ -151,7 +151,8 @@ fn until_restart(cluster: &str, waits: &[String]) -> String {
     match waits {
         [] => String::new(),
         names => format!(
-            "; {} when its members are restarted: `pgstead cluster restart {cluster}` does it one by one",
+            "; changes to {} take effect when its members are restarted: `pgstead cluster restart {cluster}` \
+             restarts them one by one",
             names.join(", ")
         ),
     }

@@ -15,7 +15,7 @@ pub async fn run(command: &VolumeCommands, client: &Client, screen: &mut Screen<
         VolumeCommands::Remove { id, yes } => {
             let all = client.volumes().await?;
             let Some(volume) = all.iter().find(|volume| volume.id == *id) else {
-                let text = format!("there is no volume {id}; `pgstead volume list` shows all that there are");
+                let text = format!("there is no volume {id}; `pgstead volume list` shows all volumes");
                 return Err(Failure::new(Exit::Refused, text));
             };
             if volume.state == VolumeState::Orphaned && !yes {
@@ -23,15 +23,15 @@ pub async fn run(command: &VolumeCommands, client: &Client, screen: &mut Screen<
                 let member = of(volume.member.as_ref().map(|member| &member.name));
                 let cluster = of(volume.cluster.as_ref().map(|cluster| &cluster.name));
                 let text = format!(
-                    "This deletes volume {id} on {} with all its data, for ever. By its tags it was of member {member} of \
-                     cluster {cluster}; no member of this deployment has it.",
+                    "This permanently deletes volume {id} on {} with all its data. According to its tags it \
+                     belonged to member {member} of cluster {cluster}; no member of this deployment uses it.",
                     volume.node.name
                 );
                 type_the_name(&volume.node.name, &text, "deleting a volume of", screen)?;
             }
             client.remove_volume(*id).await?;
             screen.show(&json!({ "removed": id }), |_, _| {
-                format!("volume {id} is removed; its data on {} is deleted by and by", volume.node.name)
+                format!("volume {id} is removed; its data on {} is deleted in the background", volume.node.name)
             })
         }
     }

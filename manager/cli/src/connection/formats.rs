@@ -16,13 +16,13 @@ const USER_TIMEOUT_MS: u32 = 30_000;
 /// What takes the string.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// A URI for libpq and the drivers that follow it: psql, psycopg, pgx, postgres.js
+    /// A URI for libpq and compatible drivers: psql, psycopg, pgx, postgres.js
     Uri,
-    /// The same as keywords and values
+    /// A keyword/value string for libpq
     Keyword,
     /// Variables for a .env file: libpq's, and DATABASE_URL with one host
     Env,
-    /// Properties for HikariCP: a JDBC URL, and apart from it the user and the password
+    /// Properties for HikariCP: a JDBC URL, with the user and password as separate properties
     Jdbc,
     /// A URL for SQLAlchemy with psycopg
     Sqlalchemy,

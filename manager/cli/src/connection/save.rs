@@ -15,7 +15,7 @@ pub const CA_NAME: &str = "ca.pem";
 
 /// As a string has to name a file, so that it is found from whatever folder an application is started in.
 pub fn absolute(path: &Path) -> Result<String, Failure> {
-    let bad = |why: &str| Failure::usage(format!("{path:?} cannot stand in a connection string: {why}"));
+    let bad = |why: &str| Failure::usage(format!("{path:?} cannot be used in a connection string: {why}"));
     let whole = std::path::absolute(path).map_err(|error| bad(&error.to_string()))?;
     match whole.to_str() {
         Some(text) if !text.contains(char::is_control) => Ok(text.to_string()),

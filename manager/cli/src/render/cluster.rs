@@ -43,7 +43,7 @@ fn rpo_word(state: RpoState) -> &'static str {
 pub fn cluster(view: &ClusterView, width: u16) -> String {
     let set = &view.sync_set;
     let sync = if set.members.is_empty() && view.members.len() > 1 {
-        "none: the leader acknowledges commits alone".to_string()
+        "none: the leader commits without a standby".to_string()
     } else if set.members.is_empty() {
         "none: one member".to_string()
     } else {
@@ -81,13 +81,13 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         ("created", format!("{}, revision {}", view.created_at, view.revision)),
     ];
     if let Some(by) = &view.kept_aside_by {
-        facts.push(("kept aside", format!("takes no clients; its place is {}'s", by.name)));
+        facts.push(("kept aside", format!("takes no clients; replaced by {}", by.name)));
     }
     if let Some(of) = &view.takes_place_of {
         facts.push(("takes place", format!("of {}, when it is complete", of.name)));
     }
     if let Some(until) = &view.deleted_until {
-        facts.push(("deleted", format!("kept until {until}; `pgstead cluster undelete {}` gives it back", view.name)));
+        facts.push(("deleted", format!("kept until {until}; `pgstead cluster undelete {}` brings it back", view.name)));
     }
     if let Some(forked) = &view.forked {
         facts.push(("forked from", format!("{} as it was at {}", forked.name, forked.taken_at)));
@@ -106,7 +106,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         let leader = view.leader.as_ref().map(|leader| leader.name.as_str());
         let fed = view.members.iter().filter_map(|member| {
             let upstream = member.upstream.as_deref().filter(|upstream| Some(*upstream) != leader)?;
-            Some(format!("{} is fed by {upstream}", member.name))
+            Some(format!("{} replicates from {upstream}", member.name))
         });
         let fed: Vec<String> = fed.collect();
         let now = match (fed.is_empty(), leader) {

@@ -29,7 +29,7 @@ pub fn failover_check(view: &FailoverCheckView, width: u16) -> String {
             "{} of log, as far as was ever seen; what came after the last report is not known",
             size(Some(bytes))
         ),
-        None => "not known: nobody here has heard how far the leader's log went".to_string(),
+        None => "not known: no report of the leader's last WAL position is available".to_string(),
     };
     let facts = vec![
         ("to lead", format!("{}, epoch {}", view.to, view.epoch)),
@@ -52,7 +52,9 @@ pub fn forced(all: &[ForcedView], width: u16) -> String {
     let rows = all.iter().map(|one| {
         let lost = match (&one.retired[..], one.gap_bytes) {
             ([], _) => "nothing: enough promised after all".to_string(),
-            (retired, Some(bytes)) => format!("{} seen, and what only {} had", size(Some(bytes)), retired.join(", ")),
+            (retired, Some(bytes)) => {
+                format!("{} known, plus anything that only {} had", size(Some(bytes)), retired.join(", "))
+            }
             (retired, None) => format!("what only {} had", retired.join(", ")),
         };
         vec![one.epoch.to_string(), one.at.clone(), one.by.clone(), one.to.clone(), lost]

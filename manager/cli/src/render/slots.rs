@@ -12,8 +12,8 @@ pub fn summary(view: &SlotsView) -> String {
     let repositories = if repositories == 0 { String::new() } else { format!("{repositories} of repositories, ") };
     let how = if view.automatic { " (automatic)" } else { "" };
     let budget = match view.budget_bytes {
-        Some(_) => format!("each may keep {} of log{how}", size(view.budget_bytes)),
-        None => "each may keep any amount of log".to_string(),
+        Some(_) => format!("each may keep {} of WAL{how}", size(view.budget_bytes)),
+        None => "each may keep any amount of WAL".to_string(),
     };
     format!("{members} of members, {repositories}{others} of users; {budget}")
 }

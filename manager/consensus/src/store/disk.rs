@@ -194,7 +194,10 @@ impl Disk {
             let previous =
                 contents.entries.last_key_value().map(|(last, _)| *last).or(contents.purged.map(|at| at.index));
             if entry.at.index != index || previous.is_some_and(|previous| previous + 1 != index) {
-                return Err(self.damaged("log", format!("entry {index} follows {previous:?} and says {:?}", entry.at)));
+                return Err(self.damaged(
+                    "log",
+                    format!("entry {index} follows {previous:?} and gives its position as {:?}", entry.at),
+                ));
             }
             contents.entries.insert(index, entry);
         }

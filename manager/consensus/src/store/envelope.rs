@@ -154,7 +154,10 @@ impl Envelope {
             }))
         };
         if self.version > WITH_SEEDS {
-            return unknown(format!("it has version {} and this build knows up to {WITH_SEEDS}", self.version), self);
+            return unknown(
+                format!("it has version {} and this build supports up to {WITH_SEEDS}", self.version),
+                self,
+            );
         }
         match serde_json::from_value::<Command>(json!({ "kind": self.kind, "body": self.body })) {
             Ok(command) => Change::Known(Arc::new(command)),
@@ -297,7 +300,8 @@ impl StoredSnapshot {
             SnapshotEnvelope::Known(record) => record,
             SnapshotEnvelope::Unknown { version, kind, .. } => {
                 return Err(format!(
-                    "it is a {kind:?} of version {version}, and this build knows {RECORD:?} up to {SNAPSHOT_NEWEST}"
+                    "it is a {kind:?} of version {version}, and this build supports {RECORD:?} up to \
+                     {SNAPSHOT_NEWEST}"
                 ));
             }
         };

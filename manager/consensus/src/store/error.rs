@@ -26,13 +26,13 @@ pub enum StoreError {
     )]
     OtherNode { place: String, found: NodeId, expected: NodeId },
     #[error(
-        "the consensus store {place} belongs to deployment {found}, and this node is of {expected}; give it an empty \
-         data directory to join with"
+        "the consensus store {place} belongs to deployment {found}, but this node belongs to {expected}; give the \
+         node an empty data directory to join with"
     )]
     OtherDeployment { place: String, found: DeploymentId, expected: DeploymentId },
     #[error(
-        "the consensus store {place} has layout {found} and this build knows up to {known}; run the version of pgstead \
-         that wrote it, or a later one"
+        "the consensus store {place} has layout {found} and this build supports up to {known}; run the version of \
+         pgstead that wrote it, or a later one"
     )]
     NewerLayout { place: String, found: u32, known: u32 },
     #[error(
@@ -42,7 +42,7 @@ pub enum StoreError {
     Damaged { place: String, what: String, why: String },
     #[error(
         "log entry {index} is of kind {kind:?} version {version}, which this build of pgstead cannot read ({why}); \
-         this node no longer votes, rather than skip it. Install the version that the other nodes run"
+         this node no longer votes, because it must not skip the entry. Install the version that the other nodes run"
     )]
     UnknownEntry { index: u64, kind: String, version: u32, why: String },
     #[error(

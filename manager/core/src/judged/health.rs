@@ -67,8 +67,8 @@ pub(crate) fn lacks_log(
 pub(crate) fn only_corrupted(cluster: &ClusterRecord, member: MemberId) -> Finding {
     let name = cluster.members.get(&member).map_or("?", |member| member.name.as_str());
     let text = format!(
-        "only {name} can be elected now and pages of it have wrong checksums: nobody is elected; bring another member back, or, if \
-         none will come back, force a failover to one that is well"
+        "no leader is elected: the only candidate, {name}, has pages with wrong checksums. Bring another member \
+         back or, if none will return, force a failover to a healthy member"
     );
     Finding::error("data_corruption", text).on_cluster(cluster.id).on_member(member)
 }
@@ -83,7 +83,7 @@ pub(crate) fn no_good_source(
 ) -> Option<Finding> {
     is_corrupted(cluster, observed, leader).then(|| {
         let text = format!(
-            "{} must be made anew and is left as it is: pages of the leader have wrong checksums{}",
+            "{} needs a rebuild but is left untouched: the leader has pages with wrong checksums{}",
             member.name,
             who_takes_over(cluster)
         );
@@ -105,7 +105,7 @@ pub(crate) fn cannot_be_copied(
     };
     (has_none && is_corrupted(cluster, observed, leader)).then(|| {
         let text = format!(
-            "{} cannot be copied: pages of the leader have wrong checksums{}",
+            "{} cannot be built: the leader has pages with wrong checksums{}",
             member.name,
             who_takes_over(cluster)
         );

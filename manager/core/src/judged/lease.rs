@@ -131,8 +131,8 @@ pub(crate) fn awaits_better(
     let name = cluster.members.get(&chosen.incarnation.member).map_or("?", |member| member.name.as_str());
     let until = since + policy.astray_patience;
     let text = format!(
-        "{name} could be elected, but its log left the history before the last leader led: all that was committed since would be \
-         given up. Bring back {}, which may have it; in {} s {name} leads without",
+        "{name} could be elected, but its WAL diverged before the last leader took over, so everything committed \
+         since would be lost. Bring back {}, which may have it; in {} s {name} leads without those commits",
         away.join(" or "),
         until.since(now).as_secs()
     );

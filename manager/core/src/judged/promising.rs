@@ -55,11 +55,12 @@ pub(crate) fn missing_finding(cluster: &ClusterRecord, missing: Option<Missing>)
     };
     let text = match missing {
         None if cluster.configs.is_empty() => {
-            "no configuration was ever recorded, so nobody can be elected".to_string()
+            "no configuration was ever recorded, so no leader can be elected".to_string()
         }
-        None => "no failover: no member with its data is here that is free to promise; bring one back".to_string(),
+        None => "no failover: no member that has its data is reachable and free to join an election; bring one back"
+            .to_string(),
         Some(missing) if missing.absent.is_empty() => {
-            format!("no failover: only {} itself can say what was acknowledged; bring it back", name(&missing.leader))
+            format!("no failover: only {} knows which commits were acknowledged; bring it back", name(&missing.leader))
         }
         Some(missing) => {
             let absent: Vec<String> = missing.absent.iter().map(name).collect();

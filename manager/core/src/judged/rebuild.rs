@@ -17,7 +17,7 @@ pub(crate) fn why_rebuild(
         return Some("its data is gone".to_string());
     }
     if recovered::unknown_life(cluster, observed, policy, member).is_some() {
-        return Some("its data is of a life that the recovered record does not know".to_string());
+        return Some("its data is a copy that the recovered record does not know".to_string());
     }
     let report = observed.fresh(cluster, member.id, policy)?;
     if report.incarnation() != Some(member.current()) {

@@ -58,8 +58,9 @@ fn crowded(
     let mut findings = Vec::new();
     if let Some(max) = seen.slots_max.map(|max| max.saturating_sub(others)).filter(|max| users >= max / 4 * 3) {
         let text = format!(
-            "{users} replication slots of people are on the leader, and {max} are the most beside those of members: with no place left no \
-             other can be made, and a member without one does not stream; drop those that nobody needs"
+            "users have {users} replication slots on the leader, and the limit is {max}, not counting members' \
+             slots. At the limit no slot can be created, and a member without a slot does not stream; drop unneeded \
+             slots"
         );
         findings.push(if users >= max {
             Finding::error("slots_full", text)
@@ -74,8 +75,8 @@ fn crowded(
     let left = seen.senders_max.map(|max| max.saturating_sub(others * 2));
     if let Some(max) = left.filter(|max| senders >= max / 4 * 3 && senders > 1) {
         let text = format!(
-            "{senders} others than members stream from the leader, and {max} are the most beside members (max_wal_senders): more would \
-             keep members out; let fewer consumers stream at once"
+            "{senders} consumers stream from the leader, and the limit is {max}, not counting members \
+             (max_wal_senders). More would lock members out; run fewer consumers at once"
         );
         findings.push(Finding::warning("many_senders", text));
     }
@@ -97,8 +98,9 @@ fn of_member(
     let mut findings = Vec::new();
     if cluster.spec.logical_replication && seen.logical == Some(false) {
         let text = format!(
-            "{} was started before logical_replication was asked for and runs without: logical slots can be made, and survive a change of \
-             leader, once every member was restarted; pgstead cluster restart {} does it one by one",
+            "{} was started before logical_replication was enabled and still runs without it. After every member \
+             has restarted, logical slots can be created and survive a leader change; pgstead cluster restart {} \
+             restarts them one by one",
             member.name, cluster.spec.name
         );
         findings.push(Finding::warning("restart_needed", text));
@@ -112,14 +114,14 @@ fn of_member(
         let what = described(slot);
         let advice = match cluster.postgres_major {
             KEEPS_SLOTS.. => {
-                format!("switch over to {0} if its consumer is to go on with it, or drop it on {0}", member.name)
+                format!("switch over to {0} if its consumer still needs it, or drop it on {0}", member.name)
             }
             // It would be dropped then: what the leader removes may be what it needs.
-            _ => format!("its consumer must begin anew; drop it on {}", member.name),
+            _ => format!("its consumer must start over; drop it on {}", member.name),
         };
         let text = format!(
-            "{0} has {what} of its own and the leader has no copy of it: it is left from when {0} led, or was made there, and keeps log \
-             and rows; {advice}",
+            "{0} has {what} of its own, and the leader has no copy. The slot is left over from when {0} led, or was \
+             created there, and it retains WAL and dead rows; {advice}",
             member.name
         );
         findings.push(Finding::warning("slot_left_behind", text));
@@ -139,7 +141,8 @@ fn holds_rows(cluster: &ClusterRecord, slot: &SlotSeen) -> Option<Finding> {
         None => described(slot),
     };
     let text = format!(
-        "{whose} keeps rows that were removed over {age} transactions ago: tables grow until its reader goes on, or it is dropped"
+        "{whose} retains rows that were deleted over {age} transactions ago: tables bloat until its consumer goes \
+         on reading or the slot is dropped"
     );
     Some(Finding::warning("slot_keeps_rows", text))
 }
@@ -160,7 +163,7 @@ fn stays_behind(
     if !slot.failover && by_postgres {
         let text = format!(
             "{what} will not be there after a change of leader: it was made without failover => true; make it so \
-             (ALTER_REPLICATION_SLOT, or ALTER SUBSCRIPTION … SET (failover)), or its consumer must begin anew then"
+             (ALTER_REPLICATION_SLOT, or ALTER SUBSCRIPTION … SET (failover)), or its consumer must start over then"
         );
         return Some(Finding::warning("slot_not_kept", text));
     }
@@ -170,7 +173,7 @@ fn stays_behind(
         .filter(|member| member.id != leader && !has_copy(cluster, observed, policy, member.id, slot));
     let named = |member: &MemberRecord| match cluster.relay_of(member.id).and_then(|relay| cluster.members.get(&relay))
     {
-        Some(relay) => format!("{} (fed by {}, from which nothing can be copied)", member.name, relay.name),
+        Some(relay) => format!("{} (replicating from {}, from which no slots can be copied)", member.name, relay.name),
         None => member.name.clone(),
     };
     let began = |member: &MemberRecord| by_postgres || has_incomplete(cluster, observed, policy, member.id, &slot.name);
@@ -183,7 +186,7 @@ fn stays_behind(
     let mut text = match begun.is_empty() {
         true => String::new(),
         false => format!(
-            "{what} is not complete on {} yet: if that member led now, its consumer would have to begin anew; a copy is complete once \
+            "{what} is not complete on {} yet: if that member led now, its consumer would have to start over; a copy is complete once \
              the consumer has moved the slot past where the copy began",
             names(begun)
         ),
@@ -191,7 +194,7 @@ fn stays_behind(
     if !none.is_empty() {
         let separator = if text.is_empty() { "" } else { ". " };
         text.push_str(&format!(
-            "{separator}{what} is not on {}: if that member led now, its consumer would have to begin anew; on Postgres {} copies are made \
+            "{separator}{what} is not on {}: if that member led now, its consumer would have to start over; on Postgres {} copies are made \
              when a standby starts: pgstead cluster restart {}",
             names(none),
             cluster.postgres_major,
@@ -202,9 +205,9 @@ fn stays_behind(
     if let Some(needed) = needed {
         let separator = if text.is_empty() { "" } else { ". " };
         text.push_str(&format!(
-            "{separator}{what} cannot be copied to {}: if that member led now, its consumer would have to begin anew; earlier minor \
-             versions move copies along too far, so the leader and that member need Postgres {needed} or later, installed on their hosts, \
-             and then pgstead cluster restart {}",
+            "{separator}{what} cannot be copied to {}: if that member led now, its consumer would have to begin \
+             anew. Earlier minor versions advance slot copies too far. Install Postgres {needed} or later on the \
+             hosts of the leader and that member, then run pgstead cluster restart {}",
             names(too_old),
             cluster.spec.name
         ));
@@ -278,8 +281,9 @@ pub(crate) fn copies_by_another_start(
 
 fn ahead(slot: &SlotSeen) -> Option<Finding> {
     let text = format!(
-        "the consumer of {} was sent changes that this leader does not have: a change of leader lost them before any standby had them, and \
-         they were never acknowledged; have the consumer begin anew with another slot, and drop this one",
+        "the consumer of {} was sent changes that this leader does not have. They were lost in a leader change \
+         before any standby had them, and were never acknowledged. The consumer must start over with another slot; \
+         drop this one",
         described(slot)
     );
     (slot.kind == SlotKind::Logical && slot.ahead).then(|| Finding::error("consumer_ahead", text))
@@ -305,7 +309,8 @@ pub fn slots_just_made(
     let made: Vec<&str> = now.iter().filter(|name| !is_known(name)).map(String::as_str).collect();
     (!made.is_empty()).then(|| {
         let text = format!(
-            "the logical slots {} were made a moment ago, and whether they are copied is not known yet; ask again in some seconds",
+            "the logical slots {} were just created, and it is not yet known whether they have been copied; try \
+             again in a few seconds",
             made.join(", ")
         );
         Finding::warning("slots_just_made", text).on_cluster(cluster.id).on_member(leader)
@@ -333,41 +338,43 @@ fn near(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Option<Fi
         percent(slot, budget).filter(|_| budget.0 > 0).filter(|percent| *percent >= NEAR_PERCENT)?.min(100) / 10 * 10;
     let (whose, outcome) = match slot.member_life().and_then(|life| cluster.members.get(&life.member)) {
         Some(member) => {
-            (format!("the slot of {}", member.name), format!("{0} is copied anew; bring {0} back", member.name))
+            (format!("the slot of {}", member.name), format!("{0} is rebuilt; bring {0} back", member.name))
         }
         None if slot.name.starts_with(SLOT_PREFIX) => (
             "the slot of a backup repository".to_string(),
-            "the backups get a gap; bring the repository back".to_string(),
+            "the backups will have a gap; bring the repository back".to_string(),
         ),
         None => (
             described(slot),
-            "its consumer must begin anew; have the consumer go on, or drop the slot if nobody needs it".to_string(),
+            "its consumer must start over; resume the consumer, or drop the slot if it is not needed".to_string(),
         ),
     };
-    let used = if slot.active { "" } else { ", which nobody streams from now," };
+    let used = if slot.active { "" } else { ", which no client streams from now," };
     let first = seen.slots.iter().filter(|other| !other.lost).max_by_key(|other| other.retained);
     let order = if first.is_some_and(|first| first.name == slot.name) { " It would be lost first." } else { "" };
     let text = format!(
-        "{whose}{used} keeps over {percent} % of the {budget} of log that a slot may keep on the leader (slot_wal_budget): beyond \
-         that its log goes, and {outcome}, or raise slot_wal_budget where the disk has room.{order}"
+        "{whose}{used} keeps over {percent} % of the {budget} of WAL that a slot may keep on the leader \
+         (slot_wal_budget). Beyond that limit its WAL is removed and {outcome}, or raise slot_wal_budget if the \
+         disk has space.{order}"
     );
     Some(Finding::warning("slot_near_budget", text))
 }
 
 fn lost(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Finding {
     let budget =
-        seen.budget.map_or_else(String::new, |budget| format!(" A slot may keep {budget} of it (slot_wal_budget)."));
+        seen.budget.map_or_else(String::new, |budget| format!(" A slot may keep {budget} of WAL (slot_wal_budget)."));
     let text = match slot.member_life().and_then(|life| cluster.members.get(&life.member)) {
         Some(member) => format!(
-            "the slot of {} has lost log that it needs: it is made anew, and {0} is copied anew if it lacks that log.{budget}",
+            "the slot of {} has lost WAL that it needs: the slot is recreated, and {0} is rebuilt if it lacks that \
+             WAL.{budget}",
             member.name
         ),
         None if slot.name.starts_with(SLOT_PREFIX) => {
             format!("the slot of a backup repository has lost WAL; it is created again automatically.{budget}")
         }
         None => format!(
-            "{} has lost log or rows that it needs and cannot be used any more: its consumer must make a new slot and copy what it \
-             follows; then drop this one.{budget}",
+            "{} has lost WAL or rows that it needs and cannot be used any more: its consumer must create a new slot \
+             and copy its data again; then drop this slot.{budget}",
             described(slot)
         ),
     };

@@ -55,8 +55,8 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Po
     let members = cluster.members.values().filter(|member| here(member.node));
     let about = members.filter_map(|member| {
         let text = format!(
-            "the host of {} lacks what the cluster uses: {}. Queries or logins that need it fail there, and another member is elected where \
-             one can be; install the packages that the leader's host has",
+            "the host of {} lacks software that the cluster uses: {}. Queries or logins that need it fail there, \
+             and elections prefer another member; install the packages that the leader's host has",
             member.name,
             named(cluster, observed, member.id)?
         );

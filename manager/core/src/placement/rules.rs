@@ -27,10 +27,11 @@ pub enum PlacementError {
         "the node with the data of the fork is not reachable, or has no Postgres {major}; bring it back, or fork from another member"
     )]
     NotThere { major: u16 },
-    #[error("node {node} takes no member of this cluster: {why}")]
+    #[error("node {node} can accept no member of this cluster: {why}")]
     Unfit { node: String, why: String },
     #[error(
-        "no reachable node that takes members has a Postgres installation; install one on each node and restart its daemon, or uncordon nodes"
+        "Postgres is not installed on any reachable node that accepts members; install it on each node and restart \
+         the daemon there, or uncordon nodes"
     )]
     NoPostgres,
 }

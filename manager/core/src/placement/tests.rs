@@ -323,7 +323,10 @@ fn a_cluster_that_falls_short_of_its_zones_gets_there_member_by_member() {
     let app = all.cluster(ClusterSpec { zones_min: Some(3), ..named("app", 3) }, &[1, 2, 3]);
     assert_eq!(all.instead(app, 1, None), Ok(vec![4]));
     let refused = all.instead(app, 1, Some(5)).unwrap_err().to_string();
-    assert!(refused.contains("n5") && refused.contains("in 3 zones at least, and zone a has one"), "{refused}");
+    assert!(
+        refused.contains("n5") && refused.contains("span 3 zones at least, and zone a already has one"),
+        "{refused}"
+    );
 }
 
 #[test]

@@ -62,16 +62,14 @@ fn describe(cluster: &ClusterRecord, set: &SyncSet, primary: &PrimarySeen) -> St
     );
     let (needed, app) = (set.needed, &cluster.spec.name);
     let why = match (away.as_str(), stuck.as_str()) {
-        ("", stuck) => format!("{stuck} receives WAL and writes none of it to disk: look at the disk there"),
+        ("", stuck) => format!("{stuck} receives WAL but writes none of it to disk; check its disk"),
         (away, _) => {
             let replaced = match cluster.spec.replace_after.0 {
                 Some(_) => format!(
                     ", or wait: members of a lost host are replaced on another one after {}",
                     cluster.spec.replace_after
                 ),
-                None => {
-                    ", or drain a host that is lost (`pgstead node drain`): its members are replaced on others".into()
-                }
+                None => ", or drain a lost host (`pgstead node drain`) to replace its members on other hosts".into(),
             };
             format!("Not streaming: {away}. Bring these back{replaced}")
         }

@@ -70,10 +70,7 @@ fn removal(
             return Ok(ClusterChange::NoteRemoved { member: member.id });
         }
         Some(report) if !cluster.lifecycle.is_deleting() && cluster.holds_given_up(report) => {
-            let text = format!(
-                "{} has left, and data of it that was given up stays on its node until somebody has removed that",
-                member.name
-            );
+            let text = format!("{} has left; its abandoned data stays on its node until you remove it", member.name);
             Finding::warning("removal_waits", text)
         }
         Some(report) if cluster.departed.get(&member.id).is_some_and(|left| left.released != Some(report.session)) => {

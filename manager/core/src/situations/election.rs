@@ -126,7 +126,8 @@ fn only_seeds(cluster: &ClusterRecord, promises: &Promises) -> Option<Finding> {
     let first = cluster.forked.as_ref().and_then(|forked| cluster.members.get(&forked.first));
     let first = first.map_or("its first leader", |member| member.name.as_str());
     let text = format!(
-        "nobody who is here has what was forked, only an older state of it: bring {first} back, or delete the cluster and fork again"
+        "the reachable members only have data from before the fork point: bring {first} back, or delete the cluster \
+         and fork again"
     );
     Some(Finding::error("precedes_fork", text).on_cluster(cluster.id))
 }

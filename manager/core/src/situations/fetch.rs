@@ -100,8 +100,8 @@ pub(crate) fn again(
     let fetch = cluster.fetch()?;
     let at = memory.phase_began(cluster, now) + policy.fetch_again;
     let text = format!(
-        "{to} did not get all of the log up to {} that only {} holds; it is tried again in {} s, and the log of {to}'s node says what \
-         was in the way",
+        "{to} could not fetch all the WAL up to {}, which only {} holds; it is retried in {} s. The log on {to}'s \
+         node gives the reason",
         fetch.upto,
         name(cluster, fetch.from),
         at.since(now).as_secs(),

@@ -113,7 +113,7 @@ fn refusals(
     }
     // A recovered record may not know that somebody has.
     if cluster.history.is_empty() && cluster.recovering().is_none() {
-        refuse("never_led", "nobody has led this cluster yet, so there is nothing to save; delete it".into());
+        refuse("never_led", "this cluster has never had a leader, so there is no data to save; delete it".into());
     }
     match members.iter().find(|seen| seen.member == to) {
         Some(seen) if seen.here => {
@@ -124,11 +124,11 @@ fn refusals(
                 .filter(|other| other.here && other.reaches > seen.reaches && !is_worse(other))
                 .max_by_key(|other| other.reaches);
             if let (Some(better), Some(reaches)) = (better, better.and_then(|better| better.reaches)) {
-                let text = format!("the log of {} reaches further, to {reaches}; name that one", name(better.member));
+                let text = format!("{} has more WAL, up to {reaches}; choose that member", name(better.member));
                 refuse("another_has_more", text);
             }
         }
-        _ => refuse("target_away", format!("{} is not here with complete data, so it cannot lead", name(to))),
+        _ => refuse("target_away", format!("{} is unreachable or its data is incomplete, so it cannot lead", name(to))),
     }
     refused
 }

@@ -74,7 +74,7 @@ pub(crate) fn plan(
         let text = format!(
             "there are too many members and none leaves: {name} leads and is not well, and others may have the last good data; have another lead, or {}",
             match cluster.moving {
-                Some(_) => "take the move back (`pgstead member move ... --cancel`)",
+                Some(_) => "cancel the move (`pgstead member move ... --cancel`)",
                 None => "ask for as many --members as there are",
             }
         );
@@ -281,7 +281,7 @@ fn waits_for(world: &Members<'_>, config: &EpochConfig, member: &MemberRecord) -
     }
     // With one member there is no such kind, and nothing to change.
     if cluster.spec.members > 1 && config.asynchronous != cluster.spec.is_asynchronous() {
-        return Some("how many acknowledge is being changed first".into());
+        return Some("the number of synchronous standbys is being changed first".into());
     }
     if let Some(moving) = cluster.moves().find(|moving| moving.member == member.id)
         && !world.has_taken_over(config, moving.to)
@@ -300,7 +300,7 @@ fn waits_for(world: &Members<'_>, config: &EpochConfig, member: &MemberRecord) -
     }
     if cluster.departed.len() >= DEPARTED_MAX {
         return Some(
-            "the volumes of members that have left wait for their nodes; bring those back or remove them".into(),
+            "the volumes of departed members are waiting for their nodes; bring those nodes back or remove them".into(),
         );
     }
     None

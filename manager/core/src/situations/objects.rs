@@ -32,8 +32,9 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     }
     for role in &seen.other_passwords {
         let text = format!(
-            "the password of role {role} was changed by SQL, and `pgstead cluster connection` prints an earlier one. `pgstead cluster \
-             password {name} --role {role} --take-over` records the present one, `--rotate` makes a new one"
+            "the password of role {role} was changed with SQL, so `pgstead cluster connection` prints an old one. \
+             `pgstead cluster password {name} --role {role} --take-over` records the current password; `--rotate` \
+             generates a new one"
         );
         plan.findings.push(Finding::warning("password_changed_by_sql", text).on_cluster(cluster.id));
     }

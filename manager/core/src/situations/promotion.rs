@@ -74,9 +74,9 @@ pub(crate) fn await_promotion(
                 matches!(working.step, Step::Promote | Step::PreparePromotion) && working.attempt > ATTEMPTS_MAX
             });
             if spent {
-                Some("it was promoted and has ended since")
+                Some("it was promoted but has since stopped")
             } else if failed {
-                Some("its promotion failed again and again")
+                Some("its promotion failed repeatedly")
             } else if observed.now >= deadline && !first {
                 Some("it took too long")
             } else {
@@ -92,7 +92,7 @@ pub(crate) fn await_promotion(
             if fresh.is_some()
                 && let Some(until) = another_attempt_from(cluster, observed, memory)
             {
-                let text = "promotions fail one after the other; the next election waits longer each time";
+                let text = "promotions keep failing; the delay before the next election grows each time";
                 let again = Finding::error("promotions_fail", text).on_cluster(cluster.id);
                 return Plan::wait(finding).with(again).until(until);
             }
@@ -265,7 +265,8 @@ fn rechoose(
 }
 
 fn set_away(cluster: &ClusterRecord) -> Finding {
-    let text = "too few of the sync set are here to confirm the epoch; others are, and take their place soon";
+    let text = "too few members of the sync set are reachable to confirm the epoch; other reachable members will replace \
+         them soon";
     Finding::warning("sync_set_away", text).on_cluster(cluster.id)
 }
 

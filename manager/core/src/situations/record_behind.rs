@@ -12,7 +12,7 @@ use pgstead_types::{Epoch, Finding};
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Plan> {
     let promised = newest_promise(cluster, observed, policy).filter(|promised| *promised > cluster.epoch)?;
     let text = format!(
-        "a member has promised epoch {promised} and the record ends at {}: the next epoch lies beyond both",
+        "a member has promised epoch {promised}, but the record ends at {}: the next epoch will be higher than both",
         cluster.epoch
     );
     let finding = Finding::warning("record_behind", text).on_cluster(cluster.id);

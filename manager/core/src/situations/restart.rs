@@ -50,7 +50,7 @@ pub(crate) fn plan(
     let goes_first = restart.remaining.contains(&leader) && cluster.members.len() > 1;
     let lowers = if goes_first { lowers(cluster, observed, policy, leader) } else { Some(false) };
     if lowers.is_none() && !late {
-        let text = "restart: waiting for the leader's word on its settings";
+        let text = "restart: waiting for the leader to report its settings";
         return Plan::wait(Finding::info("restart_waits", text).on_cluster(cluster.id).on_member(leader))
             .until(deadline);
     }

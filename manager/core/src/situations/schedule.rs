@@ -50,7 +50,7 @@ pub(crate) fn missed(cluster: &ClusterRecord, observed: &Observed, policy: &Poli
     let scheduled = cluster.planned.scheduled.as_ref().filter(|scheduled| observed.wall >= scheduled.not_after)?;
     let check = check_switchover(cluster, observed, policy, scheduled.to);
     let why = match check.is_clear(Overrule::Nothing) {
-        true => format!("no controller looked at it before {}", scheduled.not_after),
+        true => format!("no controller checked it before {}", scheduled.not_after),
         false => format!("until {} this blocked it: {}", scheduled.not_after, reasons(&check.findings)),
     };
     Some(ClusterChange::MissSwitchover { operation: scheduled.operation, why })

@@ -62,11 +62,10 @@ fn waiting(cluster: &ClusterRecord, reports: &[(&MemberRecord, Option<&SettingsS
     }
     let names: Vec<&str> = names.into_iter().collect();
     let when = match cluster.planned.restart {
-        Some(_) => "it is planned for the next maintenance window".to_string(),
-        None => format!("`pgstead cluster restart {}` does it one by one", cluster.spec.name),
+        Some(_) => "the restart is planned for the next maintenance window".to_string(),
+        None => format!("`pgstead cluster restart {}` restarts the members one by one", cluster.spec.name),
     };
-    let text =
-        format!("{} changed and take effect when {} are restarted; {when}", names.join(", "), members.join(", "));
+    let text = format!("changes to {} take effect after a restart of {}; {when}", names.join(", "), members.join(", "));
     Some(Finding::info("restart_needed", text).on_cluster(cluster.id))
 }
 
@@ -88,8 +87,8 @@ pub(crate) fn are_loaded(cluster: &ClusterRecord, observed: &Observed, policy: &
 pub(crate) fn planned_restart(cluster: &ClusterRecord, observed: &Observed, operation: OperationId) -> Plan {
     let again: Tick = observed.now + LOOK_AGAIN;
     let Some(window) = cluster.spec.window().ok().flatten() else {
-        let text = "a restart waits for a maintenance window, and the cluster has none any more; set one, or take the restart back \
-                    with `pgstead cluster restart --cancel`";
+        let text = "a restart is waiting for a maintenance window, but the cluster does not have one any more; set one, or \
+             cancel the restart with `pgstead cluster restart --cancel`";
         return Plan::wait(Finding::warning("restart_planned", text).on_cluster(cluster.id));
     };
     let (from, _) = window.next(observed.wall);
@@ -140,7 +139,7 @@ mod tests {
     fn what_waits_for_a_restart_is_told_by_name() {
         let mut world = changed([loaded(&["shared_buffers"]), loaded(&["max_connections"]), loaded(&[])]);
         let found = world.decide().findings.into_iter().find(|finding| finding.code == "restart_needed").unwrap();
-        assert!(found.message.contains("max_connections, shared_buffers changed"), "{}", found.message);
+        assert!(found.message.contains("changes to max_connections, shared_buffers take"), "{}", found.message);
     }
 
     #[test]

@@ -199,7 +199,8 @@ fn tend_members(
             plan.findings.extend(health::cannot_be_copied(cluster, observed, policy, leader, member));
             plan.findings.push(cascade::not_fed(cluster, member));
         } else if !in_set && !lease::is_asynchronous(cluster) && !spared.contains(&member.current()) {
-            let text = format!("{} streams and does not count yet: it is catching up", member.name);
+            let text =
+                format!("{} is streaming but does not count in the sync set yet: it is catching up", member.name);
             plan.findings.push(Finding::info("catching_up", text).on_cluster(cluster.id).on_member(member.id));
         }
     }
@@ -232,7 +233,7 @@ fn doubled_senders(cluster: &ClusterRecord, primary: &PrimarySeen) -> Vec<Findin
     let doubled = counts.into_iter().filter(|(name, count)| strange(name, *count));
     doubled
         .map(|(name, count)| {
-            let text = format!("{count} WAL senders carry the name {name}; only one can be that member");
+            let text = format!("{count} WAL senders use the name {name}; only one can be that member");
             Finding::error("doubled_sender", text).on_cluster(cluster.id)
         })
         .collect()

@@ -137,22 +137,25 @@ pub fn check_switchover(
     }
     match &cluster.leadership {
         Leadership::Confirmed { .. } => {}
-        _ => block("no_leader", "the cluster has no confirmed leader now; it is changing its leader already".into()),
+        _ => block("no_leader", "the cluster has no confirmed leader now; it is already changing its leader".into()),
     }
     let primary = leading(cluster, observed, policy);
     if let (Some(leader), None) = (check.from, primary) {
         let name = name(cluster, leader);
-        block("leader_not_seen", format!("the leader {name} is not seen to run now, so it cannot be stopped cleanly"));
+        block(
+            "leader_not_seen",
+            format!("the leader {name} is not known to be running, so it cannot be stopped cleanly"),
+        );
     }
     if let (1, Some(leader)) = (cluster.members.len(), check.from) {
-        let text = format!("{} is the only member, so nobody could take over", name(cluster, leader));
+        let text = format!("{} is the only member, so there is no standby to take over", name(cluster, leader));
         block("leads_already", text);
         return check;
     }
     let Some(member) = check.to.and_then(|to| cluster.members.get(&to)) else {
         let text = match check.to {
             Some(to) => format!("{to} is no member of the cluster"),
-            None => "no standby streams from the leader, so nobody could take over".into(),
+            None => "no standby streams from the leader, so none could take over".into(),
         };
         block("no_target", text);
         return check;
@@ -214,7 +217,8 @@ fn target(
     }
     if let Some(relay) = cluster.relay_of(member.id) {
         // Whatever is planned sends it to the leader, and there it counts before the leader lets go.
-        let text = format!("{} streams from {} and goes to the leader first", member.name, name(cluster, relay));
+        let text =
+            format!("{} streams from {} and is first reconnected to the leader", member.name, name(cluster, relay));
         check.findings.push(about(Finding::info("target_is_fed", text)));
     } else if !cluster.config().is_some_and(|config| {
         // Nobody counts where the leader acknowledges alone. It stops cleanly, and its target has all that it wrote.
@@ -226,7 +230,7 @@ fn target(
     let lacking = slots::lacking(cluster, observed, policy, member.id);
     if !lacking.is_empty() {
         let text = format!(
-            "{} has no complete copy of the logical slots {}: their consumers would have to begin anew; a copy is complete once the \
+            "{} has no complete copy of the logical slots {}: their consumers would have to start over; a copy is complete once the \
              consumer has moved the slot past where the copy began",
             member.name,
             lacking.join(", ")
@@ -235,7 +239,8 @@ fn target(
     }
     if let Some(lacking) = software::named(cluster, observed, member.id) {
         let text = format!(
-            "the host of {} lacks what the cluster uses: {lacking}; queries or logins that need it would fail under it",
+            "the host of {} lacks software that the cluster uses: {lacking}; queries or logins that need it would \
+             fail after the switchover",
             member.name
         );
         check.findings.push(about(Finding::warning("target_lacks_software", text)));
@@ -262,7 +267,7 @@ fn promises(
     let needed = usize::from(cluster.spec.needed());
     if after < needed {
         let text = format!(
-            "under {}, {needed} others must have a commit on disk, and {after} are here: writes would wait",
+            "with {} as leader, a commit needs {needed} standbys, but only {after} are reachable: writes would wait",
             member.name
         );
         check.findings.push(Finding::error("too_few_members", text).on_cluster(cluster.id));

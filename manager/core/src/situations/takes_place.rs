@@ -28,12 +28,13 @@ pub fn take_place(record: &Record, cluster: ClusterId, observed: &Observed, poli
     let taker = record.clusters.get(&cluster)?;
     let place = taker.takes_place.as_ref()?;
     let Some(of) = record.clusters.get(&place.of) else {
-        let (operation, why) = (place.operation, "the cluster whose place it was to take is gone".to_string());
+        let (operation, why) =
+            (place.operation, "the cluster that it was meant to replace no longer exists".to_string());
         return Some(change(taker, ClusterChange::CancelPlace { operation, why }));
     };
     let wait = |on: &ClusterRecord, why: String| {
         let (name, taken) = (&taker.spec.name, &of.spec.name);
-        let text = format!("{name} is to take the place of {taken}, and waits: {why}");
+        let text = format!("{name} is waiting to replace {taken}: {why}");
         Some(PlaceStep::Wait(Finding::info("place_not_taken_yet", text).on_cluster(on.id)))
     };
     if let Err(why) = is_complete(taker, observed, policy) {
@@ -44,7 +45,10 @@ pub fn take_place(record: &Record, cluster: ClusterId, observed: &Observed, poli
         if primary(of, observed, policy).is_none() {
             return wait(
                 taker,
-                format!("{} has no leader that is seen to run, and could say that it takes no clients", of.spec.name),
+                format!(
+                    "{} has no leader that is seen running and could confirm that it accepts no clients",
+                    of.spec.name
+                ),
             );
         }
         return Some(change(of, ClusterChange::SetAside { to: taker.id }));
@@ -68,10 +72,10 @@ fn primary<'a>(cluster: &'a ClusterRecord, observed: &'a Observed, policy: &Poli
 /// Whether it is what its spec says, so that nothing is less safe in it than in the one whose place it takes.
 fn is_complete(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Result<(), String> {
     if cluster.creating.is_some() {
-        return Err("not all of its members are made yet".into());
+        return Err("not all of its members have been created yet".into());
     }
     let Some(primary) = primary(cluster, observed, policy) else {
-        return Err("it has no leader that is seen to run".into());
+        return Err("it has no leader that is seen running".into());
     };
     let Some(config) = cluster.config() else { return Err("it has no leader".into()) };
     let needed = cluster.spec.needed();
@@ -80,7 +84,7 @@ fn is_complete(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) ->
     }
     let streaming = crate::judged::streaming::acknowledging(primary, config);
     if !lease::is_asynchronous(cluster) && streaming < usize::from(needed) {
-        return Err(format!("{streaming} of the {needed} standbys that its commits need stream"));
+        return Err(format!("only {streaming} of the {needed} standbys that its commits need are streaming"));
     }
     // One that takes its place back takes none either until it has it.
     if primary.access != ClientAccess::Open && cluster.aside.is_none() {
@@ -99,13 +103,14 @@ pub fn takes_no_clients(
 ) -> Result<(), String> {
     let name = &cluster.spec.name;
     let Leadership::Confirmed { leader } = cluster.leadership else {
-        return Err(format!("{name} has no confirmed leader, so nobody can say that an earlier one takes no clients"));
+        return Err(format!("{name} has no confirmed leader, so an earlier leader may still accept clients"));
     };
     let unheard = || {
         let leader = cluster.members.get(&leader).map_or("its leader", |member| member.name.as_str());
         format!(
-            "{leader} has not said yet that it takes no clients; if it is lost, have another member lead \
-             (`pgstead cluster failover {name} --force`), or take this back (`pgstead cluster rollback {name} --cancel`)"
+            "{leader} has not said yet that it accepts no clients; if it is lost, fail over to another member \
+             (`pgstead cluster failover {name} --force`), or cancel the rollback (`pgstead cluster rollback {name} \
+             --cancel`)"
         )
     };
     let report = observed.fresh(cluster, leader, policy).ok_or_else(unheard)?;
@@ -121,7 +126,7 @@ pub fn takes_no_clients(
         let Some(report) = observed.fresh(cluster, member.id, policy) else { continue };
         let open = matches!(&report.postgres, PostgresSeen::Standby(standby) if standby.access == ClientAccess::Open);
         if open || report.revision < aside.revision {
-            return Err(format!("{} has not said yet that it takes no clients", member.name));
+            return Err(format!("{} has not said yet that it accepts no clients", member.name));
         }
     }
     Ok(())

@@ -57,7 +57,7 @@ pub(crate) fn plan(
 /// Why nothing can be asked of it now.
 pub(crate) fn says(cluster: &ClusterRecord) -> String {
     match cluster.deleted() {
-        Some(_) => format!("the cluster is deleted; `pgstead cluster undelete {}` gives it back", cluster.spec.name),
+        Some(_) => format!("the cluster is deleted; `pgstead cluster undelete {}` brings it back", cluster.spec.name),
         None => "the cluster is being deleted".into(),
     }
 }

@@ -103,7 +103,7 @@ impl Restores {
     }
 }
 
-/// Keeps what an earlier attempt has left if the restore can go on with it, and begins an empty folder otherwise.
+/// Keeps what an earlier attempt has left if the restore can go on with it, and begins an empty directory otherwise.
 async fn ensure_folder(instance: &Instance, from: &Restored, repository: &RepositoryRecord) -> anyhow::Result<()> {
     let resumes = match instance.take_over_restore().await? {
         true if instance.awaits_replay() => {
@@ -145,10 +145,11 @@ async fn ensure_sorted(instance: &Instance, database: &str, shown: &Shown<'_>) -
     if collations.is_empty() {
         return Ok(());
     }
-    tracing::warn!(cluster = %shown.1, ?database, ?collations, "indexes on text are rebuilt: this host has other versions of collations");
-    shown.set(Stage::Doing(format!("rebuilding the indexes on text of {database:?} for this host's collations")));
+    tracing::warn!(cluster = %shown.1, ?database, ?collations, "rebuilding text indexes: this host has different collation versions");
+    shown.set(Stage::Doing(format!("rebuilding the text indexes of {database:?} for this host's collations")));
     instance.rebuild_text_indexes(database).await.context(
-        "this host has another glibc or ICU than the source; restore on a host with the same, or use `pgstead backup fetch`. \
-         A lock timeout means a prepared transaction, which another target may avoid",
+        "this host's glibc or ICU version differs from the source's; restore on a host with the same version, or \
+         use `pgstead backup fetch`. A lock timeout indicates a prepared transaction, which a different restore \
+         target may avoid",
     )
 }

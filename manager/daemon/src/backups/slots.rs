@@ -32,7 +32,7 @@ pub async fn run(backups: Backups, cluster: ClusterId, member: MemberId, reposit
         match tended {
             Ok(()) if repositories.is_empty() => return,
             Ok(()) => {}
-            Err(error) => tracing::debug!(%cluster, %member, "cannot tend the slots of repositories: {error:#}"),
+            Err(error) => tracing::debug!(%cluster, %member, "cannot maintain the repositories' slots: {error:#}"),
         }
         tokio::time::sleep(ADVANCE_EVERY).await;
         if !repositories.is_empty() {

@@ -37,7 +37,8 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         }
         Some(range) => {
             let text = format!(
-                "the WAL in repository {name} has a gap after {}. Moments from the gap to the next backup cannot be restored; that backup starts automatically",
+                "the WAL in repository {name} has a gap after {}. Points in time between the gap and the next \
+                 backup cannot be restored; that backup starts automatically",
                 range.until
             );
             tell(Finding::error("wal_gap", text));
@@ -50,7 +51,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
     if let Some((from, to)) = held.gap {
         tell(Finding::warning(
             "wal_gap",
-            format!("repository {name} lacks the WAL between {from} and {to}; later moments can be restored"),
+            format!("repository {name} lacks the WAL between {from} and {to}; later points in time can be restored"),
         ));
     }
     let interval =

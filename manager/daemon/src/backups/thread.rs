@@ -41,7 +41,7 @@ pub async fn unless_stalled<T>(
         }
         anyhow::ensure!(
             progress.done().bytes != before,
-            "the copy stands still; check the disk and the repository on that host"
+            "the copy has stalled; check the disk and the repository on that host"
         );
     }
 }

@@ -35,7 +35,7 @@ pub async fn run(keeper: Arc<Keeper>) {
             let failure = tidy(&keeper)
                 .await
                 .err()
-                .map(|why| format!("cannot delete what has expired: {why:#}"))
+                .map(|why| format!("cannot delete expired objects: {why:#}"))
                 .or(verify_failure.clone());
             keeper.held.send_modify(|held| held.upkeep_failure = failure);
         }

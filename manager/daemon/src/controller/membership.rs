@@ -66,7 +66,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
             if let Err(why) = adjusted.as_ref()
                 && *why != said
             {
-                tracing::info!(%why, "the voters are not as wanted yet");
+                tracing::info!(%why, "the set of voters does not match its target yet");
             }
             let is_adjusted = adjusted.is_ok();
             said = adjusted.err().unwrap_or_default();

@@ -291,7 +291,7 @@ impl Controller {
         tokio::spawn(async move {
             match consensus.propose(command, PROPOSE_TIMEOUT).await {
                 Ok(Ok(_)) => {}
-                Ok(Err(refusal)) => tracing::info!(cluster = %name, %refusal, "a change was refused; deciding anew"),
+                Ok(Err(refusal)) => tracing::info!(cluster = %name, %refusal, "a change was refused; deciding again"),
                 Err(why @ ProposeError::NotLeader { .. }) => tracing::info!(cluster = %name, %why, "not recorded"),
                 // It lasts, and `presence` has said it once.
                 Err(ProposeError::NoQuorum) => tokio::time::sleep(TICK).await,

@@ -54,7 +54,7 @@ pub async fn run(
         if consensus.leadership().leader != Some(closed.node) || !refuses(&consensus, closed.node).await {
             continue;
         }
-        tracing::info!(node = %closed.node, "the node that leads Raft has ended");
+        tracing::info!(node = %closed.node, "the node that leads Raft has stopped");
         ended.note(closed.node, Tick::now());
         let Some(turn) = turn(&consensus.membership().voters, closed.node, consensus.node()) else { continue };
         tokio::time::sleep(TURN * turn).await;

@@ -60,7 +60,7 @@ impl GatewayHealth {
         let there = tokio::time::timeout(CONNECT_TIME, process.wait_for(Option::is_some)).await;
         let process = there.ok().and_then(Result::ok).and_then(|process| *process);
         if let Some(Err(error)) = process.map(|process| process.signal(Signal::TERM)) {
-            tracing::warn!(%error, "cannot end this node's gateway");
+            tracing::warn!(%error, "cannot stop this node's gateway");
         }
     }
 }
@@ -137,7 +137,7 @@ impl GatewayFeed {
             tokio::select! {
                 changed = record.wait_until(|next| next.revision != now.revision) => {
                     if changed.is_err() {
-                        return "the record has ended";
+                        return "the record has shut down";
                     }
                 }
                 line = lines.next_line() => match line {
@@ -165,7 +165,7 @@ impl GatewayFeed {
         let said: Said = serde_json::from_str(line).unwrap_or_default();
         let finding = |error: &ListenError| {
             let text = format!(
-                "the gateway cannot listen on {}: {}; free the port, it is tried again by itself",
+                "the gateway cannot listen on {}: {}; free the port, and the gateway retries automatically",
                 error.address, error.why
             );
             Finding::error("port_taken", text).on_node(self.node)

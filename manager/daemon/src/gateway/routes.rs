@@ -44,7 +44,7 @@ fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord) -> Cluster
         replicas,
         closed: cluster.deleted().map(|deleted| {
             let (until, name) = (deleted.until, &cluster.spec.name);
-            format!("is deleted, and kept until {until}; `pgstead cluster undelete {name}` gives it back")
+            format!("is deleted, and kept until {until}; `pgstead cluster undelete {name}` brings it back")
         }),
         certificate_pem: cluster.secrets.server_cert_pem.clone(),
         key_pem: cluster.secrets.server_key_pem.clone(),

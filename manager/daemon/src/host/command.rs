@@ -62,7 +62,7 @@ pub fn postgres_major(bin: &std::path::Path) -> Result<u16, String> {
     let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
     let text = String::from_utf8_lossy(&output.stdout);
     let version = text.split_whitespace().find_map(|word| word.split('.').next()?.parse().ok());
-    version.ok_or_else(|| format!("{} --version says {text:?}, which names no version", program.display()))
+    version.ok_or_else(|| format!("{} --version printed {text:?}, which contains no version", program.display()))
 }
 
 /// Where the installation in a folder of programs has its shared files, and its libraries.

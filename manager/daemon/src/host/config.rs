@@ -340,7 +340,8 @@ impl NodeConfig {
                 if let Some(other) = places.insert(place.clone(), &pool.name) {
                     let name = &pool.name;
                     return Err(format!(
-                        "pools {other} and {name} are both in {place}; expected one pool per folder (of keys as well) and per volume group"
+                        "pools {other} and {name} are both in {place}; expected one pool per directory (including \
+                         key directories) and per volume group"
                     ));
                 }
             }
@@ -360,7 +361,7 @@ impl NodeConfig {
             }
             (Some(user), true) if user == "root" => Err("run_as must be an unprivileged user".to_string()),
             (Some(user), false) if Some(user.as_str()) != current_user().as_deref() => Err(format!(
-                "run_as = {user:?} needs a daemon that runs as root; remove it, and Postgres runs as the daemon's user"
+                "run_as = {user:?} needs a daemon that runs as root; remove it to run Postgres as the daemon's user"
             )),
             _ => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! Where things are in a node's data folder, and how they get there: written whole, synced, then renamed into place, with
+//! Where things are in a node's data directory, and how they get there: written whole, synced, then renamed into place, with
 //! secrets readable by their owner only.
 
 use serde::Serialize;
@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// The layout of a data folder. The folder itself may be entered by others (Postgres runs as another user); what they
+/// The layout of a data directory. The folder itself may be entered by others (Postgres runs as another user); what they
 /// may not read is in folders of mode 0700.
 #[derive(Clone, Debug)]
 pub struct Layout {

@@ -17,7 +17,7 @@ pub enum DeviceError {
         path.display()
     )]
     NoDevice { path: PathBuf },
-    #[error("the kernel's {} does not say a device's number: {text:?}", path.display())]
+    #[error("the kernel's {} does not contain a device number: {text:?}", path.display())]
     BadNumber { path: PathBuf, text: String },
 }
 

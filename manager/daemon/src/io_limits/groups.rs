@@ -20,20 +20,21 @@ const PREFIX: &str = "pgstead-";
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
     #[error(
-        "this host has no control groups of version 2 (cgroup2 is not mounted); boot it with systemd.unified_cgroup_hierarchy=1, \
-         or give the container its own"
+        "this host has no cgroup v2 (cgroup2 is not mounted); boot it with systemd.unified_cgroup_hierarchy=1, or \
+         give the container its own cgroup hierarchy"
     )]
     NoCgroup2,
     #[error(
-        "the daemon's control group {} is not that of the packaged unit; start the daemon by that unit, or name a group for members \
-         in the node's configuration, such as cgroup = \"{}/pgstead\"", own.display(), mount.display()
+        "the daemon's cgroup {} does not belong to the packaged unit; start the daemon with that unit, or set a \
+         cgroup for members in the node's configuration, such as cgroup = \"{}/pgstead\"", own.display(), mount.display()
     )]
     NotDivided { own: PathBuf, mount: PathBuf },
-    #[error("cgroup = {:?} in the node's configuration is not below {}, where control groups are; name one that is", asked, mount.display())]
+    #[error("cgroup = {:?} in the node's configuration is not below {}, where cgroups are mounted; choose a path below \
+         it", asked, mount.display())]
     NotBelow { asked: PathBuf, mount: PathBuf },
     #[error(
-        "the control group {} has no controller {controller}; enable it in cgroup.subtree_control of the groups above it, or boot \
-         the host with control groups of version 2 alone", group.display()
+        "the cgroup {} has no controller {controller}; enable it in cgroup.subtree_control of the parent cgroups, \
+         or boot the host with cgroup v2 only", group.display()
     )]
     NoController { group: PathBuf, controller: &'static str },
     #[error("cannot {doing} {}", path.display())]
@@ -182,8 +183,8 @@ impl Group {
         let path = self.path.join("memory.high");
         let wanted = wanted.map_or_else(|| "max".to_string(), |Bytes(most)| most.to_string());
         if read(&path)?.trim() != wanted {
-            write(&path, &wanted).map_err(cannot("set the memory by", &path))?;
-            tracing::info!(group = %self.path.display(), %wanted, "set how much memory may be used");
+            write(&path, &wanted).map_err(cannot("set the memory limit in", &path))?;
+            tracing::info!(group = %self.path.display(), %wanted, "set the memory limit");
         }
         Ok(())
     }
@@ -194,7 +195,7 @@ impl Group {
         let lines = io_max::changes(&io_max::parse(&read(&path)?), wanted);
         for line in &lines {
             write(&path, line).map_err(cannot("set limits by", &path))?;
-            tracing::info!(group = %self.path.display(), %line, "set limits of reads and writes");
+            tracing::info!(group = %self.path.display(), %line, "set the I/O limits");
         }
         Ok(())
     }
@@ -218,9 +219,7 @@ fn missing(group: &Path, file: &str) -> Result<Option<&'static str>, GroupError>
 
 fn ensure_folder(path: &Path) -> Result<(), GroupError> {
     match fs::create_dir(path) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(cannot("make the control group", path)(error))
-        }
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(cannot("create the cgroup", path)(error)),
         _ => Ok(()),
     }
 }

@@ -36,7 +36,7 @@ enum ApplyError {
     Group(#[from] GroupError),
     #[error(transparent)]
     Device(#[from] device::DeviceError),
-    #[error("cannot put Postgres into its control group {}", group.display())]
+    #[error("cannot put Postgres into its cgroup {}", group.display())]
     Enter {
         group: PathBuf,
         #[source]
@@ -97,7 +97,7 @@ impl Limiter {
         };
         if let Some(why) = failed.as_ref().filter(|why| self.failed.as_ref() != Some(*why)) {
             let limits = wanted.limits;
-            tracing::warn!(member = %self.member, %limits, %why, "limits of reads and writes are not in force");
+            tracing::warn!(member = %self.member, %limits, %why, "I/O limits are not in force");
         }
         self.failed = failed;
         self.last = Some((wanted, now));
@@ -112,7 +112,7 @@ impl Limiter {
     }
 }
 
-const STUCK: &str = "the kernel does not answer about its control group or its volume";
+const STUCK: &str = "the kernel does not answer requests about its cgroup or its volume";
 
 fn apply(groups: &Groups, member: MemberId, wanted: &Wanted) -> Result<(), ApplyError> {
     let group = match groups.of(member) {

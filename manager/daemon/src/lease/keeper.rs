@@ -111,13 +111,13 @@ impl Keeper {
         match self.instance.count_lease(end, alone).await {
             Ok(LeaseCount::Counts) => {
                 if said.not_counted.take().is_some() {
-                    tracing::info!(cluster = %cluster.spec.name, member = %self.member, "the guard counts its lease");
+                    tracing::info!(cluster = %cluster.spec.name, member = %self.member, "the guard is enforcing its lease");
                 }
                 self.reports.look_again(self.member);
             }
             Ok(LeaseCount::DoesNot { why }) => {
                 if said.not_counted.as_ref() != Some(&why) {
-                    tracing::debug!(cluster = %cluster.spec.name, member = %self.member, %why, "the guard counts no lease");
+                    tracing::debug!(cluster = %cluster.spec.name, member = %self.member, %why, "the guard is not enforcing a lease");
                     said.not_counted = Some(why);
                 }
             }
@@ -148,7 +148,8 @@ impl Keeper {
                     said.alone = true;
                     tracing::warn!(
                         cluster = %cluster.spec.name, member = %self.member, epoch = %needed.epoch,
-                        "no controller is heard; going on by the word of members that obey no election"
+                        "no controller is reachable; continuing because enough members have promised to refuse \
+                         elections"
                     );
                 }
                 let alone = cluster.config().is_some_and(EpochConfig::acknowledges_alone);
@@ -157,7 +158,8 @@ impl Keeper {
             None => tracing::warn!(
                 cluster = %cluster.spec.name, member = %self.member, epoch = %needed.epoch,
                 refuse = until.len(), needed = needed.enough, left_ms = end.since(Tick::now()).as_millis() as u64,
-                "no controller is heard and too few members refuse elections: the guard stops Postgres at the end of the lease"
+                "no controller is reachable and too few members refuse elections: the guard stops Postgres at the \
+                 end of the lease"
             ),
         }
     }
@@ -182,11 +184,11 @@ impl Keeper {
                 None
             }
             Ok(Err(error)) => {
-                tracing::info!(cluster = %cluster.spec.name, %member, %error, "a member did not say whether it refuses");
+                tracing::info!(cluster = %cluster.spec.name, %member, %error, "a member did not say whether it refuses elections");
                 None
             }
             Err(error) => {
-                tracing::info!(cluster = %cluster.spec.name, %member, %error, "a member could not be asked to refuse");
+                tracing::info!(cluster = %cluster.spec.name, %member, %error, "a member could not be asked to refuse elections");
                 None
             }
         }

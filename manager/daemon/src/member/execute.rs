@@ -42,38 +42,41 @@ pub enum ExecuteError {
     Volume(#[from] VolumeError),
     #[error("{0}")]
     VolumeRefused(pgstead_volumes::Refusal),
-    #[error("the restore is interrupted, and resumes: {0:#}")]
+    #[error("the restore was interrupted and will resume: {0:#}")]
     Restore(anyhow::Error),
     #[error(
-        "there is no snapshot {0} on this node any more, of which the cluster was to be made; delete the cluster, and fork again"
+        "there is no snapshot {0} on this node any more, so the cluster cannot be created from it; delete the \
+         cluster and fork again"
     )]
     NoSnapshot(SnapshotId),
     #[error(
-        "cluster {0} is being made of a snapshot of it, and is waited for; delete that cluster if it does not come to be"
+        "cluster {0} is being created from one of its snapshots, and is not ready yet; delete that cluster if it \
+         never becomes ready"
     )]
     ForkUnderWay(String),
-    #[error("the node cannot keep its notes of the member; is the disk of data_dir full?")]
+    #[error("the node cannot save the member's state; is the disk of data_dir full?")]
     Notes(#[source] io::Error),
-    #[error("what is kept in {path} cannot be read, and so is not removed")]
+    #[error("the data kept in {path} cannot be read, so it is not removed")]
     Unreadable { path: PathBuf, source: io::Error },
-    #[error("cannot set the old data folder {path} aside")]
+    #[error("cannot set the old data directory {path} aside")]
     SetAside { path: PathBuf, source: io::Error },
     #[error(
-        "no other standby has what the leader has, so its old data is kept before it is rewound, and there is no room for that: \
-         it takes {needed}, and {free} at most may be taken; make room in the pool (snapshots, forks), or give it a disk"
+        "no other standby has all of the leader's data, so this member needs a safety copy before its rewind, but \
+         there is no room: the copy needs {needed}, and at most {free} may be used. Free space in the pool \
+         (snapshots, forks), or add a disk"
     )]
     NoRoomBesideOne { needed: Bytes, free: Bytes },
-    #[error("it has the passwords of the cluster that it was forked from until it has more of the leader's log")]
+    #[error("it keeps the passwords of the cluster that it was forked from until it has more of the leader's WAL")]
     NotIsolated,
-    #[error("the log on disk is still being read; there is no answer yet")]
+    #[error("the WAL on disk is still being read; there is no answer yet")]
     NoPosition,
     #[error("a sync set was loaded by a newer record than this node knows; it loads none until it has caught up")]
     StaleSet,
-    #[error("the promise was made for a newer epoch meanwhile")]
+    #[error("a newer epoch has been promised in the meantime")]
     StalePromise,
     #[error("stopped: the cluster has begun another epoch")]
     Overtaken,
-    #[error("the volume is not what it was when its removal was decided; it is looked at again first")]
+    #[error("the volume has changed since its removal was decided; it is checked again first")]
     AnotherVolume,
 }
 
@@ -254,7 +257,7 @@ impl Executor<'_> {
                 // The leader has it all as well.
                 Err(error) => {
                     let why = crate::error_chain::chain(&error);
-                    tracing::info!(cluster = %self.cluster.spec.name, member = %self.member, %why, "is copied from the leader: what it was to begin with cannot be used");
+                    tracing::info!(cluster = %self.cluster.spec.name, member = %self.member, %why, "is copied from the leader: its initial data cannot be used");
                 }
             }
         }
@@ -331,7 +334,7 @@ impl Executor<'_> {
             }
             Seeded::Discarded { why: Some(error) } => {
                 let why = crate::error_chain::chain(&error);
-                tracing::warn!(%cluster, %member, %source, %why, "is copied from the leader: what it was to begin with cannot be its own");
+                tracing::warn!(%cluster, %member, %source, %why, "is copied from the leader: its initial data cannot be its own");
             }
         }
         Ok(())
@@ -419,7 +422,7 @@ impl Executor<'_> {
         // Complete data of an older incarnation is kept until the copy is complete.
         let old = self.notes.get().complete.filter(|life| *life != self.instance.config().incarnation);
         if let Some(old) = old.filter(|old| self.cluster.is_given_up(*old) && data_dir.exists()) {
-            tracing::warn!(member = %self.member, incarnation = %old, "data that was given up is kept beside the new copy");
+            tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
             given_up::keep(&data_dir, old).map_err(set_aside)?;
         } else if old.is_some() && data_dir.exists() {
             let _ = std::fs::remove_dir_all(&previous);
@@ -555,7 +558,7 @@ impl Executor<'_> {
         match self.instance.stop(StopMode::Fast, STOP_TIME).await {
             Ok(()) => Ok(()),
             Err(error) => {
-                tracing::warn!(%error, member = %self.member, "a clean stop took too long; ending its processes");
+                tracing::warn!(%error, member = %self.member, "a clean stop took too long; terminating its processes");
                 Ok(self.instance.fence().await?)
             }
         }

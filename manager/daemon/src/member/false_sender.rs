@@ -12,7 +12,7 @@ pub fn note(instance: &Instance, notes: &mut Notes, epoch: Epoch) {
         return;
     }
     if let Err(error) = notes.change(|noted| noted.false_sender = Some(FalseSender { epoch, name: name.clone() })) {
-        tracing::error!(name, %epoch, %error, "cannot note that a WAL sender had a member's name");
+        tracing::error!(name, %epoch, %error, "cannot record that a WAL sender used a member's name");
     }
 }
 
@@ -23,9 +23,10 @@ pub fn finding(notes: &Notes, cluster: &ClusterRecord, member: &str) -> Option<F
         return None;
     }
     let text = format!(
-        "{member}, which leads in epoch {epoch}, had a WAL sender called {name} without that member's certificate, and ended it: commits may \
-         have been acknowledged that no standby had. Whoever replicates by the password of consumers can do that: find out who, and \
-         change the password (logical_replication off and on); a switchover makes sure of what there is"
+        "{member}, which leads in epoch {epoch}, terminated a WAL sender that used the name {name} without that \
+         member's certificate. Commits may have been acknowledged that no standby had. Anyone who replicates with \
+         the consumers' password can cause this: find out who did, and change the password (turn \
+         logical_replication off and on). A switchover secures the existing commits"
     );
     Some(Finding::error("false_sender", text))
 }

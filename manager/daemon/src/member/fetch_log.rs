@@ -46,9 +46,9 @@ impl Executor<'_> {
             self.stop().await?;
             let (cluster, member) = (&self.cluster.spec.name, self.member);
             match self.fetch_segments(epoch, from, own, upto).await {
-                Ok(segments) => tracing::info!(%cluster, %member, segments, %upto, "the log that it lacked is here"),
+                Ok(segments) => tracing::info!(%cluster, %member, segments, %upto, "fetched the missing WAL"),
                 Err(why) => {
-                    tracing::warn!(%cluster, %member, %why, "cannot fetch the log that it lacks; it goes on with what it has");
+                    tracing::warn!(%cluster, %member, %why, "cannot fetch the missing WAL; it goes on with the WAL that it has");
                 }
             }
         }
@@ -88,7 +88,7 @@ impl Executor<'_> {
     async fn fetch_segment(&self, epoch: Epoch, from: MemberId, segment: &Segment) -> Result<Vec<u8>, String> {
         let record = self.context.consensus.record();
         let node = self.cluster.members.get(&from).and_then(|member| record.nodes.get(&member.node));
-        let node = node.ok_or_else(|| format!("member {from} is on no known node"))?;
+        let node = node.ok_or_else(|| format!("member {from} is not on any known node"))?;
         let to = PeerAddress { node: node.id, host: node.host.clone(), port: node.port };
         let request = LogRequest { cluster: self.cluster.id, epoch, segment: segment.name.clone() };
         let body = serde_json::to_vec(&request).map_err(|error| error.to_string())?;

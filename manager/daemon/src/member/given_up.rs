@@ -11,7 +11,7 @@ const KEPT_MAX: usize = 2;
 
 const BETWEEN: &str = ".given-up-";
 
-/// Moves the data folder out of the way of a copy, and the oldest one that is kept out of the world if there are too many.
+/// Moves the data directory out of the way of a copy, and the oldest one that is kept out of the world if there are too many.
 pub fn keep(data_dir: &Path, life: Incarnation) -> io::Result<()> {
     let mut kept = kept(data_dir)?;
     while kept.len() >= KEPT_MAX {
@@ -50,7 +50,7 @@ pub fn lives(data_dir: &Path) -> io::Result<BTreeSet<u32>> {
     Ok(kept(data_dir)?.into_iter().map(|(life, _)| life).collect())
 }
 
-/// Whether what is seen of the data folder says anything of this volume: it is that one's folder, and the volume is there.
+/// Whether what is seen of the data directory says anything of this volume: it is that one's folder, and the volume is there.
 pub fn looks_into(volume: &Path, data_dir: &Path) -> bool {
     data_dir.starts_with(volume) && volume.is_dir()
 }
@@ -61,7 +61,7 @@ pub fn finding(data_dir: &Path, name: &str, own: bool) -> Option<Finding> {
     let paths: Vec<String> = kept.chain(own.then(|| data_dir.into())).map(|path| path.display().to_string()).collect();
     (!paths.is_empty()).then(|| {
         let text = format!(
-            "data of {name} that was given up is kept in {}: remove it once nobody wants anything of it",
+            "abandoned data of {name} is kept in {}: remove it when it is no longer needed",
             paths.join(" and ")
         );
         Finding::info("data_kept", text)

@@ -88,22 +88,21 @@ impl Seen {
         if let Some(why) = &self.failed {
             return Some(Finding::error(
                 "volume_not_grown",
-                format!(
-                    "the {volume} of {name} is to hold more than {size} and does not: {why}; it is tried again every 30 s"
-                ),
+                format!("the {volume} of {name} failed to grow to more than {size}: {why}; it is retried every 30 s"),
             ));
         }
         let may_grow = wanted(spec, part, size, self.free).is_some();
         let free = self.free.filter(|free| !may_grow && spec.volume_growth.is_low(size, *free))?;
         let how = match (part, spec.volume_limit) {
-            (Part::Wal, _) => "it does not grow by itself (wal_volume_size)".to_string(),
+            (Part::Wal, _) => "it does not grow automatically (wal_volume_size)".to_string(),
             (Part::Data, Some(limit)) => format!("it may grow no more (volume_limit = {limit})"),
-            (Part::Data, None) => "it does not grow by itself (there is no volume_limit)".to_string(),
+            (Part::Data, None) => "it does not grow automatically (there is no volume_limit)".to_string(),
         };
         Some(Finding::warning(
             "volume_nearly_full",
             format!(
-                "the {volume} of {name} has {free} of {size} left, and {how}; give it more by `pgstead cluster update`"
+                "the {volume} of {name} has {free} of {size} left, and {how}; enlarge it with `pgstead cluster \
+                 update`"
             ),
         ))
     }
@@ -114,15 +113,19 @@ pub fn no_wal(spec: &ClusterSpec, member: &MemberRecord, volume: &Volume, keeps_
     let asked = spec.wal_volume_size.filter(|_| volume.wal.is_none())?;
     let name = &member.name;
     let why = match keeps_apart {
-        Support::Unsupported { why } => format!("its pool has none to give: {why}"),
+        Support::Unsupported { why } => format!("its pool cannot provide one: {why}"),
         Support::Offered => {
-            format!("its volume was made without; `pgstead member move {name}` has a new one made on another node")
+            format!(
+                "the member was created without a WAL volume; `pgstead member move {name}` rebuilds it on another \
+                 node"
+            )
         }
     };
     Some(Finding::info(
         "no_wal_volume",
         format!(
-            "the log of {name} is to have a volume of its own (wal_volume_size = {asked}), and is with the data: {why}"
+            "the WAL of {name} should have its own volume (wal_volume_size = {asked}), and is with the data \
+             instead: {why}"
         ),
     ))
 }
@@ -213,7 +216,7 @@ impl Grower {
             Ok(Extension::Unsupported { why }) => why.to_string(),
             Err(error) => chain(&error),
         };
-        tracing::warn!(%volume, ?part, why = failed, "a volume does not grow");
+        tracing::warn!(%volume, ?part, why = failed, "cannot grow a volume");
         self.growth.change(part, |seen| seen.failed = Some(failed));
         false
     }

@@ -46,7 +46,7 @@ impl Instances {
         let checked = self.get(member)?.check_self_contained().await;
         checked.map_err(|error| crate::error_chain::chain(&error))
     }
-    /// Copies a member's data while its Postgres runs, into an empty folder. `pool_free`: what its pool can still take.
+    /// Copies a member's data while its Postgres runs, into an empty directory. `pool_free`: what its pool can still take.
     pub async fn copy_running(
         &self,
         member: MemberId,

@@ -1,4 +1,4 @@
-//! Places where a test can end the daemon as a crash would: before and after each step, each once per data folder.
+//! Places where a test can end the daemon as a crash would: before and after each step, each once per data directory.
 //! Nothing happens unless the environment names steps.
 
 use pgstead_types::Step;

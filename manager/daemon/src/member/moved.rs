@@ -47,6 +47,6 @@ pub async fn follow_to_new_address(
     }
     let Some(held) = cluster.members.get(&member) else { return Ok(()) };
     instance.follow(&setup::upstream(&record, cluster, held, of)?).await?;
-    tracing::info!(cluster = %cluster.spec.name, %member, action = %Step::Follow, "its upstream has another address");
+    tracing::info!(cluster = %cluster.spec.name, %member, action = %Step::Follow, "its upstream has a new address");
     Ok(())
 }

@@ -92,7 +92,7 @@ impl ObjectsWatch {
             Ok(seen) => self.seen = Some((cluster.epoch, seen)),
             Err(error) => {
                 let error = crate::error_chain::chain(&error);
-                tracing::warn!(cluster = %cluster.spec.name, %error, "cannot see to roles and databases now");
+                tracing::warn!(cluster = %cluster.spec.name, %error, "cannot maintain roles and databases now");
             }
         }
     }

@@ -30,7 +30,7 @@ impl Observer {
         let mut data = self.data(instance, cluster, notes, volume_present).await;
         let kept = given_up::lives(&instance.config().data_dir).unwrap_or_else(|error| {
             if cluster.departed.contains_key(&self.member) {
-                data = DataSeen::Foreign { why: format!("what is kept beside it cannot be read: {error}") };
+                data = DataSeen::Foreign { why: format!("the data kept next to it cannot be read: {error}") };
             }
             Default::default()
         });
@@ -97,8 +97,8 @@ impl Observer {
                 let incarnation = identity.incarnation;
                 // Before it can acknowledge anything: a later absence is then known to be a loss.
                 if let Err(error) = notes.change(|noted| noted.complete = Some(incarnation)) {
-                    tracing::error!(%error, member = %self.member, "cannot keep notes; is the disk of data_dir full?");
-                    return DataSeen::Foreign { why: format!("the node cannot keep notes about it: {error}") };
+                    tracing::error!(%error, member = %self.member, "cannot save the member's state; is the disk of data_dir full?");
+                    return DataSeen::Foreign { why: format!("the node cannot save the member's state: {error}") };
                 }
                 seen
             }

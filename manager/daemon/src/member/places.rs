@@ -20,7 +20,7 @@ impl PlaceWatch {
             return;
         }
         if let Err(error) = instance.tend_own_roles().await {
-            tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot tend the roles that members log in as");
+            tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot maintain the roles that members log in as");
         }
         match instance.client_places().await {
             Ok(places) => self.seen = Some(places),
@@ -31,9 +31,9 @@ impl PlaceWatch {
     pub fn finding(&self, cluster: &str, member: &str) -> Option<Finding> {
         let ClientPlaces { most, .. } = self.seen.filter(|places| places.taken >= places.most)?;
         let text = format!(
-            "all {most} connections that {member} has for clients are taken, and further clients are refused; the others are kept for pgstead \
-             and for members: close idle sessions, have the application use a pool, or raise the limit: \
-             pgstead cluster update {cluster} --set max_connections={} --restart now",
+            "all {most} connections that {member} allows for clients are in use, so new clients are refused (the \
+             rest are reserved for pgstead and members). Close idle sessions, use a connection pool, or raise the \
+             limit: pgstead cluster update {cluster} --set max_connections={} --restart now",
             most.saturating_mul(2)
         );
         Some(Finding::warning("connections_full", text))
@@ -50,7 +50,7 @@ mod tests {
         assert_eq!(of(92), None);
         let said = of(93).unwrap();
         assert!(
-            said.code == "connections_full" && said.message.contains("all 93 connections that app-1 has"),
+            said.code == "connections_full" && said.message.contains("all 93 connections that app-1 allows"),
             "{said}"
         );
         assert_eq!(PlaceWatch::default().finding("app", "app-1"), None);

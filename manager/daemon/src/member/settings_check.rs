@@ -71,7 +71,7 @@ impl SettingsCheck {
         })?;
         match memory_of_host() {
             Some(memory) if checked.shared_memory > memory => Err(format!(
-                "Postgres would ask for {} of shared memory, and the host has {memory}; lower shared_buffers",
+                "Postgres would need {} of shared memory, but the host has {memory}; lower shared_buffers",
                 checked.shared_memory
             )),
             _ => Ok(SettingsAnswer { at_start: checked.at_start, shared_memory: Some(checked.shared_memory) }),

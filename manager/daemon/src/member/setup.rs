@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 pub enum SetupError {
     #[error("this node has no Postgres {major}, which the cluster runs; install it or set postgres_bin")]
     NoPostgres { major: u16 },
-    #[error("the record knows no {0}")]
+    #[error("the record contains no {0}")]
     Unknown(String),
     #[error(transparent)]
     Instance(#[from] InstanceError),

@@ -121,11 +121,11 @@ impl SlotWatch {
             let before = self.share;
             self.note_room(space, now);
             if let Err(error) = notes.change(|noted| noted.slot_share = Some(self.share)) {
-                tracing::debug!(%error, member = %seen.member, "cannot note how much log a slot may keep");
+                tracing::debug!(%error, member = %seen.member, "cannot save the WAL limit for slots");
             }
             if self.share != before {
                 tracing::info!(cluster = %cluster.spec.name, member = %seen.member, free = %space.free, %before, now = %self.share,
-                    "the room on the volume has changed, and with it how much log a slot may keep");
+                    "the space on the volume has changed, and so has the WAL limit for slots");
             }
         }
         self.places.look(instance, cluster, seen).await;
@@ -138,7 +138,7 @@ impl SlotWatch {
                 self.tell_lost(cluster, &slots);
                 self.seen = Some(slots);
             }
-            Err(error) => tracing::debug!(%error, "cannot look at the slots now"),
+            Err(error) => tracing::debug!(%error, "cannot check the slots now"),
         }
         self.seen.clone()
     }
@@ -196,7 +196,7 @@ impl SlotWatch {
             }
         };
         if let Err(error) = tend.await {
-            tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot tend its logical slots");
+            tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot maintain its logical slots");
         }
     }
 
@@ -220,7 +220,7 @@ impl SlotWatch {
         let (instance, name) = (Arc::clone(instance), cluster.spec.name.clone());
         self.moving = Some(tokio::spawn(async move {
             if let Err(error) = instance.tend_copies(&source).await {
-                tracing::warn!(cluster = %name, %member, %error, "cannot tend its copies of logical slots");
+                tracing::warn!(cluster = %name, %member, %error, "cannot maintain its copies of logical slots");
             }
         }));
         Ok(())

@@ -51,7 +51,7 @@ impl Executor<'_> {
         self.instance.set_config(InstanceConfig { settings, ..(*config).clone() });
         // Where this fails as well it was not for the settings.
         self.instance.start_standby(start).await?;
-        tracing::warn!(cluster = %self.cluster.spec.name, member = %self.member, %why, "does not start with the new settings; runs with the ones before");
+        tracing::warn!(cluster = %self.cluster.spec.name, member = %self.member, %why, "does not start with the new settings; runs with the previous ones");
         self.note(|noted| {
             noted.restarts = restarts;
             noted.refused = Some(RefusedSettings { settings: asked, why });
@@ -106,7 +106,7 @@ impl SettingsWatch {
                     (self.waiting, self.asked) = (Some((generation, waiting, higher)), None);
                 }
                 Err(error) => {
-                    tracing::debug!(%error, member = %seen.member, "cannot ask which settings wait for a restart")
+                    tracing::debug!(%error, member = %seen.member, "cannot check which settings are pending a restart")
                 }
             }
         }

@@ -62,7 +62,7 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
                 }
                 Err(error) => {
                     all_started = false;
-                    tracing::error!(cluster = %cluster.spec.name, member = %member.name, "cannot take care of it: {error:#}");
+                    tracing::error!(cluster = %cluster.spec.name, member = %member.name, "cannot manage the member: {error:#}");
                 }
             }
         }
@@ -99,7 +99,7 @@ async fn task(
     let instance = Arc::new(Instance::open(config).await.context("cannot open its Postgres")?);
     moved::end_at_old_address(&instance, &context.config.host).await.context("cannot stop it at the old address")?;
     context.instances.put(member.id, instance.clone());
-    let notes = Notes::open(&context.layout.members(), member.id).context("cannot read the notes about it")?;
+    let notes = Notes::open(&context.layout.members(), member.id).context("cannot read the member's saved state")?;
     let slots = SlotWatch::found(&notes);
     Ok(MemberTask {
         cluster: cluster.id,

@@ -135,7 +135,7 @@ impl MemberTask {
         if let Err(error) = moved::follow_to_new_address(&self.context, &self.instance, cluster, self.member).await {
             self.reload_after = Some(Tick::now() + RETRY_LONGEST);
             let error = chain(&error);
-            tracing::warn!(cluster = %cluster.spec.name, member = %self.member, action = %Step::Follow, %error, "cannot go to its upstream's new address");
+            tracing::warn!(cluster = %cluster.spec.name, member = %self.member, action = %Step::Follow, %error, "cannot switch to its upstream's new address");
         }
     }
 
@@ -274,7 +274,7 @@ impl MemberTask {
             self.pace.rests();
             let gone = leaves && !seen.volume_present && matches!(seen.postgres, PostgresSeen::Down { .. });
             if gone && let Err(error) = self.forget_member() {
-                tracing::warn!(%error, cluster = %cluster.spec.name, member = %self.member, "cannot remove what a member that is gone has left");
+                tracing::warn!(%error, cluster = %cluster.spec.name, member = %self.member, "cannot clean up after a removed member");
                 // Told only when nothing is left: from then on nobody looks here.
                 seen.volume_present = true;
             }
@@ -314,7 +314,7 @@ impl MemberTask {
         }
         self.refusing = None;
         if let Err(error) = self.notes.change(|noted| noted.refusing = None) {
-            tracing::warn!(%error, member = %self.member, "cannot note that a refusal is over");
+            tracing::warn!(%error, member = %self.member, "cannot record that it no longer refuses elections");
         }
         None
     }
@@ -330,7 +330,7 @@ impl MemberTask {
                     self.refusing = Some(refusing);
                     RefusalAnswer::Refuses
                 }
-                Err(error) => RefusalAnswer::DoesNot { why: format!("it cannot note it: {error}") },
+                Err(error) => RefusalAnswer::DoesNot { why: format!("it cannot save the refusal: {error}") },
             },
         };
         // A leader that has stopped waiting does not go on by it.
@@ -363,7 +363,7 @@ impl MemberTask {
         let volume = cluster.held(self.member)?.volume;
         let left = self.context.storage.left_of(volume).await;
         left.inspect_err(|error| {
-            tracing::warn!(%error, cluster = %cluster.spec.name, member = %self.member, "cannot look whether its volume is gone");
+            tracing::warn!(%error, cluster = %cluster.spec.name, member = %self.member, "cannot check whether its volume is gone");
         })
         .ok()
     }

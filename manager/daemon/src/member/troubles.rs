@@ -158,7 +158,7 @@ impl Watch {
             Some((before, since)) if *before == mark => {
                 let stuck = now.since(*since) >= STUCK;
                 // Without the time that it took: a text that changes would be news at every look.
-                let why = format!("it stands at {:?} and reads nothing", mark.title);
+                let why = format!("it is stuck at {:?} and reads nothing", mark.title);
                 if stuck {
                     self.stuck = seen.incarnation().map(|of| (of, why.clone()));
                 }
@@ -187,7 +187,7 @@ impl Watch {
                 Ok(0) => {}
                 Ok(failures) => {
                     if let Err(error) = notes.change(|noted| noted.corrupted = Some((incarnation, failures))) {
-                        tracing::error!(%error, %incarnation, "cannot note that pages have wrong checksums");
+                        tracing::error!(%error, %incarnation, "cannot record that pages have wrong checksums");
                         return Some(Trouble::Corrupted { failures });
                     }
                 }
@@ -212,7 +212,7 @@ impl Refusal {
             match question.await {
                 Ok(Ok(why)) => self.why = why,
                 // It may be gone, or admit nobody; what it said before is as good as it was.
-                Ok(Err(error)) => tracing::debug!(%error, "cannot ask the upstream for its log"),
+                Ok(Err(error)) => tracing::debug!(%error, "cannot ask the upstream for its WAL"),
                 Err(_) => {}
             }
         }

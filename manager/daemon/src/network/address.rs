@@ -49,7 +49,7 @@ impl Address {
             // Once for each reason: it may last for days.
             let why = told.err().map(|error| format!("{error:#}")).unwrap_or_default();
             if why != said && !why.is_empty() {
-                tracing::warn!("the deployment does not know yet where this node is: {why}");
+                tracing::warn!("the deployment does not know this node's address yet: {why}");
             }
             said = why;
             tokio::select! {
@@ -100,9 +100,9 @@ impl Address {
         self.identity.cert_pem = pair.cert_pem.clone();
         self.identity.key_pem = pair.key_pem.clone();
         files::write_json(&self.layout.identity(), &self.identity)
-            .context("cannot keep this node's new certificate")?;
+            .context("cannot save this node's new certificate")?;
         self.shown.replace(&pair)?;
-        tracing::info!(host = %self.config.host, "this node has another address, and a certificate for it");
+        tracing::info!(host = %self.config.host, "this node has a new address and a certificate for it");
         Ok(())
     }
 
@@ -154,7 +154,7 @@ impl Address {
                 Err(why) => failures.push(format!("{why:#}")),
             }
         }
-        if failures.is_empty() { bail!("no controller has been heard") } else { bail!("{}", failures.join("; ")) }
+        if failures.is_empty() { bail!("no controller has been reachable") } else { bail!("{}", failures.join("; ")) }
     }
 
     async fn greet(&self, peer: &PeerAddress, now: &NodeRecord) -> anyhow::Result<Greeted> {

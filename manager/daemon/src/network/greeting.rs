@@ -30,7 +30,7 @@ pub fn only_here(host: &str, leads_to: &[IpAddr], others_on_loopback: bool) -> O
     let why = if host.eq_ignore_ascii_case("localhost") {
         "means this host itself on every host".to_string()
     } else if is_here && !others_on_loopback {
-        format!("leads to {}, which every host has for itself (look at /etc/hosts)", leads_to[0])
+        format!("resolves to {}, a loopback address (check /etc/hosts)", leads_to[0])
     } else {
         return None;
     };
@@ -58,7 +58,8 @@ pub async fn taken_by(
         let at = PeerAddress::from(other);
         if same && (other.id == me || peers.present(&at) == at && peers.answers(&at).await) {
             return Some(format!(
-                "{host}:{port} is the address of node {}, which answers there; set `host` in node.toml to this host's own",
+                "{host}:{port} is the address of node {}, which answers there; set `host` in node.toml to this \
+                 host's own address",
                 other.name
             ));
         }

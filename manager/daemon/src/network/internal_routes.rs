@@ -84,7 +84,7 @@ fn is_from(connection: &Connection, node: pgstead_types::NodeId) -> bool {
 }
 
 fn forbidden() -> Response {
-    (StatusCode::FORBIDDEN, "this route takes the certificate of the node that speaks").into_response()
+    (StatusCode::FORBIDDEN, "this route requires the certificate of the calling node").into_response()
 }
 
 async fn raft(
@@ -171,7 +171,7 @@ async fn log(
     let cluster = record.clusters.get(&request.cluster);
     let fetch = cluster.and_then(|cluster| Some((cluster, cluster.fetch()?)));
     let Some((cluster, fetch)) = fetch.filter(|(_, fetch)| fetch.epoch == request.epoch) else {
-        let why = format!("this node knows of no log to be fetched in epoch {}", request.epoch);
+        let why = format!("this node knows of no WAL to fetch in epoch {}", request.epoch);
         return (StatusCode::CONFLICT, why).into_response();
     };
     if cluster.members.get(&fetch.to.member).is_none_or(|member| connection.peer != Some(member.node)) {

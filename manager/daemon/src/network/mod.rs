@@ -3,6 +3,7 @@
 pub mod address;
 pub mod greeting;
 pub mod internal_routes;
+pub mod join_token;
 pub mod peers;
 pub mod pki;
 pub mod presence;

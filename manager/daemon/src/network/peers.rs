@@ -224,7 +224,7 @@ impl Peers {
             let tls = tokio_rustls::TlsConnector::from(self.tls.clone());
             let tls = tls.connect(name, tcp).await.map_err(|error| error.to_string())?;
             let shown = tls.get_ref().1.peer_certificates().and_then(|certs| certs.first());
-            let node = shown.ok_or("it showed no certificate".to_string())?;
+            let node = shown.ok_or("it presented no certificate".to_string())?;
             let node = super::pki::node_of(node).map_err(|error| error.to_string())?;
             if node != to.node {
                 return Err(format!("node {node} answers there instead of node {}", to.node));

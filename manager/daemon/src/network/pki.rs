@@ -17,9 +17,9 @@ const NODE_URI: &str = "pgstead:node:";
 
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    #[error("cannot make a key or certificate")]
+    #[error("cannot create a key or certificate")]
     Make(#[from] rcgen::Error),
-    #[error("the certificate is not one of a node of this deployment: {0}")]
+    #[error("the certificate does not belong to a node of this deployment: {0}")]
     NotANode(String),
 }
 

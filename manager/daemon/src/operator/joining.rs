@@ -1,9 +1,9 @@
 //! Hosts that become nodes: a token that works once, and a certificate for whoever shows it.
 
 use super::context::{NodeBackend, internal};
+use crate::network::join_token::{ca_sha256, token_parts, token_text};
 use crate::network::pki::Pair;
 use crate::network::{greeting, pki};
-use crate::programs::founding::{ca_sha256, token_parts, token_text};
 use pgstead_api::backend::{JoinAnswer, JoinRequest, NewJoinToken, Peer, Rejected};
 use pgstead_api::servers::servers_of;
 use pgstead_types::record::{Command, JoinToken, NodeRecord, Record};
@@ -34,7 +34,9 @@ impl NodeBackend {
 
     pub(crate) async fn new_join_token(&self, ttl: Duration) -> Result<NewJoinToken, Rejected> {
         if ttl.is_zero() || ttl > TOKEN_TTL_MAX {
-            return Err(Rejected::Invalid { why: "a join token lives for more than 0 s and at most 7 days".into() });
+            return Err(Rejected::Invalid {
+                why: "a join token's lifetime must be more than 0 s and at most 7 days".into(),
+            });
         }
         let record = self.consensus.record();
         let ca = ca(&record)?;

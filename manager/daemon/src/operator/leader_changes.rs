@@ -115,7 +115,7 @@ impl NodeBackend {
     ) -> Result<Accepted, Rejected> {
         let scheduled = self.cluster(cluster)?.planned.scheduled;
         let operation = scheduled.map(|scheduled| scheduled.operation).ok_or_else(|| Rejected::Conflict {
-            why: "no switchover is scheduled; one that has begun ends by itself".into(),
+            why: "no switchover is scheduled; one that has already started ends automatically".into(),
         })?;
         self.change(cluster, revision, ClusterChange::CancelSwitchover { operation }).await?;
         Ok(Accepted { operation, cluster })
@@ -159,7 +159,7 @@ fn sentences<'a>(findings: impl Iterator<Item = &'a Finding>) -> String {
 fn blocked(findings: &[Finding]) -> String {
     let hard = findings.iter().any(|finding| finding.severity == Severity::Error);
     let reasons = sentences(findings.iter().filter(|finding| finding.severity >= Severity::Warning));
-    let way = if hard { "" } else { " (`--overrule` goes on in spite of that)" };
+    let way = if hard { "" } else { " (with `--overrule` it goes on anyway)" };
     format!("a switchover is blocked: {reasons}{way}")
 }
 
@@ -168,14 +168,15 @@ fn said_of_sessions(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
     let seen = match seen {
         Ok(seen) => seen,
         Err(why) => {
-            let text = format!("what the leader's clients are at could not be asked: {why}");
+            let text = format!("the leader's sessions could not be checked: {why}");
             return vec![Finding::warning("sessions_unknown", text)];
         }
     };
     let mut findings = Vec::new();
     if seen.long_transactions > 0 {
         let text = format!(
-            "{} transactions on the leader have been open for more than {} s, the oldest for {} s; they would be ended",
+            "{} transactions on the leader have been open for more than {} s, the oldest for {} s; they would be \
+             aborted",
             seen.long_transactions,
             LONG_TRANSACTION_MS / 1000,
             seen.oldest_ms / 1000
@@ -184,8 +185,8 @@ fn said_of_sessions(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
     }
     if seen.prepared > 0 {
         let text = format!(
-            "{} prepared transactions hold their locks through the change, and whoever prepared them loses the \
-             connection: {}",
+            "{} prepared transactions keep their locks across the switchover, and the clients that prepared them \
+             are disconnected: {}",
             seen.prepared,
             seen.prepared_names.join(", ")
         );

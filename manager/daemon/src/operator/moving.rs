@@ -82,7 +82,9 @@ impl NodeBackend {
         };
         let asked = held.moves().find(|moving| member.is_none_or(|member| member == moving.member));
         let Some(moving) = asked else {
-            return Err(Rejected::Conflict { why: format!("{} is being moved, and not that one", name(first.member)) });
+            return Err(Rejected::Conflict {
+                why: format!("the member being moved is {}, not the one you named", name(first.member)),
+            });
         };
         let (operation, why) = (moving.operation, "it was cancelled".to_string());
         self.change(cluster, None, ClusterChange::CancelMove { operation, why }).await?;
@@ -144,7 +146,7 @@ impl NodeBackend {
         match begun {
             Ok(_) => {
                 let (cluster, member) = (&cluster.spec.name, &member.name);
-                tracing::info!(%cluster, %member, ?why, leads, "it is to leave its node");
+                tracing::info!(%cluster, %member, ?why, leads, "it has to leave its node");
                 self.draining.begun(key, Tick::now());
             }
             Err(why) => self.draining.refused(key, why.to_string(), Tick::now()),
@@ -171,8 +173,10 @@ impl NodeBackend {
                 begun => return begun,
             }
         }
-        let none = || {
-            Rejected::Conflict { why: "it leads, and no other member is on a node that is reachable and takes members; bring one back, or uncordon one".into() }
+        let none = || Rejected::Conflict {
+            why: "it leads, and no other member is on a reachable node that accepts members; bring a node back, or \
+                 uncordon one"
+                .into(),
         };
         Err(refused.unwrap_or_else(none))
     }
@@ -188,8 +192,8 @@ impl NodeBackend {
 fn single(cluster: &ClusterRecord) -> String {
     let name = &cluster.spec.name;
     format!(
-        "{name} has one member, which cannot be replaced while it leads; ask for a second one (`pgstead cluster update {name} --members 2`), \
-         and for one again when that one leads"
+        "{name} has one member, which cannot be replaced while it leads; add a second (`pgstead cluster update \
+         {name} --members 2`), and go back to one member when that one leads"
     )
 }
 

@@ -26,7 +26,7 @@ impl NodeBackend {
             ObjectsAsked::CreateRole { name, role, .. } if role.logs_in() => {
                 self.check_known(SETTINGS_CHANGE, "to create a role with a password")?;
                 let ObjectsAnswer::Roles(there) = self.ask_leader(&held, ObjectsAsked::ListRoles).await? else {
-                    return Err(internal("the leader's node did not answer what was asked"));
+                    return Err(internal("the leader's node sent an unexpected answer"));
                 };
                 if there.iter().any(|one| one.name == name) {
                     return Ok(ObjectsAnswer::Done { changed: false });
@@ -79,13 +79,13 @@ impl NodeBackend {
     async fn forget_password(&self, cluster: ClusterId, role: String) {
         let is_recorded = self.cluster(cluster).is_ok_and(|held| held.secrets.roles.known.contains_key(&role));
         if is_recorded && let Err(why) = self.record_password(cluster, role, None, false).await {
-            tracing::info!(%cluster, %why, "the password of a role that is gone is still recorded");
+            tracing::info!(%cluster, %why, "the password of a dropped role is still recorded");
         }
     }
 
     async fn ask_leader(&self, cluster: &ClusterRecord, asked: ObjectsAsked) -> Result<ObjectsAnswer, Rejected> {
         let leader = cluster.leadership.leader().filter(|_| cluster.is_confirmed()).ok_or_else(|| {
-            Rejected::Conflict { why: format!("{} has no leader now; ask again when it has one", cluster.spec.name) }
+            Rejected::Conflict { why: format!("{} has no leader now; try again when it has one", cluster.spec.name) }
         })?;
         let node = node_of(cluster, leader)?;
         if node == self.consensus.node() {
@@ -129,7 +129,8 @@ impl NodeBackend {
             true => Ok(()),
             false => Err(Rejected::Conflict {
                 why: format!(
-                    "not every member's host has it: {}. Install the package there first; pgstead sees it within 30 s",
+                    "it is missing on some members' hosts: {}. Install the package there first; pgstead detects it \
+                     within 30 s",
                     lacking.join("; ")
                 ),
             }),
@@ -206,7 +207,7 @@ fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> 
     let in_spec = |what: &str, name: &str| {
         Err(Rejected::Conflict {
             why: format!(
-                "{what} {name} is in the spec of {}, which would make it again; take it out of the spec first",
+                "{what} {name} is in the spec of {} and would be recreated; take it out of the spec first",
                 spec.name
             ),
         })

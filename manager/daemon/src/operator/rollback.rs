@@ -35,7 +35,9 @@ impl NodeBackend {
                 let soon = WallTime::now().plus(EXPIRES_SOON);
                 if let Some(expires) = snapshot.expires.filter(|expires| *expires < soon) {
                     return Err(Rejected::Conflict {
-                        why: format!("that snapshot goes at {expires}, too soon to go back to it; choose another one"),
+                        why: format!(
+                            "that snapshot expires at {expires}, too soon to roll back to it; choose another one"
+                        ),
                     });
                 }
                 let fork = ForkAsked {
@@ -119,7 +121,7 @@ impl NodeBackend {
                         // Clients are served again rather than made to wait for what may never come.
                         let Some(held) = record.clusters.get(cluster).filter(|_| late) else { continue };
                         let Some(place) = &held.takes_place else { continue };
-                        tracing::warn!(%cluster, why, "a rollback is given up");
+                        tracing::warn!(%cluster, why, "a rollback was abandoned");
                         let change = give_up(held, place.operation, format!("it took too long: {why}"));
                         let (cluster, revision) = (*cluster, held.revision);
                         Command::ChangeCluster { at: WallTime::now(), cluster, revision, change }
@@ -134,9 +136,9 @@ impl NodeBackend {
                 // Decided anew, whatever became of it.
                 wait = SOON;
                 if let Err(why) = self.propose(proposed).await {
-                    tracing::warn!(%cluster, ?why, "a cluster cannot take another one's place yet");
+                    tracing::warn!(%cluster, ?why, "a cluster cannot replace another one yet");
                     wait = LOOK;
-                    let text = format!("a cluster is to take another one's place, which could not be recorded: {why}");
+                    let text = format!("the replacement of one cluster by another could not be recorded: {why}");
                     let finding = Finding::info("place_not_taken_yet", text).on_cluster(*cluster);
                     waits.insert(*cluster, Waits { finding, closed });
                 }

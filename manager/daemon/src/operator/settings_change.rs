@@ -24,7 +24,7 @@ impl NodeBackend {
             // The kernel would hold it below that for good, and it would crawl.
             (Some(memory), Some(shared)) if shared >= memory.0 => Err(Rejected::Invalid {
                 why: format!(
-                    "Postgres would ask for {shared} of shared memory, and memory = {memory} for everything; \
+                    "Postgres would need {shared} of shared memory, but memory = {memory} must cover everything; \
                      lower shared_buffers, or raise the memory"
                 ),
             }),
@@ -56,7 +56,7 @@ impl NodeBackend {
         if !self.settings.has(major) {
             return Err(Rejected::Conflict {
                 why: format!(
-                    "the settings cannot be checked: no node with Postgres {major} answers; ask again when one does"
+                    "the settings cannot be checked: no node with Postgres {major} answers; try again when one does"
                 ),
             });
         }

@@ -5,19 +5,17 @@ use crate::host::config::NodeConfig;
 use crate::host::files;
 use crate::host::files::Layout;
 use crate::host::identity::{Founding, NodeIdentity, describe};
+use crate::network::join_token::{ca_sha256, parse_token};
 use crate::network::{greeting, pki, tls};
 use anyhow::{Context, bail};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use pgstead_api::backend::{JoinAnswer, JoinRequest};
 use pgstead_api::servers::authority;
 use pgstead_types::record::Deployment;
-use pgstead_types::{DeploymentId, NodeId, Secret, TokenId, WallTime};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
+use pgstead_types::{DeploymentId, NodeId, Secret, WallTime};
+use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,50 +30,15 @@ struct Profile {
     token: Secret,
 }
 
-/// What a join token says besides its secret: whom to ask, and by which CA to know them.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TokenBody {
-    id: TokenId,
-    secret: Secret,
-    ca_sha256: String,
-    servers: Vec<String>,
-}
-
-const TOKEN_PREFIX: &str = "pgstead1_";
-
-/// The sum by which a joining host knows the deployment.
-pub fn ca_sha256(ca_pem: &str) -> anyhow::Result<String> {
-    let der = CertificateDer::from_pem_slice(ca_pem.as_bytes()).context("the CA's certificate is not PEM")?;
-    Ok(pki::sha256_hex(&der))
-}
-
-/// The text of a join token.
-pub fn token_text(id: TokenId, secret: &Secret, ca_sha256: String, servers: Vec<String>) -> Secret {
-    let body = TokenBody { id, secret: secret.clone(), ca_sha256, servers };
-    let json = serde_json::to_vec(&body).expect("a token is plain data");
-    Secret::new(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)))
-}
-
-fn parse_token(text: &str) -> anyhow::Result<TokenBody> {
-    let body = text.trim().strip_prefix(TOKEN_PREFIX).and_then(|rest| URL_SAFE_NO_PAD.decode(rest).ok());
-    let body = body.and_then(|json| serde_json::from_slice(&json).ok());
-    body.context("this is not a join token; expected the whole text that `pgstead token create` printed")
-}
-
-/// The id and secret inside a token's text, for the side that checks it.
-pub fn token_parts(text: &Secret) -> Option<(TokenId, Secret)> {
-    parse_token(text.expose()).ok().map(|body| (body.id, body.secret))
-}
-
 fn check_new(layout: &Layout) -> anyhow::Result<()> {
     if layout.identity().exists() {
         bail!(
-            "this folder already belongs to a node ({}); start it with `pgstead node run`, or choose another data_dir",
+            "this directory already belongs to a node ({}); start it with `pgstead node run`, or choose another \
+             data_dir",
             layout.identity().display()
         );
     }
-    layout.ensure().context("cannot make the data folder; is data_dir on a writable disk and owned by this user?")
+    layout.ensure().context("cannot create the data directory; is data_dir on a writable disk and owned by this user?")
 }
 
 /// Makes this host the first node of a new deployment. Returns where the operator's profile is.
@@ -143,7 +106,7 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
         match ask(server, &body.ca_sha256, &request).await {
             Ok(answer) => {
                 if ca_sha256(&answer.ca_pem)? != body.ca_sha256 {
-                    bail!("the deployment's answer holds another CA than the token names; nothing was written");
+                    bail!("the CA in the deployment's answer does not match the token; nothing was written");
                 }
                 let identity = NodeIdentity {
                     node: answer.node,
@@ -162,7 +125,7 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
         }
     }
     bail!(
-        "no node of the deployment could be asked ({}); are they running and reachable from here?",
+        "no node of the deployment could be contacted ({}); are they running and reachable from here?",
         failures.join("; ")
     )
 }
@@ -189,7 +152,7 @@ async fn ask(server: &str, ca_sha256: &str, request: &JoinRequest) -> Result<Joi
     let unreachable = |why: String| Asked::Unreachable(why);
     match tokio::time::timeout(Duration::from_secs(30), exchange(server, ca_sha256, request)).await {
         Ok(Ok((status, body))) if status.is_success() => {
-            serde_json::from_slice(&body).map_err(|error| unreachable(format!("an answer that is not one: {error}")))
+            serde_json::from_slice(&body).map_err(|error| unreachable(format!("an answer that is not valid: {error}")))
         }
         Ok(Ok((status, body))) => {
             let problem: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();

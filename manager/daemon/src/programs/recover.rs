@@ -20,16 +20,16 @@ pub struct RecoverArgs {
     /// The node's configuration
     #[arg(long, default_value = "/etc/pgstead/node.toml", env = "PGSTEAD_CONFIG")]
     config: PathBuf,
-    /// A node that is lost for good, by name; give each of them
+    /// The name of a permanently lost node; repeat for each one
     #[arg(long, value_name = "NODE", conflicts_with = "join")]
     lost: Vec<String>,
-    /// On each other survivor, afterwards: take part in the group that was recovered under this id
+    /// Join the group that was recovered under this id. Run this on every other surviving node after the recovery
     #[arg(long, value_name = "RECOVERY")]
     join: Option<RecoveryId>,
     /// Show what would be done, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask to type the node's name
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
@@ -39,8 +39,8 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<()> {
     let layout = Layout::new(&config.data_dir);
     let identity: NodeIdentity = files::read_json(&layout.identity())
         .with_context(|| format!("cannot read {}", layout.identity().display()))?
-        .with_context(|| format!("{} is not a node's folder", config.data_dir.display()))?;
-    let Some(_lock) = FolderLock::take(&layout.lock()).context("cannot lock the data folder")? else {
+        .with_context(|| format!("{} is not a node's directory", config.data_dir.display()))?;
+    let Some(_lock) = FolderLock::take(&layout.lock()).context("cannot lock the data directory")? else {
         bail!("the daemon runs on {}; stop it first, and keep it from being started again", config.data_dir.display());
     };
     let file = layout.record().join("record.redb");
@@ -98,13 +98,13 @@ fn join(
     recovery: RecoveryId,
 ) -> anyhow::Result<()> {
     if seen.recovery == Some(recovery) {
-        bail!("this node is of recovery {recovery} already; start its daemon");
+        bail!("this node has already joined recovery {recovery}; start its daemon");
     }
     println!(
-        "Node {} gives up its copy of the record, which ends at revision {}, and",
+        "Node {} discards its copy of the record, which ends at revision {}, and",
         config.name, seen.record.revision
     );
-    println!("takes part in the group that was recovered as {recovery}. Its members' data and promises stay.");
+    println!("joins the group that was recovered as {recovery}. Its members keep their data and promises.");
     if args.dry_run {
         println!("\nNothing was changed.");
         return Ok(());
@@ -165,9 +165,10 @@ fn describe(config: &NodeConfig, seen: &StoreSeen, me: NodeId, lost: &BTreeSet<N
         names(&mut seen.voters.iter().copied().filter(|id| *id != me)),
     );
     text.push_str(
-        "\nWhat the others recorded after that is not in it and is given up: nobody can say how much. Compare the revision\n\
-         on every survivor (--dry-run) and recover on the one with the greatest. Members keep their promises, so no leader\n\
-         of an older record is ever obeyed; data on the lost nodes is not taken for a cluster's again.\n",
+        "\nAnything that other nodes recorded after that is lost, and the amount is unknown. Compare the \
+         revision\non every survivor (--dry-run) and recover on the one with the highest. Members keep their \
+         promises, so they follow\nno leader from an older record. Data on the lost nodes is never used for a \
+         cluster again.\n",
     );
     for cluster in record.clusters.values() {
         let gone: Vec<&str> = cluster
@@ -195,12 +196,12 @@ fn confirm(args: &RecoverArgs, name: &str) -> anyhow::Result<()> {
     if !std::io::stdin().is_terminal() {
         bail!("this needs an answer and there is no terminal; give --yes if you are sure");
     }
-    print!("\nA node that is named as lost and still runs must be stopped first.\nType {name} to go on: ");
+    print!("\nIf a node that you named as lost is still running, stop it first.\nType {name} to continue: ");
     std::io::stdout().flush()?;
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer)?;
     if answer.trim() != name {
-        bail!("nothing was changed: what was typed is not {name}");
+        bail!("nothing was changed: you did not type {name}");
     }
     Ok(())
 }
@@ -208,14 +209,14 @@ fn confirm(args: &RecoverArgs, name: &str) -> anyhow::Result<()> {
 /// The store as it was stays beside it, for whoever has to look later.
 fn keep_copy(file: &Path, recovery: RecoveryId) -> anyhow::Result<()> {
     let copy = file.with_extension(format!("before-{}", recovery.short()));
-    std::fs::copy(file, &copy).with_context(|| format!("cannot keep a copy at {}", copy.display()))?;
+    std::fs::copy(file, &copy).with_context(|| format!("cannot save a copy at {}", copy.display()))?;
     std::fs::File::open(&copy)?.sync_all()?;
     sync_folder(file)
 }
 
 fn sync_folder(file: &Path) -> anyhow::Result<()> {
-    let folder = file.parent().context("the store is in no folder")?;
-    std::fs::File::open(folder)?.sync_all().context("cannot sync the record's folder")
+    let folder = file.parent().context("the store has no parent directory")?;
+    std::fs::File::open(folder)?.sync_all().context("cannot sync the record's directory")
 }
 
 /// For the record: the user and host that typed this.

@@ -12,7 +12,7 @@ pub struct RotateKey {
     /// The node's configuration
     #[arg(long, default_value = "/etc/pgstead/node.toml", env = "PGSTEAD_CONFIG")]
     config: PathBuf,
-    /// The pool, where the configuration has several
+    /// The pool's name, if the node has several pools
     #[arg(long, value_name = "NAME")]
     pool: Option<String>,
 }
@@ -21,17 +21,23 @@ pub fn run(asked: &RotateKey) -> anyhow::Result<()> {
     let config = NodeConfig::load(&asked.config)?;
     let pool = chosen(&config.pool, asked.pool.as_deref())?;
     let keys = KeyFolder::new(&pool.key_dir(&config.data_dir));
-    if keys.all().context("the keys that are there cannot be used")?.is_empty() {
+    if keys.all().context("the existing keys cannot be used")?.is_empty() {
         bail!(
-            "there is no key in {}, so there is none to take the place of; with `encrypt = true` the daemon makes the first one when it \
-             starts",
+            "there is no key in {}, so there is none to rotate; with `encrypt = true` the daemon makes the first \
+             one when it starts",
             keys.path().display()
         );
     }
-    let key = keys.add().context("no key was made")?;
-    println!("Made {}. Keep a copy of it elsewhere.", key.path.display());
-    println!("The daemon gives it to the volumes and snapshots of the pool {} within minutes; the findings", pool.name);
-    println!("key_rotation and key_not_needed (`pgstead status`) say how far it is. Until then the old key is needed.");
+    let key = keys.add().context("no key was created")?;
+    println!("Created {}. Keep a copy of it elsewhere.", key.path.display());
+    println!(
+        "The daemon applies it to the volumes and snapshots of the pool {} within minutes; the findings",
+        pool.name
+    );
+    println!(
+        "key_rotation and key_not_needed (`pgstead status`) show the progress. The old key is needed until the \
+         rotation ends."
+    );
     Ok(())
 }
 
@@ -44,7 +50,10 @@ fn chosen<'a>(pools: &'a [PoolConfig], name: Option<&str>) -> anyhow::Result<&'a
         (Some(_), Some(_), _) => bail!("the configuration has several pools; say which one with --pool"),
     };
     if pool.driver != PoolDriver::Lvm {
-        bail!("the pool {} is of driver \"dir\", which encrypts nothing; expected one of driver \"lvm\"", pool.name);
+        bail!(
+            "the pool {} uses driver \"dir\", which encrypts nothing; expected a pool with driver \"lvm\"",
+            pool.name
+        );
     }
     Ok(pool)
 }

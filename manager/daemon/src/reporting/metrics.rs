@@ -73,19 +73,19 @@ pub fn render(
         vec![(here.clone(), flag(has_quorum))],
     );
     family("pgstead_raft_term", "Raft's term.", vec![(here.clone(), raft.term as f64)]);
-    family("pgstead_record_revision", "Revision of the record here.", vec![(here, record.revision as f64)]);
+    family("pgstead_record_revision", "Revision of the record on this node.", vec![(here, record.revision as f64)]);
     // The cluster of a drill never has a leader, which must not raise an alert.
     let clusters = || record.clusters.values().filter(|cluster| !cluster.is_drill());
     let label = |cluster: &ClusterRecord| format!("cluster=\"{}\"", cluster.spec.name);
     family("pgstead_cluster_epoch", "The cluster's epoch.", clusters().map(|c| (label(c), c.epoch.0 as f64)).collect());
     family(
         "pgstead_cluster_confirmed",
-        "Whether the present epoch has a confirmed leader.",
+        "Whether the current epoch has a confirmed leader.",
         clusters().map(|c| (label(c), flag(c.is_confirmed()))).collect(),
     );
     family(
         "pgstead_cluster_sync_replicas_needed",
-        "Standbys that must have a commit on disk before it is acknowledged, as it is now.",
+        "Standbys that must currently have a commit on disk before it is acknowledged.",
         clusters().filter_map(|c| Some((label(c), f64::from(c.configs.last()?.sync_set.needed)))).collect(),
     );
     family(
@@ -98,10 +98,10 @@ pub fn render(
     let Some(view) = view else { return text };
     let silent = |seen: &pgstead_core::NodeSeen| now.since(seen.heard).as_secs_f64();
     let nodes = view.observed.nodes.iter().map(|(node, seen)| (format!("node=\"{node}\""), silent(seen))).collect();
-    family("pgstead_node_silent_seconds", "Time since the controller heard of the node.", nodes);
+    family("pgstead_node_silent_seconds", "Time since the controller last heard from the node.", nodes);
     let (free, full) = pools(view);
-    family("pgstead_pool_free_bytes", "Room that is left in the node's pool.", free);
-    family("pgstead_pool_full", "Whether the pool is too full, or not well enough, for new volumes.", full);
+    family("pgstead_pool_free_bytes", "Free space in the node's pool.", free);
+    family("pgstead_pool_full", "Whether the pool is too full or too unhealthy for new volumes.", full);
     let findings = clusters().map(|c| (label(c), view.findings.get(&c.id).map_or(0, Vec::len) as f64)).collect();
     family("pgstead_cluster_findings", "Findings about the cluster.", findings);
     let archives = crate::backups::status::reported(record, &view.observed, now);
@@ -144,15 +144,11 @@ pub fn render(
         }
     }
     family("pgstead_member_streaming", "Whether the standby streams.", streaming);
-    family("pgstead_member_lag_bytes", "WAL that the leader has on disk and the standby has not.", lag);
-    family(
-        "pgstead_member_lease_seconds",
-        "What was left of the lease that the guard counts, by the last report.",
-        lease,
-    );
+    family("pgstead_member_lag_bytes", "WAL that the leader has on disk and the standby lacks.", lag);
+    family("pgstead_member_lease_seconds", "Time left on the guard's lease, as of the last report.", lease);
     family(
         "pgstead_member_refusing_seconds",
-        "For how long the member obeys no election, by the last report.",
+        "How long the member will refuse elections, as of the last report.",
         refusing,
     );
     text

@@ -94,12 +94,12 @@ impl Reporter {
         let before = "still runs the program from before the last upgrade";
         let mut findings = Vec::new();
         if self.gateway.process().is_some_and(command::runs_another_build) {
-            let text = format!("the gateway of this node {before}, until it is started anew");
+            let text = format!("the gateway of this node {before}, until it is restarted");
             findings.push(Finding::info("gateway_of_older_build", text).on_node(self.consensus.node()));
         }
         for (cluster, member) in record.clusters_on(self.consensus.node()) {
             if self.instances.guard(member.id).await.is_some_and(command::runs_another_build) {
-                let text = format!("the guard of {} {before}, until it is started anew", member.name);
+                let text = format!("the guard of {} {before}, until it is restarted", member.name);
                 findings.push(Finding::info("guard_of_older_build", text).on_cluster(cluster.id).on_member(member.id));
             }
         }
@@ -187,7 +187,7 @@ impl Reporter {
                 delivered
             }
             Err(error) => {
-                tracing::debug!(%error, "the controller could not be told");
+                tracing::debug!(%error, "cannot report to the controller");
                 false
             }
         }

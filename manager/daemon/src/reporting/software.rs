@@ -81,7 +81,7 @@ impl Software {
                 match instances.software_used(leader, cluster.epoch).await {
                     Ok(used) => _ = seen.used.insert(cluster.id, used),
                     Err(error) => {
-                        tracing::debug!(cluster = %cluster.spec.name, %error, "cannot ask what it uses now");
+                        tracing::debug!(cluster = %cluster.spec.name, %error, "cannot check which software it uses now");
                         wait = LOOK_SOON;
                     }
                 }

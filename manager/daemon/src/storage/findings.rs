@@ -13,39 +13,45 @@ pub fn findings(seen: &StorageSeen) -> Vec<Finding> {
         PoolState::Fine => None,
         PoolState::NearlyFull { why } => Some(Finding::warning(
             "pool_nearly_full",
-            format!("the pool {name} takes no new volume: {why}; add disks to it, or remove what is not needed"),
+            format!("the pool {name} accepts no new volumes: {why}; add disks to it, or remove unneeded data"),
         )),
         PoolState::Full { why } => Some(Finding::error(
             "pool_full",
             format!(
-                "the pool {name} has little room left: {why}; clusters that are led from here have moved, or take no writes until there \
-                 is room: remove snapshots, forks and clusters that are deleted and kept, or add a disk{at_once}"
+                "the pool {name} has little room left: {why}. Leaders on it have handed over, or accept no writes \
+                 until there is room. Remove snapshots, forks and deleted clusters that are still kept, or add a \
+                 disk{at_once}"
             ),
         )),
         PoolState::Brimming { why } => Some(Finding::error(
             "pool_full",
             format!(
-                "the pool {name} is about to fail the writes of everything on it: {why}; clusters that are led from here take no clients \
-                 until there is room: remove snapshots, forks and clusters that are deleted and kept, or add a disk, now{at_once}"
+                "all writes to the pool {name} are about to fail: {why}. Clusters whose leader is on it accept no \
+                 clients until there is room. Act now: remove snapshots, forks and deleted clusters that are still \
+                 kept, or add a disk{at_once}"
             ),
         )),
         PoolState::Unwell { why } => {
-            Some(Finding::error("pool_unwell", format!("the pool {name} is not well: {why}; look at its disks")))
+            Some(Finding::error("pool_unwell", format!("the pool {name} is unhealthy: {why}; check its disks")))
         }
     };
     let orphans = seen.orphans.iter().filter_map(|orphan| match &orphan.state {
         OrphanState::Whole { cluster, member, .. } => Some(Finding::warning(
             "orphaned_volume",
             format!(
-                "volume {0} at {1} was of member {member} of cluster {cluster}, whom the record does not have here, and may hold \
-                 what nobody else has; to look into it, while that cluster is there, take a snapshot and fork that: pgstead \
-                 snapshot create {cluster} --volume {0}; it is kept until a person removes it: pgstead volume remove {0}",
+                "volume {0} at {1} belonged to member {member} of cluster {cluster}, which is not recorded on this \
+                 node. It may hold data that exists nowhere else. To inspect it while that cluster is there, take a \
+                 snapshot and fork it: pgstead snapshot create {cluster} --volume {0}; it is kept until a person \
+                 removes it: pgstead volume remove {0}",
                 orphan.id, orphan.path
             ),
         )),
         OrphanState::Unreadable { why } => Some(Finding::warning(
             "unreadable_volume",
-            format!("volume {} at {} cannot be read as one ({why}) and no member has it; look at it there", orphan.id, orphan.path),
+            format!(
+                "volume {} at {} cannot be read ({why}) and belongs to no member; inspect it on the host",
+                orphan.id, orphan.path
+            ),
         )),
         OrphanState::SetAside { .. } => None,
     });

@@ -41,20 +41,22 @@ impl Keys {
         let Seen { encrypted, newest, pending, fails, locked, failed, headers_fail, not_needed } = &self.seen;
         let locked = locked.iter().map(|why| Finding::error("volume_locked", why.clone()));
         let failed = failed.as_ref().map(|why| {
-            let text =
-                format!("the keys of the pool {pool} cannot be looked after: {why}; it is tried again every minute");
+            let text = format!("key maintenance for the pool {pool} failed: {why}; it is retried every minute");
             Finding::warning("key_rotation_fails", text)
         });
         let number = newest.unwrap_or_default();
         let fails_text = (!fails.is_empty()).then(|| {
             let text = format!(
-                "{pending} of {encrypted} in the pool {pool} cannot be given key {number}: {}",
+                "{pending} of {encrypted} volumes and snapshots in the pool {pool} cannot be given key {number}: {}",
                 fails.join("; ")
             );
             Finding::warning("key_rotation_fails", text)
         });
         let headers = headers_fail.as_ref().map(|why| {
-            let text = format!("not all headers of encrypted volumes in the pool {pool} are kept elsewhere: {why}; it is tried again every minute");
+            let text = format!(
+                "not all headers of encrypted volumes in the pool {pool} are backed up: {why}; it is retried every \
+                 minute"
+            );
             Finding::warning("headers_not_saved", text)
         });
         let goes_on = (*pending > 0 && fails.is_empty()).then(|| {
@@ -66,7 +68,8 @@ impl Keys {
         let files: Vec<String> = not_needed.iter().map(|path| path.display().to_string()).collect();
         let not_needed = (!files.is_empty()).then(|| {
             let text = format!(
-                "nothing in the pool {pool} needs {} any more; delete it once no backup of its disks is to be read again",
+                "nothing in the pool {pool} needs {} any more; delete it once you no longer need to read backups of \
+                 the pool's disks",
                 files.join(", ")
             );
             Finding::info("key_not_needed", text)

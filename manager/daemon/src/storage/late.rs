@@ -106,7 +106,8 @@ impl LateDriver {
             let why = match (outcome, &*self.last.borrow()) {
                 (Some(Err(why)), _) => why,
                 (_, Attempt::Begun { at }) => format!(
-                    "it is being opened, for {} s now; after a power failure LVM checks a pool first, which may take minutes",
+                    "it is being opened ({} s so far); after a power failure LVM checks a pool first, which may \
+                     take minutes",
                     Tick::now().since(*at).as_secs()
                 ),
                 (_, Attempt::Ended { why, .. }) => why.clone().unwrap_or_default(),

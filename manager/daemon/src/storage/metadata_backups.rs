@@ -67,7 +67,8 @@ impl Backups {
     pub fn finding(&self, pool: &str, now: Tick) -> Option<Finding> {
         let (_, why) = self.fails.as_ref().filter(|(since, _)| now.since(*since) >= FAILS_LONG)?;
         let text = format!(
-            "what the pool {pool} knows of itself was not backed up for an hour or more: {why}; it is tried again every 5 minutes"
+            "what the pool {pool} stores as metadata has not been backed up for an hour or more: {why}; it is \
+             retried every 5 minutes"
         );
         Some(Finding::warning("pool_not_backed_up", text))
     }

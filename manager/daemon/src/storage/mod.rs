@@ -129,7 +129,8 @@ pub(crate) struct Copying {
 
 impl Copying {
     pub fn finding(self) -> Finding {
-        let text = format!("its data is being copied, since its storage takes no snapshot at once: {} %", self.percent);
+        let text =
+            format!("its data is being copied, because its storage cannot take a snapshot at once: {} %", self.percent);
         Finding::info("copying", text).on_cluster(self.cluster).on_member(self.member)
     }
 }

@@ -11,11 +11,9 @@ use std::path::Path;
 /// Why a volume is not removed.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
-    #[error("there is no volume {0} on this node that no member has")]
+    #[error("there is no volume {0} on this node that belongs to no member")]
     NoOrphan(VolumeId),
-    #[error(
-        "volume {id} cannot be read ({why}), so nobody can say whose it is; look at it on the host, and remove it there"
-    )]
+    #[error("volume {id} cannot be read ({why}), so its owner is unknown; inspect it on the host, and remove it there")]
     Unreadable { id: VolumeId, why: String },
     #[error("{0}")]
     Refused(String),
@@ -101,14 +99,15 @@ impl Storage {
         let fork = taken.iter().filter(|snapshot| snapshot.of == id).find_map(|snapshot| self.fork_of(snapshot.id));
         if let Some(fork) = fork {
             return Err(RemoveError::Refused(format!(
-                "cluster {fork} is being made of a snapshot of volume {id}; wait until it serves, or delete it"
+                "cluster {fork} is being created from a snapshot of volume {id}; wait until it is serving, or \
+                 delete it"
             )));
         }
         match self.volumes.remove(id, &tags, Removal::Soft).await? {
             Removed::Refused(refusal) => Err(RemoveError::Refused(refusal.to_string())),
             Removed::NotThere => Err(RemoveError::NoOrphan(id)),
             Removed::SetAside | Removed::Deleted => {
-                tracing::info!(volume = %id, %tags, "a person has removed a volume that no member has");
+                tracing::info!(volume = %id, %tags, "a person has removed a volume that belongs to no member");
                 self.change_seen(|seen| seen.orphans.retain(|orphan| orphan.id != id));
                 self.look.notify_one();
                 Ok(())

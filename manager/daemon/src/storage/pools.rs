@@ -26,7 +26,7 @@ pub struct Pools {
 
 impl Pools {
     pub fn new(pools: Vec<Storage>) -> Self {
-        assert!(!pools.is_empty(), "a node's configuration has at least one pool");
+        assert!(!pools.is_empty(), "a node's configuration needs at least one pool");
         Self { pools: pools.into(), homes: Arc::default() }
     }
 
@@ -73,7 +73,8 @@ impl Pools {
             let names: Vec<&str> =
                 twice.iter().filter_map(|place| Some(self.pools.get(*place)?.pool.as_str())).collect();
             let why = format!(
-                "it is in the pools {}, and only one of them can have what its member has written; remove the other copy on the host",
+                "it exists in the pools {}, but only one copy can hold its member's writes; remove the other copy \
+                 on the host",
                 names.join(" and ")
             );
             return Err(VolumeError::Unusable { id, why });

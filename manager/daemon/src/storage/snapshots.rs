@@ -78,7 +78,7 @@ impl Storage {
             }
             Snapshotted::Refused(why) => Err(SnapshotError::Refused(why.to_string())),
             Snapshotted::NotThere | Snapshotted::ToFill(_) | Snapshotted::ToCheck(_) => {
-                Err(SnapshotError::Refused("its storage takes no snapshot of it".into()))
+                Err(SnapshotError::Refused("its storage cannot take a snapshot of it".into()))
             }
         }
     }
@@ -162,8 +162,7 @@ impl Storage {
         let tags = VolumeTags { deployment: self.deployment, cluster: asked.cluster, member: asked.member };
         let is_left = all.iter().any(|orphan| orphan.id == of) && !self.instances.has(asked.member);
         if !is_left || !inventory.volumes.iter().any(|volume| volume.id == of && volume.tags == tags) {
-            let why =
-                format!("volume {of} is not on this node, or not one that a member of the cluster has left behind");
+            let why = format!("volume {of} is not on this node, or was not left behind by a member of the cluster");
             return Err(SnapshotError::Refused(why));
         }
         let expires = asked.keep_s.map(|keep| WallTime::now().plus(Duration::from_secs(keep)));
@@ -249,9 +248,10 @@ impl Storage {
             }
             self.volumes.remove_snapshot(taken.id).await?;
             fits.map_err(SnapshotError::Refused)?;
-            tracing::info!(snapshot = %taken.id, volume = %taken.of, "log went while a snapshot was taken; taking it again");
+            tracing::info!(snapshot = %taken.id, volume = %taken.of, "WAL was removed while a snapshot was being taken; taking it again");
         }
-        let why = "each time that it was taken, Postgres removed log or began another timeline before that of the log was; try again";
+        let why = "each time it was taken, Postgres removed WAL or started a new timeline before the snapshot of the WAL \
+             volume; try again";
         Err(SnapshotError::Refused(why.into()))
     }
 
@@ -300,9 +300,9 @@ impl Storage {
                     }
                 }
             }
-            Snapshotted::AlreadyThere(snapshot) if snapshot.of != of => {
-                Err(SnapshotError::Refused(format!("snapshot {id} is there and of another volume; expected a new id")))
-            }
+            Snapshotted::AlreadyThere(snapshot) if snapshot.of != of => Err(SnapshotError::Refused(format!(
+                "snapshot {id} is there already and belongs to another volume; expected a new id"
+            ))),
             Snapshotted::AlreadyThere(snapshot) => Ok(told(snapshot)),
             Snapshotted::NotThere => Err(SnapshotError::Refused("the member has no volume yet".into())),
             Snapshotted::Refused(why) => Err(SnapshotError::Refused(why.to_string())),
@@ -339,7 +339,8 @@ impl Storage {
     /// Deletes one of this node, because a person says so; whether it was there.
     pub async fn remove_snapshot(&self, id: SnapshotId) -> Result<bool, SnapshotError> {
         if let Some(fork) = self.fork_of(id) {
-            let why = format!("cluster {fork} is being made of snapshot {id}; wait until it serves, or delete it");
+            let why =
+                format!("cluster {fork} is being created from snapshot {id}; wait until it is serving, or delete it");
             return Err(SnapshotError::Refused(why));
         }
         let gone = self.volumes.remove_snapshot(id).await?;

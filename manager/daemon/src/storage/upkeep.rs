@@ -22,9 +22,9 @@ impl Storage {
         match &outcome {
             Ok(BackedUp::NothingToKeep | BackedUp::Unchanged) => {}
             Ok(BackedUp::Written(to)) => {
-                tracing::info!(pool = %self.pool, to = %to.display(), "backed up what the pool knows of itself");
+                tracing::info!(pool = %self.pool, to = %to.display(), "backed up the pool's metadata");
             }
-            Err(why) => tracing::warn!(pool = %self.pool, %why, "cannot back up what the pool knows of itself"),
+            Err(why) => tracing::warn!(pool = %self.pool, %why, "cannot back up the pool's metadata"),
         }
         self.held().backups.note(of, outcome.map(drop), Tick::now());
     }
@@ -67,7 +67,7 @@ impl Storage {
                 }
                 Err(error) => {
                     let why = crate::error_chain::chain(&error);
-                    tracing::warn!(pool = %self.pool, %why, "cannot look after the keys of the pool");
+                    tracing::warn!(pool = %self.pool, %why, "cannot maintain the keys of the pool");
                     let before = self.held().keys.seen.clone();
                     (Seen { failed: Some(why), not_needed: Vec::new(), ..before }, false)
                 }

@@ -63,14 +63,12 @@ impl Storage {
         let failed = seen.failed.map(|why| {
             Finding::error(
                 "pool_unreadable",
-                format!("the pool {} cannot be looked at, so nobody knows how full it is: {why}", self.pool),
+                format!("the pool {} cannot be looked at, so its free space is unknown: {why}", self.pool),
             )
         });
         let copying = seen.copying.map(Copying::finding);
         let not_taken = seen.not_taken.into_iter().map(|(cluster, member, why)| {
-            let text = format!(
-                "a snapshot is due by the cluster's spec and was not taken: {why}; it is tried again every minute"
-            );
+            let text = format!("a scheduled snapshot is due but was not taken: {why}; it is retried every minute");
             Finding::warning("snapshot_not_taken", text).on_cluster(cluster).on_member(member)
         });
         found
@@ -131,7 +129,7 @@ impl Storage {
                 }
                 Err(error) => {
                     let why = crate::error_chain::chain(&error);
-                    tracing::warn!(pool = %self.pool, %why, "cannot look at the pool");
+                    tracing::warn!(pool = %self.pool, %why, "cannot check the pool");
                     let mut seen = self.held();
                     if seen.failed.is_none() {
                         seen.look += 1;
@@ -170,12 +168,12 @@ impl Storage {
             match self.volumes.relieve().await {
                 Ok(None) => {}
                 Ok(Some(now)) => {
-                    tracing::info!(pool = %self.pool, %now, "the pool has more room");
+                    tracing::info!(pool = %self.pool, %now, "the pool has grown");
                     look = self.volumes.look().await?;
                 }
                 Err(error) => {
                     let why = crate::error_chain::chain(&error);
-                    tracing::warn!(pool = %self.pool, %why, "the pool is getting full, and cannot be given more room");
+                    tracing::warn!(pool = %self.pool, %why, "the pool is getting full and cannot be extended");
                 }
             }
         }
@@ -225,25 +223,25 @@ impl Storage {
             }
             match self.volumes.remove_snapshot(id).await {
                 Ok(_) => {
-                    tracing::info!(snapshot = %id, "removed a snapshot that was not to be kept any longer");
+                    tracing::info!(snapshot = %id, "removed an expired snapshot");
                     cleared = true;
                 }
                 Err(error) => {
                     let why = crate::error_chain::chain(&error);
-                    tracing::warn!(snapshot = %id, %why, "cannot remove a snapshot that is not to be kept any longer");
+                    tracing::warn!(snapshot = %id, %why, "cannot remove an expired snapshot");
                 }
             }
         }
         for orphan in orphans {
             match self.clear(&orphan).await {
                 Ok(true) => {
-                    tracing::info!(volume = %orphan.id, "removed what was left of a volume that no member has");
+                    tracing::info!(volume = %orphan.id, "removed the remains of a volume that belongs to no member");
                     cleared = true;
                 }
                 Ok(false) => {}
                 Err(error) => {
                     let why = crate::error_chain::chain(&error);
-                    tracing::warn!(volume = %orphan.id, %why, "cannot remove what is left of a volume that no member has");
+                    tracing::warn!(volume = %orphan.id, %why, "cannot remove the remains of a volume that belongs to no member");
                 }
             }
         }

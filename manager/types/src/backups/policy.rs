@@ -80,7 +80,7 @@ impl BackupSchedule {
 
 impl RecoveryWindow {
     fn parse(text: &str) -> Result<Self, &'static str> {
-        time(text).map(Self).ok_or("it is no time in m, h, d or w")
+        time(text).map(Self).ok_or("it is not a duration in m, h, d or w")
     }
 }
 
@@ -100,7 +100,7 @@ fn time(text: &str) -> Option<Duration> {
 fn interval(text: &str) -> Result<Duration, &'static str> {
     let named = NAMED.iter().find(|(name, _)| *name == text).map(|(_, every)| *every);
     let every = named.or_else(|| time(text.strip_prefix("every ")?));
-    let every = every.ok_or("how often is hourly, daily, weekly, monthly, or such as every 6h")?;
+    let every = every.ok_or("the interval must be hourly, daily, weekly, monthly, or of the form every 6h")?;
     if every < EVERY_MIN { Err("the shortest interval is 5 minutes") } else { Ok(every) }
 }
 

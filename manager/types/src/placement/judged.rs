@@ -132,21 +132,21 @@ impl fmt::Display for Against {
             Self::NotReachable => f.write_str("it is not reachable"),
             Self::OutOfService(service) => write!(f, "it is {}", service.as_str()),
             Self::OtherRegion { region } => {
-                write!(f, "it is in region {region}, and the cluster is not to be there")
+                write!(f, "it is in region {region}, which is not one of the cluster's regions")
             }
             Self::NoPostgres { major: Some(major) } => write!(f, "it has no Postgres {major}"),
             Self::NoPostgres { major: None } => f.write_str("it has no Postgres"),
             Self::HasMember => f.write_str("it has a member of it already"),
-            Self::HasVolume => f.write_str("it has the volume of one that has left still"),
+            Self::HasVolume => f.write_str("it still holds the volume of a departed member"),
             Self::LacksSoftware { what } => {
-                write!(f, "it lacks what the cluster uses, install its package: {what}")
+                write!(f, "it lacks software that the cluster uses; install the package for {what}")
             }
             Self::NoPoolOfClass { class, has } => {
                 write!(f, "it has no pool of class {class}, but of {}", has.join(", "))
             }
             Self::NoRoom { why } => write!(f, "its pool takes no new volume: {why}"),
             Self::ZoneTaken { zone, zones_min } => {
-                write!(f, "members are to be in {zones_min} zones at least, and zone {zone} has one already")
+                write!(f, "members must span {zones_min} zones at least, and zone {zone} already has one")
             }
         }
     }

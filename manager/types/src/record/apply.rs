@@ -72,8 +72,8 @@ impl Record {
                 }
                 held.service = *service;
                 let message = match service {
-                    NodeService::Open => format!("node {} takes members again", held.name),
-                    NodeService::Cordoned => format!("node {} takes no new members", held.name),
+                    NodeService::Open => format!("node {} accepts members again", held.name),
+                    NodeService::Cordoned => format!("node {} accepts no new members", held.name),
                     NodeService::Draining => format!("the members of node {} are to move to others", held.name),
                 };
                 self.note(*at, "node_service_changed", message, None, Some(*node));
@@ -167,7 +167,10 @@ impl Record {
         }
         let mut nodes = added.iter().filter_map(|member| self.nodes.get(&member.node));
         if let Some(node) = nodes.find(|node| !node.service.is_open()) {
-            return Err(conflict(format!("node {} takes no members now; look again and decide anew", node.name)));
+            return Err(conflict(format!(
+                "node {} accepts no members now; check its state before you try again",
+                node.name
+            )));
         }
         self.check_places(held, change)?;
         // On a copy: a refusal half way leaves the record as it was.

@@ -50,7 +50,7 @@ impl ClusterRecord {
                     return Err(conflict("the sync set changes only in a confirmed epoch"));
                 }
                 if !self.changes_in_place() {
-                    return Err(conflict("nobody counts in an asynchronous cluster"));
+                    return Err(conflict("an asynchronous cluster has no synchronous standbys"));
                 }
                 if self.config().is_some_and(|config| config.sync_set.members.contains(incarnation)) {
                     return Err(conflict("that incarnation counts in the sync set already"));
@@ -200,7 +200,7 @@ impl ClusterRecord {
                 }
                 self.end_asked(&format!("cluster {} is being deleted", self.spec.name), outcome);
                 if let Lifecycle::Deleted(Deleted { operation: Some(stops), .. }) = self.lifecycle {
-                    outcome.end = Some((stops, Some("the cluster is being deleted for ever".to_string())));
+                    outcome.end = Some((stops, Some("the cluster is being deleted permanently".to_string())));
                 }
                 self.switchover = None;
                 self.restart = None;
@@ -218,7 +218,7 @@ impl ClusterRecord {
             ClusterChange::NoteRemoved { member } => self.note_removed(*member, outcome),
             ClusterChange::ReplaceSecrets { secrets } => {
                 self.secrets = secrets.clone();
-                outcome.event("certificate_renewed", "server certificate renewed for the present nodes".to_string());
+                outcome.event("certificate_renewed", "server certificate renewed for the current nodes".to_string());
                 Ok(())
             }
         }
@@ -236,10 +236,12 @@ impl ClusterRecord {
         }
         let current = held.current();
         if !self.is_confirmed() {
-            return Err(conflict("a member forgets only when the epoch is confirmed"));
+            return Err(conflict("a member's data can be discarded only after the epoch is confirmed"));
         }
         if self.configs.iter().any(|config| config.sync_set.members.contains(&current)) {
-            return Err(conflict(format!("{name} counts in the sync set and must leave it before it forgets")));
+            return Err(conflict(format!(
+                "{name} counts in the sync set and must leave it before its data is discarded"
+            )));
         }
         if let Some(held) = self.members.get_mut(&member) {
             held.incarnation = incarnation;
@@ -290,7 +292,7 @@ impl ClusterRecord {
         match self.lifecycle {
             Lifecycle::Active => Ok(()),
             Lifecycle::Deleted(_) => Err(conflict(format!(
-                "cluster {0} is deleted; `pgstead cluster undelete {0}` gives it back",
+                "cluster {0} is deleted; `pgstead cluster undelete {0}` brings it back",
                 self.spec.name
             ))),
             Lifecycle::Deleting { .. } => Err(conflict("the cluster is being deleted")),

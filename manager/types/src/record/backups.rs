@@ -50,7 +50,7 @@ impl Record {
     pub(super) fn add_repository(&mut self, at: WallTime, new: &RepositoryRecord) -> Result<(), Refusal> {
         check_name("repository name", &new.name).map_err(|error| conflict(error.to_string()))?;
         if let Some(same) = self.repositories.values().find(|held| held.id == new.id && held.name != new.name) {
-            return Err(conflict(format!("this repository is added already as {}; use that name", same.name)));
+            return Err(conflict(format!("this repository has already been added as {}; use that name", same.name)));
         }
         match self.repositories.get(&new.name) {
             Some(held) if held.id != new.id => {
@@ -58,7 +58,7 @@ impl Record {
             }
             None if self.repositories.len() >= RECORDED_MAX => {
                 return Err(conflict(format!(
-                    "a deployment has at most {RECORDED_MAX} repositories; remove one first"
+                    "a deployment can have at most {RECORDED_MAX} repositories; remove one first"
                 )));
             }
             _ => self.repositories.insert(new.name.clone(), new.clone()),

@@ -85,10 +85,10 @@ impl ClusterRecord {
     ) -> Result<(), Refusal> {
         self.in_epoch(epoch)?;
         if *upstreams == self.upstreams {
-            return Err(conflict("they stream from there already"));
+            return Err(conflict("they already stream from that upstream"));
         }
         if !upstreams.is_empty() && !self.may_cascade() {
-            return Err(conflict("everybody streams from the leader now"));
+            return Err(conflict("every standby streams from the leader now"));
         }
         for (member, relay) in upstreams {
             if let Some(why) = self.why_not_from(upstreams, *member, *relay) {

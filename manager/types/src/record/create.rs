@@ -148,13 +148,16 @@ impl Record {
         }
         let is_further = |seeded: &MemberId| new.members.iter().skip(1).any(|member| member.id == *seeded);
         if !forked.seeds.keys().all(is_further) {
-            return Err(conflict("only further members of a fork have seeds"));
+            return Err(conflict("only the additional members of a fork can have seeds"));
         }
         if new.postgres_major != source.postgres_major {
-            return Err(conflict(format!("a fork has the Postgres of its source, which is {}", source.postgres_major)));
+            return Err(conflict(format!(
+                "a fork must use the Postgres version of its source, which is {}",
+                source.postgres_major
+            )));
         }
         if (&new.spec.database, &new.spec.owner) != (&source.spec.database, &source.spec.owner) {
-            return Err(conflict("a fork has the database and the owner of its source"));
+            return Err(conflict("a fork must keep the database and the owner of its source"));
         }
         Ok(source)
     }

@@ -45,10 +45,12 @@ impl ClusterRecord {
         }
         let forced = matches!(self.leadership, Leadership::Electing { reason: EpochReason::Forced, .. });
         if !matches!(self.leadership, Leadership::Electing { .. }) {
-            return Err(conflict("the leader of this epoch is chosen already; another choice needs another epoch"));
+            return Err(conflict(
+                "the leader of this epoch has already been chosen; a different choice needs a new epoch",
+            ));
         }
         if config.timeline <= self.last_timeline {
-            return Err(conflict(format!("timeline {} was given before", config.timeline)));
+            return Err(conflict(format!("timeline {} has already been assigned", config.timeline)));
         }
         let leader = config.leader;
         if self.members.get(&leader.member).map(super::MemberRecord::current) != Some(leader) {
@@ -78,7 +80,7 @@ impl ClusterRecord {
             || (config.sync_set.needed == 0 && self.members.len() > 1 && !may_be_alone && !config.asynchronous)
             || (config.asynchronous && !config.sync_set.members.is_empty())
         {
-            return Err(conflict("the sync set is smaller than the acknowledgements that it must give"));
+            return Err(conflict("the sync set has fewer members than the number of acknowledgements required"));
         }
         self.note_unnoted_promotion(config.start.timeline);
         self.last_timeline = config.timeline;

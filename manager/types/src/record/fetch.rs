@@ -19,10 +19,10 @@ impl ClusterRecord {
             return Err(Refusal::StaleEpoch { asked: fetch.epoch, found: self.epoch });
         }
         if !matches!(self.leadership, Leadership::Electing { .. }) {
-            return Err(conflict("log is fetched only while an election is open"));
+            return Err(conflict("WAL is fetched only while an election is open"));
         }
         if self.fetch().is_some() {
-            return Err(conflict("log was fetched in this epoch already"));
+            return Err(conflict("WAL has already been fetched in this epoch"));
         }
         let is_current =
             |life: Incarnation| self.members.get(&life.member).is_some_and(|member| member.current() == life);
@@ -30,7 +30,7 @@ impl ClusterRecord {
             return Err(conflict(format!("{stranger} is not a present incarnation of a member")));
         }
         if fetch.from.member == fetch.to.member {
-            return Err(conflict("nobody fetches log from itself"));
+            return Err(conflict("a member cannot fetch WAL from itself"));
         }
         let (to, from) = (self.member_name(fetch.to.member), self.member_name(fetch.from.member));
         let text = format!("{to} fetches the log up to {} from {from}, which is not well", fetch.upto);

@@ -52,19 +52,22 @@ impl ClusterRecord {
         }
         self.check_idle()?;
         if !self.is_confirmed() {
-            return Err(conflict("the cluster has no confirmed leader now; its members can change once it has"));
+            return Err(conflict("the cluster has no confirmed leader now; its members can change once it has one"));
         }
         if self.planned.scheduled.is_some() {
             return Err(conflict("a switchover is scheduled; cancel it before the members change"));
         }
         if self.moving.is_some() {
-            return Err(conflict("a member is being moved; wait for that, or cancel it, before their number changes"));
+            return Err(conflict(
+                "a member is being moved; wait for the move, or cancel it, before changing the number of members",
+            ));
         }
         let missing = usize::from(asked).saturating_sub(self.members.len());
         if added.len() != missing {
             let (here, placed) = (self.members.len(), added.len());
             return Err(conflict(format!(
-                "there are {here} members and {placed} new ones are placed where {missing} are needed; look again and decide anew"
+                "there are {here} members, and {placed} new ones were placed but {missing} are needed; check the \
+                 cluster before you try again"
             )));
         }
         self.check_added(added)?;
@@ -98,11 +101,11 @@ impl ClusterRecord {
         let volumes: BTreeSet<_> = all().map(|member| member.volume).collect();
         if nodes.len() != count {
             return Err(conflict(
-                "every member needs a node of its own, on which none that has left has a volume still",
+                "every member needs its own node, and that node must not hold a departed member's volume",
             ));
         }
         if names.len() != count || ids.len() != count || volumes.len() != count {
-            return Err(conflict("a new member needs a name, an id and a volume that no other has"));
+            return Err(conflict("a new member needs a unique name, id and volume"));
         }
         if added.iter().any(|member| member.incarnation != 1) {
             return Err(conflict("a new member begins with its first incarnation"));
@@ -119,13 +122,13 @@ impl ClusterRecord {
         self.check_active()?;
         if let Some(stays) = instead_of {
             let held = self.members.get_mut(&stays).filter(|held| held.standing == Standing::Leaving);
-            let held = held.ok_or_else(|| conflict("only one that is leaving can stay instead"))?;
+            let held = held.ok_or_else(|| conflict("only a member that is leaving can stay instead"))?;
             held.standing = Standing::Settled;
             outcome.event("member_stays", format!("{} stays after all", held.name));
         }
         let marked = self.members.keys().filter(|id| self.is_leaving(**id)).count();
         if marked >= self.members_surplus() {
-            return Err(conflict("no more members are to leave than are marked already"));
+            return Err(conflict("no more members need to leave; enough are already marked as leaving"));
         }
         if !self.is_confirmed() || self.leadership.leader() == Some(member) {
             return Err(conflict("the leader does not leave, and nobody does before the epoch is confirmed"));
@@ -151,7 +154,7 @@ impl ClusterRecord {
             return Err(conflict("nothing is removed before the epoch is confirmed"));
         }
         let held = self.departed.get_mut(&member).filter(|held| held.released != Some(session));
-        held.ok_or_else(|| conflict("only a member that has left has data to be removed"))?.released = Some(session);
+        held.ok_or_else(|| conflict("only a departed member's data can be removed"))?.released = Some(session);
         Ok(())
     }
 
@@ -171,13 +174,13 @@ impl ClusterRecord {
         });
         if counts {
             return Err(conflict(format!(
-                "{} counts still, or the sync set is being changed",
+                "{} still counts in the sync set, or the sync set is being changed",
                 self.member_name(member)
             )));
         }
         if self.departed.len() >= DEPARTED_MAX {
             return Err(conflict(
-                "too many members that have left wait for their nodes; bring those back or remove them",
+                "too many members that have left are waiting for their nodes; bring those nodes back or remove them",
             ));
         }
         let revision = self.revision + 1;
@@ -196,7 +199,7 @@ impl ClusterRecord {
     pub(super) fn leave_volume(&mut self, member: MemberId, outcome: &mut Outcome) -> Result<(), Refusal> {
         self.check_active()?;
         if !self.departed.get(&member).is_some_and(|departed| departed.lost) {
-            return Err(conflict("only a member that left while its node was away leaves its volume behind"));
+            return Err(conflict("only a member that left while its node was unreachable leaves its volume behind"));
         }
         let Some(departed) = self.departed.remove(&member) else { return Ok(()) };
         let name = &departed.member.name;
@@ -217,7 +220,7 @@ impl ClusterRecord {
         } else if matches!(self.lifecycle, Lifecycle::Deleting { .. }) {
             self.members.remove(&member).ok_or_else(|| super::refusal::not_found("member", member))?;
         } else {
-            return Err(conflict("only members that have left, or of a cluster that is being deleted, are forgotten"));
+            return Err(conflict("a member can be forgotten only if it has left or its cluster is being deleted"));
         }
         if let (Lifecycle::Deleting { operation }, true) = (self.lifecycle, self.is_gone()) {
             outcome.event("cluster_deleted", format!("cluster {} deleted", self.spec.name));

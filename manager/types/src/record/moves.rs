@@ -42,7 +42,7 @@ impl ClusterRecord {
     ) -> Result<(), Refusal> {
         self.check_can_move()?;
         if self.moving.is_some() || !self.only_moves() {
-            return Err(conflict("members are coming or going already; wait for that to end"));
+            return Err(conflict("members are already joining or leaving; wait for that to finish"));
         }
         self.moving = Some(self.begin_move(operation, member, added, outcome)?);
         Ok(())
@@ -57,7 +57,7 @@ impl ClusterRecord {
     ) -> Result<(), Refusal> {
         self.check_can_move()?;
         if self.moving.is_none() || !self.only_moves() {
-            return Err(conflict("members are coming or going already; wait for that to end"));
+            return Err(conflict("members are already joining or leaving; wait for that to finish"));
         }
         if self.moves().any(|moving| [moving.member, moving.to].contains(&member)) {
             return Err(conflict(format!("{} is being replaced, or replaces another one", self.member_name(member))));
@@ -71,17 +71,17 @@ impl ClusterRecord {
         self.check_active()?;
         self.check_idle()?;
         if !self.is_confirmed() {
-            return Err(conflict("the cluster has no confirmed leader now; its members can move once it has"));
+            return Err(conflict("the cluster has no confirmed leader now; its members can move once it has one"));
         }
         if self.planned.scheduled.is_some() {
             return Err(conflict("a switchover is scheduled; cancel it before a member moves"));
         }
         if self.updating.is_some() {
-            return Err(conflict("what is asked of the cluster is being changed; wait for that to end"));
+            return Err(conflict("the cluster's spec is being changed; wait for that to finish"));
         }
         if self.departed.len() >= DEPARTED_MAX {
             return Err(conflict(
-                "too many members that have left wait for their nodes; bring those back or remove them",
+                "too many members that have left are waiting for their nodes; bring those nodes back or remove them",
             ));
         }
         Ok(())
@@ -98,7 +98,7 @@ impl ClusterRecord {
         if self.leadership.leader() == Some(member) {
             let (name, cluster) = (&from.name, &self.spec.name);
             return Err(conflict(format!(
-                "{name} leads; have another one lead before it moves (`pgstead cluster switchover {cluster}`)"
+                "{name} is the leader; switch over before moving it (`pgstead cluster switchover {cluster}`)"
             )));
         }
         let message = format!("{} is to be replaced by {}, which is on another node", from.name, added.name);
@@ -122,7 +122,7 @@ impl ClusterRecord {
             return Err(conflict("the cluster has no confirmed leader now; wait for one"));
         }
         if !self.members.contains_key(&member) {
-            return Err(conflict("the old member has left already; the move ends in a moment"));
+            return Err(conflict("the old member has already left; the move is about to finish"));
         }
         if self.leadership.leader() == Some(to) {
             return Err(conflict(format!("{} leads, and stays", self.member_name(to))));

@@ -35,7 +35,7 @@ impl ClusterRecord {
             return Err(conflict("members are leaving the cluster; schedule the switchover when that is done"));
         }
         if scheduled.not_before >= scheduled.not_after {
-            return Err(conflict("the time for the switchover ends before it begins"));
+            return Err(conflict("the switchover window ends before it begins"));
         }
         let whom = scheduled.to.map_or_else(|| "the closest standby".to_string(), |to| self.member_name(to));
         let message = format!("switchover to {whom} scheduled for {} to {}", scheduled.not_before, scheduled.not_after);
@@ -93,7 +93,7 @@ impl ClusterRecord {
             return Err(not_found("member", to));
         }
         if by.len() > ASKED_BY_MAX {
-            return Err(conflict(format!("who asks is said in at most {ASKED_BY_MAX} bytes")));
+            return Err(conflict(format!("the requester's name must be at most {ASKED_BY_MAX} bytes")));
         }
         self.begin_epoch(epoch, EpochReason::Forced, Some(to), outcome)?;
         let missing: Vec<String> = loss.missing.iter().map(|member| self.member_name(*member)).collect();
@@ -144,7 +144,7 @@ impl ClusterRecord {
         let name = self.member_name(leader);
         if let Some(forced) = self.forced.last_mut().filter(|forced| !forced.ended) {
             forced.ended = true;
-            let failure = (forced.to != leader).then(|| format!("{name} leads instead: its log reaches further"));
+            let failure = (forced.to != leader).then(|| format!("{name} leads instead: it has more WAL"));
             outcome.also_end.push((forced.operation, failure));
         }
     }

@@ -53,7 +53,7 @@ impl ClusterRecord {
         if role == CONSUMER_ROLE {
             if self.secrets.consumer_password.is_none() || password.is_none() {
                 return Err(conflict(
-                    "there is no role for consumers; `logical_replication` of the spec makes one, or takes it away",
+                    "there is no role for consumers; `logical_replication` in the spec creates or removes that role",
                 ));
             }
             self.secrets.consumer_password = password.cloned();
@@ -94,7 +94,7 @@ impl ClusterRecord {
     /// The leader has given every role its own.
     pub(super) fn settle_passwords(&mut self) -> Result<(), Refusal> {
         match self.secrets.roles.waiting.is_empty() {
-            true => Err(conflict("no password waits for the leader")),
+            true => Err(conflict("no password change is waiting for the leader")),
             false => {
                 self.secrets.roles.waiting.clear();
                 Ok(())

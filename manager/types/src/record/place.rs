@@ -62,18 +62,19 @@ impl Record {
         let source = self.clusters.get(&from).and_then(|source| source.aside);
         if from != of.id && source.is_none_or(|aside| aside.to != of.id) {
             return Err(conflict(
-                "what takes a cluster's place is made from that cluster's data, or of what it took the place of",
+                "a cluster's replacement must be created from that cluster's data, or from a cluster that it \
+                 replaced",
             ));
         }
         self.check_place_is_free(of)?;
         let copied = ClusterSpec { name: of.spec.name.clone(), snapshots: of.spec.snapshots, ..new.spec.clone() };
         let copied = ClusterSpec { settings: of.spec.settings.clone(), memory: of.spec.memory, ..copied };
         if copied != of.spec || new.secrets != of.secrets {
-            return Err(conflict(format!("cluster {} was changed meanwhile; ask again", of.spec.name)));
+            return Err(conflict(format!("cluster {} was changed meanwhile; try again", of.spec.name)));
         }
         self.check_kept_as(&takes_place.kept_as)?;
         if takes_place.kept_as == new.spec.name {
-            return Err(conflict("both clusters would have one name"));
+            return Err(conflict("both clusters would share one name"));
         }
         let name = of.spec.name.clone();
         self.create_cluster(at, new, Some(origin))?;
@@ -81,7 +82,10 @@ impl Record {
             made.takes_place = Some(takes_place.clone());
         }
         self.start_operation(at, takes_place.operation, OperationKind::RollBackCluster, takes_place.of, &name);
-        let message = format!("cluster {name} goes back to what it was at {when}, as {}", new.spec.name);
+        let message = format!(
+            "cluster {name} is being rolled back to its state at {when}, using the new cluster {}",
+            new.spec.name
+        );
         self.note(at, "rollback_requested", message, Some(takes_place.of), None);
         Ok(())
     }
@@ -111,7 +115,8 @@ impl Record {
             | ClusterChange::RequestDelete { .. }
             | ClusterChange::DeleteForNow { .. } => match self.taker_of(cluster.id) {
                 Some((taker, _)) => Err(conflict(format!(
-                    "cluster {} is about to take the place of {name}; wait for that, or take it back (`pgstead cluster rollback {name} --cancel`)",
+                    "cluster {} is about to take the place of {name}; wait for that, or cancel it (`pgstead cluster \
+                     rollback {name} --cancel`)",
                     taker.spec.name
                 ))),
                 None => Ok(()),
@@ -124,13 +129,13 @@ impl Record {
         of.check_active()?;
         let name = &of.spec.name;
         if let Some((taker, _)) = self.taker_of(of.id) {
-            return Err(conflict(format!("cluster {} is about to take the place of {name} already", taker.spec.name)));
+            return Err(conflict(format!("cluster {} is already about to take the place of {name}", taker.spec.name)));
         }
         if of.aside.is_some() {
             return Err(conflict(format!("cluster {name} is kept aside; its place is taken already")));
         }
         match &of.takes_place {
-            Some(_) => Err(conflict(format!("cluster {name} is about to take another one's place"))),
+            Some(_) => Err(conflict(format!("cluster {name} is about to replace another cluster"))),
             None => Ok(()),
         }
     }
@@ -159,7 +164,7 @@ impl Record {
         stale(&new, revision)?;
         new.check_active()?;
         let Some(place) = new.takes_place.take() else {
-            return Err(conflict(format!("cluster {} takes nobody's place", new.spec.name)));
+            return Err(conflict(format!("cluster {} is not replacing any cluster", new.spec.name)));
         };
         let mut old = self.clusters.get(&place.of).cloned().ok_or_else(|| not_found("cluster", place.of))?;
         stale(&old, of_revision)?;
@@ -176,7 +181,7 @@ impl Record {
         new.aside = None;
         old.revision += 1;
         new.revision += 1;
-        let message = format!("cluster {name} is another one now; what it was is kept as {}", place.kept_as);
+        let message = format!("cluster {name} has been replaced; the previous cluster is kept as {}", place.kept_as);
         for held in [old, new] {
             self.clusters.insert(held.id, held);
         }
@@ -231,11 +236,11 @@ impl ClusterRecord {
     ) -> Result<(), Refusal> {
         self.check_active()?;
         let Some(aside) = self.aside.filter(|_| self.takes_place.is_none()) else {
-            return Err(conflict(format!("cluster {} is about to take its place back already", self.spec.name)));
+            return Err(conflict(format!("cluster {} is already about to take its place back", self.spec.name)));
         };
         self.takes_place = Some(TakesPlace { operation, of: aside.to, kept_as: kept_as.to_string() });
         outcome.start = Some((operation, OperationKind::RollBackCluster));
-        outcome.event("rollback_requested", format!("cluster {} is to take its place back", self.spec.name));
+        outcome.event("rollback_requested", format!("cluster {} will take its place back", self.spec.name));
         Ok(())
     }
 
@@ -248,10 +253,13 @@ impl ClusterRecord {
         match self.takes_place.take_if(|place| place.operation == operation) {
             Some(place) => {
                 outcome.end = Some((place.operation, Some(why.to_string())));
-                outcome.event("rollback_ended", format!("cluster {} takes nobody's place: {why}", self.spec.name));
+                outcome.event(
+                    "rollback_ended",
+                    format!("cluster {} will not replace another cluster: {why}", self.spec.name),
+                );
                 Ok(())
             }
-            None => Err(conflict("that is over; look again and decide anew")),
+            None => Err(conflict("that operation has ended; check the cluster before you try again")),
         }
     }
 

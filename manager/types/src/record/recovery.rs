@@ -78,7 +78,10 @@ impl ClusterRecord {
             let name = &self.spec.name;
             outcome.event(
                 "cluster_undeleted",
-                format!("cluster {name} was deleted and kept by this copy, which may be out of date: delete it again"),
+                format!(
+                    "cluster {name} is marked as deleted but kept in this copy of the record, which may be out of \
+                     date: delete it again"
+                ),
             );
         }
         if !self.lifecycle.is_deleting() {
@@ -130,11 +133,13 @@ impl ClusterRecord {
     pub(super) fn adopt(&mut self, member: MemberId, incarnation: u32, outcome: &mut Outcome) -> Result<(), Refusal> {
         let open = matches!(self.leadership, Leadership::Electing { .. });
         let Some(lost) = self.recovering().filter(|_| open).map(|recovered| recovered.lost.clone()) else {
-            return Err(conflict("lives of data are adopted only in the election after the record was recovered"));
+            return Err(conflict(
+                "copies of the data are adopted only in the election that follows a recovery of the record",
+            ));
         };
         let held = self.members.get_mut(&member).ok_or_else(|| not_found("member", member))?;
         if lost.contains(&held.node) {
-            return Err(conflict(format!("the node of {} was given up as lost", held.name)));
+            return Err(conflict(format!("the node of {} was declared lost", held.name)));
         }
         if incarnation <= held.incarnation {
             return Err(conflict(format!("{} is at incarnation {}", held.name, held.incarnation)));

@@ -7,9 +7,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "refusal")]
 pub enum Refusal {
-    #[error("the cluster is at revision {found}, not {expected}: it changed meanwhile; look again and decide anew")]
+    #[error(
+        "the cluster is at revision {found}, not {expected}: it changed meanwhile; check its state before you try \
+         again"
+    )]
     StaleRevision { expected: u64, found: u64 },
-    #[error("the cluster's epoch is {found}, this was for epoch {asked}")]
+    #[error("the cluster's epoch is {found}, but this request was for epoch {asked}")]
     StaleEpoch { asked: Epoch, found: Epoch },
     #[error("no {what} {id}")]
     NotFound { what: String, id: String },

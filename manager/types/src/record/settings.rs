@@ -51,7 +51,7 @@ impl ClusterRecord {
             && window == self.spec.maintenance_window
             && same_objects
         {
-            return Err(conflict("settings, roles and databases are as asked already; nothing was changed"));
+            return Err(conflict("settings, roles and databases already match the request; nothing was changed"));
         }
         if !same_objects {
             self.note_objects(asked.passwords, outcome);
@@ -75,7 +75,8 @@ impl ClusterRecord {
         } else {
             if asked.restart.is_some() && spec.members != self.spec.members {
                 return Err(conflict(
-                    "members are restarted when there are as many as asked for; change their number first, and the settings after that",
+                    "members can be restarted only when there are as many as requested; change the number of \
+                     members first, then the settings",
                 ));
             }
             self.update_spec(operation, spec, asked.added, asked.consumer_password, outcome)?;
@@ -120,14 +121,13 @@ impl ClusterRecord {
         why: &str,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
-        let unproven =
-            self.unproven.take().ok_or_else(|| conflict("every member runs with the settings as they are"))?;
+        let unproven = self.unproven.take().ok_or_else(|| conflict("every member runs with the current settings"))?;
         let before = unproven.effective(&self.spec);
         let names: Vec<String> =
             changed(&before, &self.spec.effective_settings()).iter().map(|one| one.name.to_string()).collect();
         let name = self.member_name(member);
         let why = format!(
-            "{name} does not start with the new settings, and the ones before are back ({}): {why}",
+            "{name} does not start with the new settings, so the previous ones were restored ({}): {why}",
             names.join(", ")
         );
         (self.spec.settings, self.spec.memory) = (unproven.before, unproven.memory);

@@ -27,7 +27,7 @@ impl ClusterRecord {
     pub(super) fn set_sync_set(&mut self, epoch: Epoch, set: &SyncSet, outcome: &mut Outcome) -> Result<(), Refusal> {
         let leader = self.in_epoch(epoch)?;
         if matches!(self.leadership, Leadership::Chosen { .. }) {
-            return Err(conflict("the sync set changes only once the leader was promoted"));
+            return Err(conflict("the sync set can change only once the leader has been promoted"));
         }
         if !self.changes_in_place() {
             return Err(conflict("the sync set of an asynchronous cluster changes only with its epoch"));
@@ -38,15 +38,15 @@ impl ClusterRecord {
             return Err(conflict(format!("{stranger} is not a present incarnation of a standby")));
         }
         if set.members.len() < usize::from(set.needed) {
-            return Err(conflict("the sync set is smaller than the acknowledgements that it must give"));
+            return Err(conflict("the sync set has fewer members than the number of acknowledgements required"));
         }
         let Some(config) = self.configs.last() else { return Err(conflict("no configuration")) };
         let may_be_alone = self.spec.needed() == 0 || self.spec.durability == Durability::Available;
         if set.needed < config.sync_set.needed && set.needed < self.spec.needed() && !may_be_alone {
-            return Err(conflict(format!("durability strict keeps {} acknowledgements", self.spec.needed())));
+            return Err(conflict(format!("durability strict requires {} acknowledgements", self.spec.needed())));
         }
         if config.loaded() == set {
-            return Err(conflict("the sync set is that already"));
+            return Err(conflict("the sync set already matches the request"));
         }
         // The one that this change makes.
         let revision = self.revision + 1;
@@ -84,7 +84,7 @@ impl ClusterRecord {
         self.in_epoch(epoch)?;
         let Some(config) = self.configs.last_mut() else { return Err(conflict("no configuration")) };
         if config.target.as_ref().map(|change| &change.set) != Some(set) {
-            return Err(conflict("the sync set is not being changed to that"));
+            return Err(conflict("no such change of the sync set is under way"));
         }
         let before = std::mem::replace(&mut config.sync_set, set.clone());
         config.target = None;

@@ -29,13 +29,13 @@ impl ClusterRecord {
         self.check_idle()?;
         let name = &self.spec.name;
         if deleted.keep().is_zero() || deleted.keep() > KEEP_MAX {
-            return Err(conflict("a deleted cluster is kept for 1 ms up to 90 days; ask for a time between"));
+            return Err(conflict("a deleted cluster can be kept for 1 ms to 90 days; choose a time in that range"));
         }
         let under_way = self.creating.is_some() || self.updating.is_some() || self.moving.is_some() || self.begins();
         if under_way || self.takes_place.is_some() {
             return Err(conflict(format!(
-                "cluster {name} is being made or changed and cannot be kept as it is; wait for the end of that, or delete it for \
-                 ever (`pgstead cluster delete {name} --now`)"
+                "cluster {name} is being created or changed and cannot be kept in this state; wait for the end of \
+                 that operation, or delete it permanently (`pgstead cluster delete {name} --now`)"
             )));
         }
         self.end_asked(&format!("cluster {name} is deleted"), outcome);
@@ -51,7 +51,7 @@ impl ClusterRecord {
     pub(super) fn undelete(&mut self, operation: OperationId, outcome: &mut Outcome) -> Result<(), Refusal> {
         let Lifecycle::Deleted(deleted) = self.lifecycle else {
             return Err(conflict(match self.lifecycle {
-                Lifecycle::Deleting { .. } => "its volumes are being removed already; it cannot be given back",
+                Lifecycle::Deleting { .. } => "its volumes are being removed already; it cannot be undeleted",
                 _ => "the cluster is not deleted",
             }));
         };
@@ -60,7 +60,7 @@ impl ClusterRecord {
         // Until it serves. What else it lacks, such as a member whose node was lost meanwhile, is then seen to as ever.
         self.creating = Some(operation);
         outcome.start = Some((operation, OperationKind::UndeleteCluster));
-        outcome.end = deleted.operation.map(|stops| (stops, Some("the cluster was asked back".to_string())));
+        outcome.end = deleted.operation.map(|stops| (stops, Some("the cluster was undeleted".to_string())));
         outcome.event("cluster_undeleted", format!("cluster {} is given back", self.spec.name));
         Ok(())
     }

@@ -49,12 +49,15 @@ impl ClusterRecord {
         kept.build_from.clone_from(&self.spec.build_from);
         if kept != self.spec {
             return Err(conflict(
-                "only members, sync_replicas, durability, slot_wal_budget, cascade, logical_replication, volume_size, \
-                 volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, recovery_window, drills, build_from, replace_after, regions, zones_min, storage_class, placement_weights and io_limits of a running cluster can change; settings change apart from these, and everything else stays as it was made",
+                "only members, sync_replicas, durability, slot_wal_budget, cascade, logical_replication, \
+                 volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
+                 recovery_window, drills, build_from, replace_after, regions, zones_min, storage_class, \
+                 placement_weights and io_limits of a running cluster can change; settings are changed separately, \
+                 and everything else was fixed when it was made",
             ));
         }
         if *spec == self.spec {
-            return Err(conflict("the cluster is asked for in that way already; nothing was changed"));
+            return Err(conflict("the cluster's spec already matches what is asked for; nothing was changed"));
         }
         if let Some(added) = added {
             self.change_members(spec.members, added, outcome)?;

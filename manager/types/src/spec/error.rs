@@ -17,11 +17,11 @@ pub enum SpecError {
          beginning with a letter and not ending with a hyphen"
     )]
     BadName { what: &'static str, text: String },
-    #[error("a cluster of {asked} members cannot be; expected 1 to {MEMBERS_MAX}")]
+    #[error("a cluster cannot have {asked} members; expected 1 to {MEMBERS_MAX}")]
     BadMembers { asked: u8 },
     #[error(
-        "sync_replicas = {asked} is more than the {standbys} standbys that {members} members leave; expected at most \
-         {standbys}: ask for more members or fewer sync_replicas"
+        "sync_replicas = {asked} is more than the {standbys} standbys that a cluster of {members} members has; \
+         expected at most {standbys}: ask for more members or fewer sync_replicas"
     )]
     TooManySyncReplicas { asked: u8, standbys: u8, members: u8 },
     #[error(
@@ -30,7 +30,8 @@ pub enum SpecError {
     )]
     NoSyncReplicas { members: u8, durability: Durability },
     #[error(
-        "durability = asynchronous needs no standby, and sync_replicas = {asked} asks for some; leave one of them out"
+        "durability = asynchronous waits for no standby, but sync_replicas = {asked} requires synchronous standbys; \
+         leave one of the two out"
     )]
     AsynchronousWithReplicas { asked: u8 },
     #[error("the setting {name} belongs to pgstead ({why}); remove it from settings")]
@@ -42,29 +43,31 @@ pub enum SpecError {
     #[error("the value of the setting {name} has a line break or a NUL in it; expected one line")]
     BadSettingValue { name: String },
     #[error(
-        "database and owner must be Postgres identifiers of lower-case letters, digits and underscores that begin with \
-         a letter, up to 63 characters, and not begin with pg; {text:?} is not"
+        "database and owner must be Postgres identifiers of up to 63 lower-case letters, digits and underscores \
+         that begin with a letter and not with pg; {text:?} is not valid"
     )]
     BadIdentifier { text: String },
     #[error(
-        "slot_wal_budget = {budget} and the setting max_slot_wal_keep_size both say how much log a slot may keep; leave one out"
+        "slot_wal_budget = {budget} and the setting max_slot_wal_keep_size both limit how much WAL a slot may keep; \
+         leave one out"
     )]
     TwoWalBudgets { budget: WalBudget },
-    #[error("volume_limit = {limit} is below volume_size = {size}; expected a limit that is not")]
+    #[error("volume_limit = {limit} is below volume_size = {size}; expected a limit of at least that size")]
     LimitBelowSize { size: VolumeSize, limit: VolumeSize },
     #[error(
-        "wal_volume_size = {size} is too small for all the log that the spec lets stay; expected at least {needed}: twice max_wal_size, \
-         wal_keep_size, and what slot_wal_budget names"
+        "wal_volume_size = {size} is too small for all the WAL that the spec retains; expected at least {needed}: \
+         twice max_wal_size, plus wal_keep_size, plus any size set in slot_wal_budget"
     )]
     WalVolumeTooSmall { size: VolumeSize, needed: Bytes },
-    #[error("{what} {text:?} cannot be: {why}; expected another name")]
+    #[error("{what} {text:?} is not allowed: {why}; expected another name")]
     BadObject { what: &'static str, text: String, why: &'static str },
-    #[error("{asked} {what} are too many; expected at most {OBJECTS_MAX}, and the others made by SQL")]
+    #[error("{asked} {what} are too many; expected at most {OBJECTS_MAX}: create the others with SQL")]
     TooManyObjects { what: &'static str, asked: usize },
     #[error("{asked} regions are too many; expected at most {REGIONS_MAX}")]
     TooManyRegions { asked: usize },
     #[error(
-        "zones_min = {asked} cannot be with {members} members; expected 1 to {members}: ask for more members or fewer zones"
+        "zones_min = {asked} is not possible with {members} members; expected 1 to {members}: ask for more members \
+         or fewer zones"
     )]
     BadZonesMin { asked: u8, members: u8 },
     #[error("{key}: {why}")]

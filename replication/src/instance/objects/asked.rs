@@ -26,7 +26,7 @@ const EXTENSIONS: &str = "SELECT coalesce(json_agg(one), '[]') FROM (SELECT curr
 
 async fn exists(sql: &Sql, table: &str, column: &str, object: &str) -> Result<bool, InstanceError> {
     let question = format!("SELECT 1 FROM {table} WHERE {column} = {}", text(object));
-    Ok(sql.value("look whether it is there", &question).await?.is_some())
+    Ok(sql.value("check whether it is there", &question).await?.is_some())
 }
 
 /// Runs the statement where the object is not as asked yet.

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Making a database copies a template, and a commit waits for standbys.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(60);
-const DOING: &str = "see to roles and databases";
+const DOING: &str = "manage roles and databases";
 
 /// What the record says of them.
 #[derive(Clone, Debug, Default)]
@@ -85,7 +85,7 @@ pub(super) async fn ask<T: DeserializeOwned>(sql: &Sql, question: &str) -> Resul
     let answer = sql.value(DOING, question).await?.unwrap_or_default();
     serde_json::from_str(&answer).map_err(|error| InstanceError::SqlAnswer {
         doing: DOING,
-        answer: format!("it is not what was asked: {error}"),
+        answer: format!("it is not in the expected format: {error}"),
     })
 }
 

@@ -20,7 +20,7 @@ fn volumes(pool: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(all.into_iter().filter(|path| path.join("volume.json").exists()).collect())
 }
 
-/// All hosts begin anew, and the leader's has lost its disk: it can say so, and another member leads.
+/// All hosts start over, and the leader's has lost its disk: it can say so, and another member leads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_whose_only_pool_is_gone_gives_way_and_its_node_goes_on() -> anyhow::Result<()> {
     let mut bed = Bed::with_cluster(3).await?;

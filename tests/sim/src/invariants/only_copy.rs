@@ -1,4 +1,4 @@
-//! There is always a complete data folder with every acknowledged row, in place or kept aside. Not where a leader acknowledges
+//! There is always a complete data directory with every acknowledged row, in place or kept aside. Not where a leader acknowledges
 //! alone.
 
 use crate::world::World;
@@ -23,5 +23,5 @@ pub fn check(world: &mut World) -> Result<(), String> {
     if count == 0 || folders.into_iter().any(has_all) {
         return Ok(());
     }
-    Err(format!("no complete data folder is left with all {count} acknowledged rows"))
+    Err(format!("no complete data directory is left with all {count} acknowledged rows"))
 }

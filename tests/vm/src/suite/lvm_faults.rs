@@ -18,7 +18,7 @@ async fn bench() -> LvmBench {
     LvmBench::new(FileSystemKind::Ext4).await
 }
 
-/// An empty folder of that name.
+/// An empty directory of that name.
 fn folder(name: &str) -> PathBuf {
     let folder = Path::new("/run").join(name);
     // It is there where the test has run before.

@@ -179,7 +179,7 @@ fn a_restart_hands_over_by_looks_that_show_a_slot_made_just_before_it() {
 fn a_consumer_that_is_ahead_of_its_leader_is_an_error() {
     let slot = SlotSeen { ahead: true, ..slot("warehouse", SlotKind::Logical, 1) };
     let found = findings_of(&mut with(vec![slot]), "consumer_ahead");
-    assert!(matches!(&found[..], [text] if text.contains("warehouse") && text.contains("begin anew")), "{found:?}");
+    assert!(matches!(&found[..], [text] if text.contains("warehouse") && text.contains("start over")), "{found:?}");
 }
 
 fn findings_of(world: &mut World, code: &str) -> Vec<String> {

@@ -124,8 +124,8 @@ impl NodeBackend {
             plans.into_iter().max_by_key(|(_, _, plan)| (plan.last_timeline, plan.stop, std::cmp::Reverse(plan.wal)));
         match best {
             Some((name, _, plan)) if needs_all && !(has_all && refusals.is_empty()) => refusals.push(format!(
-                "repository {name} gives the state of {}, and the leader or another repository may have \
-                 newer commits; to do without them, give --repository {name}",
+                "repository {name} restores the state as of {}, but the leader or another repository may have newer \
+                 commits; to restore without them, pass --repository {name}",
                 plan.moment
             )),
             Some(best) => return Ok(best),
@@ -192,7 +192,7 @@ fn new_spec(
         None => {
             let stored = serde_json::from_value(plan.backup.spec.clone());
             let stored = stored.map_err(|why| Rejected::Conflict {
-                why: format!("a newer pgstead has taken this backup ({why}); upgrade this one"),
+                why: format!("this backup was taken by a newer pgstead ({why}); upgrade pgstead"),
             })?;
             // The hosts that these were chosen for may be lost.
             ClusterSpec { regions: Default::default(), zones_min: None, storage_class: None, ..stored }

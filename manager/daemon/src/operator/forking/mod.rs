@@ -173,7 +173,7 @@ impl NodeBackend {
 
     async fn discard_unused(&self, node: NodeId, snapshot: SnapshotId) {
         if let Err(why) = self.remove_snapshot(node, snapshot).await {
-            tracing::warn!(%snapshot, %why, "cannot remove the snapshot of a fork that is not made");
+            tracing::warn!(%snapshot, %why, "cannot remove the snapshot of a fork that was not created");
         }
     }
 

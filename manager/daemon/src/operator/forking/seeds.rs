@@ -31,7 +31,7 @@ pub(super) fn beside(source: &ClusterRecord, observed: &Observed) -> BTreeSet<No
             Err(why) => Some(why),
         };
         if let Some(why) = &why {
-            tracing::info!(member = member.name, why, "no member of a fork can begin with a snapshot of this standby");
+            tracing::info!(member = member.name, why, "no member of a fork can start from a snapshot of this standby");
         }
         why.is_none()
     };
@@ -40,13 +40,13 @@ pub(super) fn beside(source: &ClusterRecord, observed: &Observed) -> BTreeSet<No
 
 /// What is heard of a member whose storage copies at once, and who has no trouble; or why it is not that.
 fn well<'a>(member: &MemberRecord, observed: &'a Observed) -> Result<&'a MemberReport, String> {
-    let seen = &observed.nodes.get(&member.node).ok_or("nothing is heard of its node")?.report;
+    let seen = &observed.nodes.get(&member.node).ok_or("its node is unreachable")?.report;
     // Which of them has the member's volume, the report does not say.
-    let mut pools = seen.storage.as_ref().ok_or("the node has not looked at its pools yet")?.pools();
+    let mut pools = seen.storage.as_ref().ok_or("the node has not checked its pools yet")?.pools();
     if let Some(pool) = pools.find(|pool| !pool.copies_at_once) {
         return Err(format!("pool {} cannot copy at once", pool.name));
     }
-    let report = seen.members.iter().find(|report| report.member == member.id).ok_or("its node does not tell of it")?;
+    let report = seen.members.iter().find(|report| report.member == member.id).ok_or("its node does not report it")?;
     match report.troubles.first() {
         Some(trouble) => Err(format!("{} is not well: {trouble}", member.name)),
         None => Ok(report),
@@ -55,7 +55,7 @@ fn well<'a>(member: &MemberRecord, observed: &'a Observed) -> Result<&'a MemberR
 
 /// Why a standby is not near enough to its leader.
 fn behind(leader: &MemberReport, standby: &MemberReport) -> Option<String> {
-    let Some(leads) = leader.as_primary() else { return Some("the leader is no primary".into()) };
+    let Some(leads) = leader.as_primary() else { return Some("the leader is not running as a primary".into()) };
     let Some(standby) = standby.as_standby().filter(|standby| standby.receiver.is_some()) else {
         return Some("it does not stream".into());
     };
@@ -104,7 +104,7 @@ impl NodeBackend {
             tracing::info!(
                 member = new.name,
                 why,
-                "a fork's member is copied: there is no snapshot that it could begin with"
+                "a fork's member needs a full copy: there is no snapshot that it could start from"
             );
             None
         });

@@ -39,8 +39,8 @@ fn kept_on<'a>(record: &'a Record, node: &'a NodeRecord) -> impl Iterator<Item =
         let deleted = cluster.deleted()?;
         let (name, host) = (&cluster.spec.name, &node.name);
         let text = format!(
-            "cluster {name} is deleted and its member stays on {host}, which is being drained, until {}; give it back \
-             (`pgstead cluster undelete {name}`), or remove it (`pgstead cluster delete {name} --now`)",
+            "cluster {name} is deleted, but its member stays on the draining node {host} until {}; bring the \
+             cluster back (`pgstead cluster undelete {name}`), or remove it (`pgstead cluster delete {name} --now`)",
             deleted.until
         );
         Some(Finding::warning("drain_blocked", text).on_cluster(cluster.id).on_node(node.id))
@@ -82,7 +82,8 @@ impl Draining {
                 (0, 0) => format!("{} is drained: it holds nothing any more, and takes no new members", node.name),
                 (0, left) => {
                     format!(
-                        "{} is drained but for {left} volumes of members that have left, which go by themselves",
+                        "{} is drained except for {left} volumes of departed members, which are removed \
+                         automatically",
                         node.name
                     )
                 }
@@ -101,7 +102,7 @@ impl Draining {
                     Finding::warning("drain_blocked", text)
                 }
                 false => {
-                    let text = format!("the member on {name}, which is lost, is not replaced: {why}");
+                    let text = format!("the member on {name}, which is lost, is not being replaced: {why}");
                     Finding::error("member_not_replaced", text)
                 }
             };

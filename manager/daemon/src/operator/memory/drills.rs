@@ -23,7 +23,7 @@ impl Drills {
                 }
                 if let Some((_, why)) = self.0.borrow().get(&(cluster.id, name.clone())) {
                     findings.push(
-                        Finding::warning("drill_late", format!("a restore drill is due and cannot begin: {why}"))
+                        Finding::warning("drill_late", format!("a restore drill is due but cannot start: {why}"))
                             .on_cluster(cluster.id),
                     );
                 }

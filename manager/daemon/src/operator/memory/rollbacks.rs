@@ -25,14 +25,14 @@ impl Places {
             let to = record.clusters.get(&cluster.aside?.to)?;
             let (name, by) = (&cluster.spec.name, &to.spec.name);
             let text = match record.taker_of(cluster.id) {
-                Some(_) => format!("{name} takes no clients: {by} takes its place"),
+                Some(_) => format!("{name} accepts no clients: {by} is replacing it"),
                 None if to.aside.is_some() => format!(
-                    "{name} is kept aside and takes no clients: {by} has taken its place, and is kept aside itself. \
-                     `pgstead cluster delete {name} --now` removes it"
+                    "{name} is kept aside and accepts no clients: {by} has taken its place, and is now kept aside \
+                     too. `pgstead cluster delete {name} --now` removes it"
                 ),
                 None => format!(
-                    "{name} is kept aside and takes no clients: {by} has taken its place. `pgstead cluster rollback {by} --undo` exchanges \
-                     them again, `pgstead cluster delete {name} --now` removes it"
+                    "{name} is kept aside and accepts no clients: {by} has taken its place. `pgstead cluster \
+                     rollback {by} --undo` swaps them back; `pgstead cluster delete {name} --now` removes it"
                 ),
             };
             Some(Finding::info("kept_aside", text).on_cluster(cluster.id))

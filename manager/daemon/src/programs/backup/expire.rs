@@ -19,7 +19,7 @@ pub struct ExpireArgs {
     /// The backups that are kept, such as "daily keep 14d, weekly keep 8w"
     #[arg(long, value_name = "SCHEDULE")]
     backups: BackupSchedule,
-    /// How far back every moment stays restorable
+    /// How far back point-in-time recovery must reach
     #[arg(long, value_name = "TIME")]
     recovery_window: RecoveryWindow,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `pgstead backup fetch`: a restore into a plain data folder, without a deployment. It writes nothing to the repository.
+//! `pgstead backup fetch`: a restore into a plain data directory, without a deployment. It writes nothing to the repository.
 
 use anyhow::{Context, ensure};
 use pgstead_backups::{Catalog, Plan, Progress, Unfinished, plan, restore};
@@ -19,7 +19,7 @@ const TELL_EVERY: Duration = Duration::from_secs(5);
 pub struct FetchArgs {
     /// Name or id
     cluster: String,
-    /// An empty folder, one to be created, or that of an interrupted fetch. The files get its owner
+    /// The target directory: empty, new, or left by an interrupted fetch. Its owner becomes the owner of the files
     #[arg(long, value_name = "DIR")]
     into: PathBuf,
     #[command(flatten)]
@@ -52,7 +52,7 @@ pub fn run(args: &FetchArgs) -> anyhow::Result<()> {
         restore(&archive, backup, plan.stop, into, progress)
     });
     restored.with_context(|| {
-        format!("{shown} is incomplete; run the command again to resume, or empty the folder to begin anew")
+        format!("{shown} is incomplete; run the command again to resume, or empty the directory to start over")
     })?;
 
     let prepared =
@@ -66,14 +66,17 @@ pub fn run(args: &FetchArgs) -> anyhow::Result<()> {
     );
     fs::write(into.join("postgresql.conf"), settings).context("cannot write postgresql.conf")?;
     println!("{shown} has {} as it was at {}. Replay ends at {}.", args.cluster, plan.moment, plan.stop.lsn);
-    println!("Next, as the folder's owner and with Postgres {}: pg_ctl -D {shown} start", plan.backup.postgres_major);
+    println!(
+        "Next, as the directory's owner and with Postgres {}: pg_ctl -D {shown} start",
+        plan.backup.postgres_major
+    );
     Ok(())
 }
 
 fn prepare(into: &Path, plan: &Plan) -> anyhow::Result<()> {
     let shown = into.display();
     fs::create_dir_all(into).with_context(|| format!("cannot create {shown}"))?;
-    ensure!(fs::read_dir(into)?.next().is_none(), "{shown} is not empty; choose an empty folder");
+    ensure!(fs::read_dir(into)?.next().is_none(), "{shown} is not empty; choose an empty directory");
     let (disk, needed) = (rustix::fs::statvfs(into)?, Bytes(plan.backup.contents.size.0 + plan.wal.0));
     let free = Bytes(disk.f_bavail.saturating_mul(disk.f_frsize));
     ensure!(needed <= free, "the restore needs {needed}, and {shown} has {free} free; choose a larger disk");

@@ -10,16 +10,16 @@ use std::path::PathBuf;
 
 #[derive(Subcommand)]
 pub enum BallastCommand {
-    /// Set so much of a pool's room aside
+    /// Reserve space in a pool
     #[command(after_help = "Examples:\n  pgstead pool ballast reserve nvme --size 20GB")]
     Reserve {
         #[command(flatten)]
         of: Of,
-        /// How much, such as 20GB
+        /// How much space to reserve, such as 20GB
         #[arg(long, value_name = "SIZE")]
         size: VolumeSize,
     },
-    /// Give a pool what was set aside, because it is full. Once there is room again, set some aside anew
+    /// Release the reserved space to a full pool. Reserve it again once the pool has room
     #[command(after_help = "Examples:\n  pgstead pool ballast release nvme")]
     Release(Of),
 }
@@ -39,7 +39,7 @@ impl Of {
         let config = NodeConfig::load(&self.config)?;
         let Some(pool) = config.pool.iter().find(|pool| pool.name == self.name) else {
             let names: Vec<&str> = config.pool.iter().map(|pool| pool.name.as_str()).collect();
-            bail!("{} has no pool {}, but {}", self.config.display(), self.name, names.join(", "));
+            bail!("{} has no pool {}; it has {}", self.config.display(), self.name, names.join(", "));
         };
         pool.pool(&config.data_dir).map_err(anyhow::Error::msg)
     }
@@ -56,11 +56,8 @@ pub fn run(command: BallastCommand) -> anyhow::Result<()> {
                     Pool::Lvm(lvm) => reserve_in_group(&lvm, size.0).await,
                 }
             });
-            let held = held.with_context(|| format!("nothing was set aside for pool {}", of.name))?;
-            println!(
-                "{held} are set aside for the day when the pool {0} is full: `pgstead pool ballast release {0}`",
-                of.name
-            );
+            let held = held.with_context(|| format!("no ballast was reserved for pool {}", of.name))?;
+            println!("{held} is reserved. If the pool {0} fills up, run `pgstead pool ballast release {0}`", of.name);
         }
         BallastCommand::Release(of) => {
             let pool = of.pool()?;
@@ -71,14 +68,15 @@ pub fn run(command: BallastCommand) -> anyhow::Result<()> {
                     Pool::Lvm(lvm) => release_in_group(&lvm).await,
                 }
             });
-            let freed = freed.with_context(|| format!("the ballast of pool {} is as it was", of.name))?;
+            let freed = freed.with_context(|| format!("the ballast of pool {} is unchanged", of.name))?;
             match (freed, in_group) {
                 (Bytes(0), _) => println!("The pool {} has no ballast.", of.name),
                 (freed, true) => println!(
-                    "{freed} more are there for the pool {}, which takes of it within seconds while its daemon runs.",
+                    "{freed} more is available to the pool {}, which can grow into it within seconds if its daemon \
+                     is running.",
                     of.name
                 ),
-                (freed, false) => println!("The pool {} has {freed} more.", of.name),
+                (freed, false) => println!("The pool {} has {freed} more space.", of.name),
             }
         }
     }

@@ -20,15 +20,16 @@ use std::path::{Path, PathBuf};
 
 #[derive(Subcommand)]
 pub enum PoolCommand {
-    /// Make a pool of disks of this host: a volume group and a thin pool in it
+    /// Create a pool from this host's disks: a volume group with a thin pool
     #[command(after_help = "Examples:\n  pgstead pool create nvme --device /dev/nvme1n1 --dry-run\n  \
         pgstead pool create nvme --device /dev/nvme1n1 --device /dev/nvme2n1\n  \
         pgstead pool create try --loop-file /var/lib/pgstead-try.img --size 20GB")]
     Create(CreatePool),
-    /// Room that is set aside in a pool of this host, for the day when the pool is full
+    /// Reserve space in a pool of this host, or release it when the pool is full
     #[command(subcommand)]
     Ballast(BallastCommand),
-    /// Make a new key for the encrypted volumes of this host's pool; the daemon gives it to them, and takes the old one away
+    /// Create a new key for the encrypted volumes in this host's pool. The daemon adds it to each volume and removes
+    /// the old key
     #[command(
         after_help = "Examples:\n  pgstead pool rotate-key\n  pgstead pool rotate-key --pool nvme --config /etc/pgstead/node.toml"
     )]
@@ -37,31 +38,32 @@ pub enum PoolCommand {
 
 #[derive(Args)]
 pub struct CreatePool {
-    /// The pool's name, and its volume group's: 1 to 40 lower-case letters, digits and hyphens, beginning with a letter
+    /// The name of the pool and its volume group: 1 to 40 lower-case letters, digits and hyphens, beginning with a
+    /// letter
     name: String,
     /// A whole disk or a partition; may be repeated
     #[arg(long, value_name = "DEVICE", required_unless_present = "loop_file")]
     device: Vec<PathBuf>,
-    /// Make this file and take it for a disk, to try pools out on a host that has none to spare
+    /// Create this file and use it as a disk, to try pools on a host with no spare disk
     #[arg(long, value_name = "FILE", requires = "size", conflicts_with_all = ["device", "wipe"])]
     loop_file: Option<PathBuf>,
-    /// How large the file is made, such as 20GB
+    /// Size of the loop file, such as 20GB
     #[arg(long, value_name = "SIZE", requires = "loop_file")]
     size: Option<VolumeSize>,
-    /// Delete what the devices hold. Without it a device that holds anything is refused; one that is in use, or that other disks or
-    /// other hosts may need (LVM, RAID, encryption, cluster file systems, ...), always is
+    /// Erase the devices. Without this option, a device that holds any data is refused. A device is always refused if
+    /// it is in use, or if other disks or hosts may need it (LVM, RAID, encryption, cluster file systems, ...)
     #[arg(long)]
     wipe: bool,
-    /// Set so much aside for the day when the pool is full [default: 4 % of the disks, 32 GiB at most]
+    /// Space to reserve for when the pool is full [default: 4% of the disks, at most 32 GiB]
     #[arg(long, value_name = "SIZE", conflicts_with = "no_ballast")]
     ballast: Option<VolumeSize>,
-    /// Set nothing aside
+    /// Reserve no space
     #[arg(long)]
     no_ballast: bool,
     /// Show what would be done, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask to type the name
+    /// Skip the confirmation prompt
     #[arg(long, conflicts_with = "dry_run")]
     yes: bool,
 }
@@ -87,7 +89,7 @@ fn create(mut asked: CreatePool) -> anyhow::Result<()> {
         }
         if !runtime.block_on(plan_loop_file(file, size.0))? {
             println!(
-                "This makes the file {} of {size}, and in it as on a disk the pool {}.",
+                "This creates the file {} of {size} and uses it as the disk for the pool {}.",
                 file.display(),
                 asked.name
             );
@@ -101,7 +103,8 @@ fn create(mut asked: CreatePool) -> anyhow::Result<()> {
             is_new_file = make_loop_file(file, size.0)?;
         } else if asked.dry_run {
             println!(
-                "The file {} is there. The pool {} is made in it, or is there.\nNothing was changed.",
+                "The file {} is there already. The pool {} would be created in it, unless it exists.\nNothing was \
+                 changed.",
                 file.display(),
                 asked.name
             );
@@ -110,7 +113,7 @@ fn create(mut asked: CreatePool) -> anyhow::Result<()> {
         asked.device.push(runtime.block_on(attach_loop_file(file))?);
     }
     let request = PoolRequest {
-        group: asked.name.parse().context("the name cannot be that of a volume group")?,
+        group: asked.name.parse().context("the name is not valid for a volume group")?,
         pool: THIN_POOL.parse()?,
         devices: asked.device.clone(),
         wipe: asked.wipe,
@@ -133,14 +136,16 @@ fn create(mut asked: CreatePool) -> anyhow::Result<()> {
 /// What a person has to do for members to live there.
 fn configured(name: &str, loop_file: Option<&Path>) -> String {
     let mut text = format!(
-        "The pool {name} is there. To have members live on it, add this to node.toml and restart the daemon:\n\n[[pool]]\nname = \
-         \"{name}\"\ndriver = \"lvm\"\nvolume_group = \"{name}\"\nthin_pool = \"{THIN_POOL}\"\n"
+        "The pool {name} is there. To store members on it, add this to node.toml and restart the \
+         daemon:\n\n[[pool]]\nname = \"{name}\"\ndriver = \"lvm\"\nvolume_group = \"{name}\"\nthin_pool = \
+         \"{THIN_POOL}\"\n"
     );
     if let Some(file) = loop_file {
         let _ = writeln!(text, "loop_files = [{:?}]", file.display().to_string());
     }
-    text += "\nOf several pools give each a class (class = \"nvme\"), which clusters ask for (--storage-class nvme). A node.toml without any \
-             pool\nstands for one of driver \"dir\" in pools/default under data_dir: if members live there, name it as well.\n";
+    text += "\nWith several pools, give each a class (class = \"nvme\") that clusters can request (--storage-class \
+         nvme). A node.toml without any pool\nimplies a \"dir\" pool in pools/default under data_dir: if members \
+         are stored there, list that pool too.\n";
     text
 }
 
@@ -155,11 +160,11 @@ fn said(name: &str, plan: &PoolPlan) -> String {
         PoolBegun::Group => {
             let _ = writeln!(
                 text,
-                "The volume group {name} is there already, from an attempt that was cut short. This makes in it"
+                "The volume group {name} is there already, from an attempt that was cut short. In it, this creates"
             );
         }
         PoolBegun::Nothing => {
-            let _ = writeln!(text, "This makes the volume group {name} of");
+            let _ = writeln!(text, "This creates the volume group {name} from");
             for device in &plan.devices {
                 let holds = match device.holds.is_empty() {
                     true => "which holds nothing".to_string(),
@@ -180,21 +185,21 @@ fn said(name: &str, plan: &PoolPlan) -> String {
             "  {ballast} of ballast, which `pgstead pool ballast release {name}` gives to the pool when it is full"
         );
     }
-    let _ = writeln!(text, "What is left of the group is for the pool's growth, and for a repair of its metadata.");
+    let _ = writeln!(text, "The rest of the volume group is reserved for the pool's growth and for metadata repair.");
     text
 }
 
 fn confirm(name: &str) -> anyhow::Result<()> {
     let input = std::io::stdin();
     if !input.is_terminal() {
-        bail!("making the pool {name} needs an answer and there is no terminal; give --yes if you are sure");
+        bail!("creating the pool {name} needs an answer, but there is no terminal; give --yes if you are sure");
     }
-    eprint!("Type {name} to go on: ");
+    eprint!("Type {name} to continue: ");
     std::io::stderr().flush()?;
     let mut answer = String::new();
     input.lock().read_line(&mut answer)?;
     if answer.trim() != name {
-        bail!("nothing was done: what was typed is not {name}");
+        bail!("nothing was done: you did not type {name}");
     }
     Ok(())
 }

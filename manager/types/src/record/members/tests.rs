@@ -310,7 +310,7 @@ fn state(record: &Record) -> &OperationState {
 #[test]
 fn a_member_moves_while_both_are_members_and_the_old_one_leaves_like_any_other() {
     let mut record = five_nodes();
-    assert!(move_to(&mut record, 1, 4).unwrap_err().to_string().contains("leads"));
+    assert!(move_to(&mut record, 1, 4).unwrap_err().to_string().contains("is the leader"));
     assert!(move_to(&mut record, 3, 2).is_err(), "that node has a member");
     assert!(move_to(&mut record, 9, 4).is_err(), "nobody");
     move_to(&mut record, 3, 4).unwrap();

@@ -1,0 +1,46 @@
+//! The text of a join token. It tells a new host which nodes to ask, and which CA to trust.
+
+use super::pki;
+use anyhow::Context;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use pgstead_types::{Secret, TokenId};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde::{Deserialize, Serialize};
+
+/// What a join token says besides its secret: whom to ask, and by which CA to know them.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TokenBody {
+    pub id: TokenId,
+    pub secret: Secret,
+    pub ca_sha256: String,
+    pub servers: Vec<String>,
+}
+
+const TOKEN_PREFIX: &str = "pgstead1_";
+
+/// The sum by which a joining host knows the deployment.
+pub fn ca_sha256(ca_pem: &str) -> anyhow::Result<String> {
+    let der = CertificateDer::from_pem_slice(ca_pem.as_bytes()).context("the CA's certificate is not PEM")?;
+    Ok(pki::sha256_hex(&der))
+}
+
+/// The text of a join token.
+pub fn token_text(id: TokenId, secret: &Secret, ca_sha256: String, servers: Vec<String>) -> Secret {
+    let body = TokenBody { id, secret: secret.clone(), ca_sha256, servers };
+    let json = serde_json::to_vec(&body).expect("a token is plain data");
+    Secret::new(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)))
+}
+
+pub(crate) fn parse_token(text: &str) -> anyhow::Result<TokenBody> {
+    let body = text.trim().strip_prefix(TOKEN_PREFIX).and_then(|rest| URL_SAFE_NO_PAD.decode(rest).ok());
+    let body = body.and_then(|json| serde_json::from_slice(&json).ok());
+    body.context("this is not a join token; expected the whole text that `pgstead token create` printed")
+}
+
+/// The id and secret inside a token's text, for the side that checks it.
+pub fn token_parts(text: &Secret) -> Option<(TokenId, Secret)> {
+    parse_token(text.expose()).ok().map(|body| (body.id, body.secret))
+}
