@@ -2,8 +2,8 @@
 //! it nor its volumes while one of those is there alone.
 
 use crate::client::{Lvm, LvmError};
-use crate::names::{GroupName, LvPath};
 use crate::report::{self, BadReport};
+use crate::valid_names::{GroupName, LvPath};
 
 const COLUMNS: &str = "lv_name,lv_parent,lv_attr";
 

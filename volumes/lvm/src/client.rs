@@ -2,9 +2,9 @@
 
 use crate::device::{self, PhysicalVolume};
 use crate::group::{self, VolumeGroup};
-use crate::names::{GroupName, LvName, LvPath, Tag};
 use crate::program::{self, ProgramError, Run};
 use crate::report::BadReport;
+use crate::valid_names::{GroupName, LvName, LvPath, Tag};
 use crate::volume::{self, LogicalVolume};
 use pgstead_types::Bytes;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,8 +3,8 @@
 
 use crate::client::{Lvm, LvmError};
 use crate::metadata::{find, metadata_device};
-use crate::names::LvPath;
 use crate::program::Run;
+use crate::valid_names::LvPath;
 use crate::volume::{Kind, LogicalVolume};
 use pgstead_types::Bytes;
 use std::ops::ControlFlow;

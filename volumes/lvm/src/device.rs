@@ -1,7 +1,7 @@
 //! Physical volumes: the disks, partitions or loop files that groups are made of.
 
-use crate::names::GroupName;
 use crate::report::{self, BadReport, Row};
+use crate::valid_names::GroupName;
 use pgstead_types::Bytes;
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
 //! Volume groups as LVM reports them.
 
-use crate::names::{GroupName, Tag};
 use crate::report::{self, BadReport, Row};
+use crate::valid_names::{GroupName, Tag};
 use pgstead_types::Bytes;
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
 //! Groups that lie on this host's disks and that LVM leaves out of its reports here. Only whoever misses one asks for them.
 
 use crate::client::{Lvm, LvmError};
-use crate::names::GroupName;
 use crate::report;
+use crate::valid_names::GroupName;
 use std::path::PathBuf;
 
 /// Has LVM look at disks that it is told not to use here. An older version does not know the first, and says so without failing.

@@ -4,9 +4,9 @@
 //!
 //! It knows nothing of file systems, of Postgres, or of what a volume is for: whoever uses it says so in [`Tag`]s.
 
-pub mod names;
 pub mod program;
 pub mod report;
+pub mod valid_names;
 
 mod activation;
 mod client;
@@ -22,7 +22,7 @@ pub use delta::{Change, ChangedRange};
 pub use device::PhysicalVolume;
 pub use group::VolumeGroup;
 pub use hidden::HiddenGroup;
-pub use names::{BadName, GroupName, LvName, LvPath, Tag};
 pub use program::{ProgramError, Run};
 pub use report::{BadReport, Percent};
+pub use valid_names::{BadName, GroupName, LvName, LvPath, Tag};
 pub use volume::{Health, Kind, LogicalVolume, WhenFull};

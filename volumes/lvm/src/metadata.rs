@@ -2,8 +2,8 @@
 //! still while it is read; one at a time, until it is released.
 
 use crate::client::{Lvm, LvmError};
-use crate::names::{GroupName, LvPath};
 use crate::program::{self, Run};
+use crate::valid_names::{GroupName, LvPath};
 use pgstead_types::Bytes;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! known, and a number, a list or `null` in the newer format: each reader says what it takes, and anything else is an
 //! error that names the column.
 
-use crate::names::Tag;
+use crate::valid_names::Tag;
 use pgstead_types::Bytes;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;

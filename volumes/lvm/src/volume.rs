@@ -1,7 +1,7 @@
 //! Logical volumes as LVM reports them: thin pools, thin volumes, snapshots, and whatever else is there.
 
-use crate::names::{GroupName, LvName, LvPath, Tag};
 use crate::report::{self, BadReport, Percent, Row};
+use crate::valid_names::{GroupName, LvName, LvPath, Tag};
 use pgstead_types::Bytes;
 use std::collections::BTreeSet;
 use std::fmt;

@@ -9,6 +9,7 @@ use pgstead_types::SnapshotId;
 use pgstead_types::growth::VolumeGrowth;
 use pgstead_types::memory::{MemorySize, MemoryWanted};
 use pgstead_types::placement::PlacementWeights;
+use pgstead_types::record::KEEP_DEFAULT;
 use pgstead_types::replacement::ReplaceAfter;
 use pgstead_types::schedule::SnapshotSchedule;
 use pgstead_types::settings::RestartWhen;
@@ -61,7 +62,7 @@ pub enum ClusterCommands {
         #[arg(value_name = "CLUSTER")]
         name: String,
         /// How long the cluster can be undeleted, up to 90d
-        #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "24h", conflicts_with = "now")]
+        #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = KEEP_DEFAULT, conflicts_with = "now")]
         keep: Duration,
         /// Remove all its data immediately. This also works on a cluster that is already deleted
         #[arg(long)]

@@ -92,7 +92,7 @@ pub fn print_new_key(screen: &mut Screen<'_>) -> Result<(), Failure> {
 fn confirm_new_key(screen: &mut Screen<'_>) -> Result<RecoveryKey, Failure> {
     if !screen.asks {
         return Err(Failure::usage(
-            "a repository needs a recovery key; save one with `pgstead repository new-key > FILE`, and give --recovery-key-file FILE",
+            "a repository needs a recovery key; save one with `(umask 077; pgstead repository new-key > FILE)`, and give --recovery-key-file FILE",
         ));
     }
     let (key, mut typed) = (new_key()?, String::new());

@@ -6,7 +6,7 @@ use pgstead_replication::instance::{ObjectsWanted, PasswordsSeen};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::objects::ObjectsSeen;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::report::MemberReport;
+use pgstead_types::report::{ClientAccess, MemberReport};
 use pgstead_types::{Epoch, Tick};
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl ObjectsWatch {
             let is_news = revision != cluster.revision && !self.failed;
             is_news || now.since(at) >= every
         });
-        if due && self.looking.is_none() {
+        if due && self.looking.is_none() && has_own_passwords(instance, cluster, report).await {
             self.last = Some((now, cluster.revision));
             self.looking = Some(self.begin(instance, cluster, done));
         }
@@ -96,4 +96,10 @@ impl ObjectsWatch {
             }
         }
     }
+}
+
+/// A fork or a restored cluster has its source's passwords until just before it first takes clients. Nobody has changed those.
+async fn has_own_passwords(instance: &Instance, cluster: &ClusterRecord, report: &MemberReport) -> bool {
+    let is_open = report.as_primary().is_some_and(|primary| primary.access == ClientAccess::Open);
+    !cluster.has_source() || is_open || instance.is_isolated(cluster.id).await.unwrap_or(false)
 }

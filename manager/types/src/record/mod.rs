@@ -58,7 +58,7 @@ pub use pending::Unproven;
 pub use pending::{Aside, TakesPlace};
 pub use pending::{PastSwitchover, Planned, ScheduledSwitchover};
 pub use secrets::RolePasswords;
-pub use trash::KEEP_MAX;
+pub use trash::{KEEP_DEFAULT, KEEP_MAX};
 
 use crate::ids::{ClusterId, DeploymentId, NodeId, OperationId, TokenId};
 use crate::secret::Secret;

@@ -9,6 +9,8 @@ use super::{OperationKind, OperationRecord, Record};
 use crate::ids::OperationId;
 use std::time::Duration;
 
+/// How long `pgstead cluster delete` keeps a cluster without `--keep`.
+pub const KEEP_DEFAULT: &str = "24h";
 /// Longer than that nobody means to have it back, and its room is not free all that time.
 pub const KEEP_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
 

@@ -45,6 +45,8 @@ async fn a_dropped_table_comes_back_at_every_kind_of_target_and_in_place() -> an
     bed.restores(&format!("--position {position}"), "1 2 3").await?;
     bed.restores(&format!("--before-transaction {xid}"), "1 2 3 4").await?;
 
+    ensure!(bed.has_logged(1, "was changed with SQL").is_err(), "a source's password was taken for a changed one");
+
     let strings = bed.connection("app").await?.read_write;
     bed.typed(&format!("cluster rollback app --at {last} --yes")).await?;
     ensure!(bed.connection("app").await?.read_write == strings, "the connection string has changed");
