@@ -1,6 +1,6 @@
 //! Room that is set aside while there is some, and given back by a person when a pool is full: the time to find out what fills it.
 
-mod error;
+pub mod error;
 
 use crate::dir::DirConfig;
 use crate::lvm::LvmConfig;

@@ -1,7 +1,7 @@
 //! The trait that every kind of storage implements, and its words. Written so that LVM, whose volumes must be activated
 //! and mounted before use and whose every answer comes from a slow program, fits it as well as plain directories do.
 
-use crate::lvm::KeyError;
+use crate::lvm::keys::KeyError;
 use crate::snapshot::{Forking, NewSnapshot, Snapshot, Snapshotted};
 use crate::volume::{NewVolume, Part, Refusal, Volume, VolumeTags};
 use async_trait::async_trait;

@@ -1,7 +1,7 @@
 //! What the API needs of the node it runs on. The daemon implements it; the tests have a fake.
 
 mod observations;
-mod rejected;
+pub(crate) mod rejected;
 
 use crate::backups::BackupService;
 use async_trait::async_trait;

@@ -1,6 +1,6 @@
 //! Requests about repositories, backups and restores, and what the node must provide to answer them.
 
-use crate::backend::Rejected;
+use crate::backend::rejected::Rejected;
 use crate::view::{ArchiveView, ClusterRef, JobView, ReachView, RestoreView};
 use async_trait::async_trait;
 use pgstead_types::backups::{Location, RecoveryKey, Target};

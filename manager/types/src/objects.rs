@@ -2,8 +2,8 @@
 //! what is missing; what a spec does not name is left alone.
 
 use crate::secret::Secret;
-use crate::spec::OBJECTS_MAX;
-use crate::spec::SpecError;
+use crate::spec::error::SpecError;
+use crate::spec::limits::OBJECTS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! What a person asks for. Every field is checked here, before anything is recorded, with one sentence per mistake.
 
 mod choices;
-mod error;
-mod limits;
+pub(crate) mod error;
+pub(crate) mod limits;
 mod names;
 mod owned_settings;
 

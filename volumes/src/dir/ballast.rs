@@ -1,7 +1,7 @@
 //! A file that only takes room.
 
 use super::DirConfig;
-use crate::ballast::BallastError;
+use crate::ballast::error::BallastError;
 use pgstead_types::Bytes;
 use std::fs::{self, OpenOptions};
 use std::io;

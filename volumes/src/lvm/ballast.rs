@@ -1,7 +1,7 @@
 //! A part of a group that its pool gets only when a person says so.
 
 use super::{LvmConfig, group, tags};
-use crate::ballast::BallastError;
+use crate::ballast::error::BallastError;
 use pgstead_lvm::{GroupName, LogicalVolume, LvName, LvPath, Lvm, NewPlainVolume};
 use pgstead_types::Bytes;
 

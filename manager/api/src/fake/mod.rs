@@ -36,22 +36,13 @@ mod sample;
 
 pub use listener::{Ca, acceptor, ca, serve};
 use sample::new_cluster;
+pub use sample::{APP, PASSWORD, member, node};
 pub use sample::{observations, orphan, record};
 
 pub const TOKEN: &str = "the-admin-token";
-pub const APP: ClusterId = ClusterId::from_u128(100);
-pub const PASSWORD: &str = "pass/word";
 /// The password that a role has, and nobody has recorded.
 pub const SET_BY_SQL: &str = "set-by-sql";
 pub const CONSUMER_PASSWORD: &str = "consumers-word";
-
-/// Ids of the three nodes and of cluster `app`'s three members, member n on node n.
-pub const fn node(n: u128) -> NodeId {
-    NodeId::from_u128(n)
-}
-pub const fn member(n: u128) -> MemberId {
-    MemberId::from_u128(10 + n)
-}
 
 pub struct Fake {
     me: NodeId,

@@ -1,6 +1,5 @@
 //! A record with a cluster of three, and what is seen of it.
 
-use super::{APP, PASSWORD, member, node};
 use crate::backend::{MemberSeen, NodeSeen, Observations};
 use pgstead_types::record::{
     ClusterChange, ClusterPorts, ClusterSecrets, Command, Deployment, MemberRecord, NewCluster, NodeRecord, Record,
@@ -14,8 +13,8 @@ use pgstead_types::slots::{SlotKind, SlotSeen, SlotsSeen};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::{Orphan, OrphanState, PoolSeen, PoolState, StorageSeen};
 use pgstead_types::{
-    ClusterId, DeploymentId, Epoch, Incarnation, Lsn, MemberId, OperationId, Position, Secret, Timeline, TokenId,
-    VolumeId, WallTime,
+    ClusterId, DeploymentId, Epoch, Incarnation, Lsn, MemberId, NodeId, OperationId, Position, Secret, Timeline,
+    TokenId, VolumeId, WallTime,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -274,4 +273,15 @@ pub fn orphan() -> Orphan {
         size: Some(pgstead_types::Bytes(20 << 30)),
     };
     Orphan { id, state, path: format!("/var/lib/pgstead/volumes/{id}/data") }
+}
+pub const APP: ClusterId = ClusterId::from_u128(100);
+pub const PASSWORD: &str = "pass/word";
+
+/// Ids of the three nodes and of cluster `app`'s three members, member n on node n.
+pub const fn node(n: u128) -> NodeId {
+    NodeId::from_u128(n)
+}
+
+pub const fn member(n: u128) -> MemberId {
+    MemberId::from_u128(10 + n)
 }

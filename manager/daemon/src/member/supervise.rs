@@ -1,4 +1,4 @@
-//! Starts a task for each member that the record places on this node, and what all of them share.
+//! Starts a task for each member that the record places on this node.
 
 use super::context::{NodeContext, OPEN_PATIENCE};
 use super::growth::{Grower, Growth};

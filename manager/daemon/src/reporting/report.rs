@@ -1,4 +1,4 @@
-//! What this node says of its members, and its way to the controller: at once on a change, briefly every heartbeat.
+//! Sends this node's report to the controller: at once on a change, briefly every heartbeat.
 
 use super::members::Reports;
 use super::round_trips::RoundTrips;

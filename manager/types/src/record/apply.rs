@@ -1,5 +1,7 @@
 //! The only way in which a record changes. Every command either applies whole or is refused with the record as it was;
 //! the result depends on nothing but the record and the command, so all nodes agree.
+//!
+//! The texts of events are part of that result. Do not reword them: a stored log must replay to the same record in every build.
 
 use super::cluster::Lifecycle;
 use super::command::{ClusterChange, Command};
@@ -72,8 +74,8 @@ impl Record {
                 }
                 held.service = *service;
                 let message = match service {
-                    NodeService::Open => format!("node {} accepts members again", held.name),
-                    NodeService::Cordoned => format!("node {} accepts no new members", held.name),
+                    NodeService::Open => format!("node {} takes members again", held.name),
+                    NodeService::Cordoned => format!("node {} takes no new members", held.name),
                     NodeService::Draining => format!("the members of node {} are to move to others", held.name),
                 };
                 self.note(*at, "node_service_changed", message, None, Some(*node));

@@ -200,7 +200,7 @@ impl ClusterRecord {
                 }
                 self.end_asked(&format!("cluster {} is being deleted", self.spec.name), outcome);
                 if let Lifecycle::Deleted(Deleted { operation: Some(stops), .. }) = self.lifecycle {
-                    outcome.end = Some((stops, Some("the cluster is being deleted permanently".to_string())));
+                    outcome.end = Some((stops, Some("the cluster is being deleted for ever".to_string())));
                 }
                 self.switchover = None;
                 self.restart = None;
@@ -218,7 +218,7 @@ impl ClusterRecord {
             ClusterChange::NoteRemoved { member } => self.note_removed(*member, outcome),
             ClusterChange::ReplaceSecrets { secrets } => {
                 self.secrets = secrets.clone();
-                outcome.event("certificate_renewed", "server certificate renewed for the current nodes".to_string());
+                outcome.event("certificate_renewed", "server certificate renewed for the present nodes".to_string());
                 Ok(())
             }
         }

@@ -134,7 +134,7 @@ impl std::fmt::Display for PossibleLoss {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.bytes {
             Some(bytes) => {
-                write!(f, "at least {} of WAL that the old leader had at its last report", crate::Bytes(bytes))
+                write!(f, "at least {} of log that the old leader had, by its last report", crate::Bytes(bytes))
             }
             None => f.write_str("an unknown part of the old leader's log"),
         }

@@ -144,7 +144,7 @@ impl ClusterRecord {
         let name = self.member_name(leader);
         if let Some(forced) = self.forced.last_mut().filter(|forced| !forced.ended) {
             forced.ended = true;
-            let failure = (forced.to != leader).then(|| format!("{name} leads instead: it has more WAL"));
+            let failure = (forced.to != leader).then(|| format!("{name} leads instead: its log reaches further"));
             outcome.also_end.push((forced.operation, failure));
         }
     }

@@ -82,10 +82,7 @@ impl Record {
             made.takes_place = Some(takes_place.clone());
         }
         self.start_operation(at, takes_place.operation, OperationKind::RollBackCluster, takes_place.of, &name);
-        let message = format!(
-            "cluster {name} is being rolled back to its state at {when}, using the new cluster {}",
-            new.spec.name
-        );
+        let message = format!("cluster {name} goes back to what it was at {when}, as {}", new.spec.name);
         self.note(at, "rollback_requested", message, Some(takes_place.of), None);
         Ok(())
     }
@@ -181,7 +178,7 @@ impl Record {
         new.aside = None;
         old.revision += 1;
         new.revision += 1;
-        let message = format!("cluster {name} has been replaced; the previous cluster is kept as {}", place.kept_as);
+        let message = format!("cluster {name} is another one now; what it was is kept as {}", place.kept_as);
         for held in [old, new] {
             self.clusters.insert(held.id, held);
         }
@@ -240,7 +237,7 @@ impl ClusterRecord {
         };
         self.takes_place = Some(TakesPlace { operation, of: aside.to, kept_as: kept_as.to_string() });
         outcome.start = Some((operation, OperationKind::RollBackCluster));
-        outcome.event("rollback_requested", format!("cluster {} will take its place back", self.spec.name));
+        outcome.event("rollback_requested", format!("cluster {} is to take its place back", self.spec.name));
         Ok(())
     }
 
@@ -253,10 +250,7 @@ impl ClusterRecord {
         match self.takes_place.take_if(|place| place.operation == operation) {
             Some(place) => {
                 outcome.end = Some((place.operation, Some(why.to_string())));
-                outcome.event(
-                    "rollback_ended",
-                    format!("cluster {} will not replace another cluster: {why}", self.spec.name),
-                );
+                outcome.event("rollback_ended", format!("cluster {} takes nobody's place: {why}", self.spec.name));
                 Ok(())
             }
             None => Err(conflict("that operation has ended; check the cluster before you try again")),

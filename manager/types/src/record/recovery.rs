@@ -78,10 +78,7 @@ impl ClusterRecord {
             let name = &self.spec.name;
             outcome.event(
                 "cluster_undeleted",
-                format!(
-                    "cluster {name} is marked as deleted but kept in this copy of the record, which may be out of \
-                     date: delete it again"
-                ),
+                format!("cluster {name} was deleted and kept by this copy, which may be out of date: delete it again"),
             );
         }
         if !self.lifecycle.is_deleting() {

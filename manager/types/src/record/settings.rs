@@ -127,7 +127,7 @@ impl ClusterRecord {
             changed(&before, &self.spec.effective_settings()).iter().map(|one| one.name.to_string()).collect();
         let name = self.member_name(member);
         let why = format!(
-            "{name} does not start with the new settings, so the previous ones were restored ({}): {why}",
+            "{name} does not start with the new settings, and the ones before are back ({}): {why}",
             names.join(", ")
         );
         (self.spec.settings, self.spec.memory) = (unproven.before, unproven.memory);

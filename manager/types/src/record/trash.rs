@@ -62,7 +62,7 @@ impl ClusterRecord {
         // Until it serves. What else it lacks, such as a member whose node was lost meanwhile, is then seen to as ever.
         self.creating = Some(operation);
         outcome.start = Some((operation, OperationKind::UndeleteCluster));
-        outcome.end = deleted.operation.map(|stops| (stops, Some("the cluster was undeleted".to_string())));
+        outcome.end = deleted.operation.map(|stops| (stops, Some("the cluster was asked back".to_string())));
         outcome.event("cluster_undeleted", format!("cluster {} is given back", self.spec.name));
         Ok(())
     }

@@ -73,7 +73,7 @@ async fn a_restore_resumes_after_a_failure_of_the_store_and_the_death_of_its_hos
 
     refuse_reads(&mut s3, r"/wal/\S+ whole")?;
     bed.typed("cluster restore app copy --repository far --no-wait").await?;
-    let is_stuck = async || bed.has_logged(1, "and resumes: cannot read clusters/").map_err(|why| why.to_string());
+    let is_stuck = async || bed.has_logged(1, "will resume: cannot read clusters/").map_err(|why| why.to_string());
     bed.wait_for("all pages are restored, and the WAL is tried again", LATER, is_stuck).await?;
     bed.kill_node(1)?;
 
