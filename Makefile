@@ -40,9 +40,14 @@ sim: ## Simulate SEEDS courses of faults from seed START on (VERBOSE=1 tells eac
 	@scripts/setup.sh build
 	@cargo run --quiet --release $(LOCKED) -p pgstead-sim --bin sim -- --seeds $(SEEDS) --start $(START) $(if $(VERBOSE),--verbose)
 
-.PHONY: drill
-drill: ## Run the tests with real faults in their long form, as root: some half an hour
+.PHONY: faults
+faults: ## Run the tests with real faults in their long form, as root: some half an hour
 	@scripts/setup.sh build postgres test
+	@scripts/faults.sh $(LOCKED)
+
+.PHONY: drill
+drill: ## Run the library of drills on this machine, as root, and print each write gap
+	@scripts/setup.sh build postgres faults
 	@scripts/drill.sh $(LOCKED)
 
 MUTANTS ?=

@@ -4,11 +4,15 @@
 # Usage: scripts/setup.sh [build] [postgres] [test] [vm] [verify]     (all of them when none is named)
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
-#   test       what the tests use besides: a Postgres client that is not ours, ip, nft and mkfs.xfs, and in target/ a newer Postgres
-#              and an S3 server
+#   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, and in target/ a newer
+#              Postgres and an S3 server
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
 #   verify     rustfmt, clippy and cargo-deny
-#   pgbackrest the program that backups are measured beside; only when it is named
+# Only when they are named:
+#   faults     ip, nft and strace, for drills that break the network or a disk
+#   package    the tools that build a Debian package
+#   docker     Docker, Compose, debootstrap, and a YAML reader for the CI templates
+#   pgbackrest the program that backups are measured beside
 # Quick and silent but for one line when nothing is missing. Works on Debian and its kin; elsewhere it names what to install.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -79,9 +83,14 @@ check_postgres() {
     has_postgres || packages+=("postgresql" postgresql-client postgresql-contrib)
 }
 
-check_test() {
+check_faults() {
     has ip || [ -x /usr/sbin/ip ] || [ -x /sbin/ip ] || packages+=(iproute2)
     has nft || [ -x /usr/sbin/nft ] || packages+=(nftables)
+    has strace || packages+=(strace)
+}
+
+check_test() {
+    check_faults
     has xz || packages+=(xz-utils)
     has mkfs.xfs || [ -x /usr/sbin/mkfs.xfs ] || packages+=(xfsprogs)
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || packages+=(python3-psycopg2)
@@ -104,11 +113,26 @@ check_verify() {
     target/tools/bin/cargo-deny --version 2>/dev/null | grep -q "^cargo-deny $deny_wanted\$" || deny=yes
 }
 
+check_package() {
+    has dpkg-shlibdeps || packages+=(dpkg-dev)
+    has strip || packages+=(binutils)
+}
+
+check_docker() {
+    if ! has docker || ! { has dockerd || [ -x /usr/sbin/dockerd ] || docker info >/dev/null 2>&1; }; then packages+=(docker.io); fi
+    docker compose version >/dev/null 2>&1 || has docker-compose || packages+=(docker-compose)
+    has debootstrap || [ -x /usr/sbin/debootstrap ] || packages+=(debootstrap)
+    [ -r /usr/share/keyrings/debian-archive-keyring.gpg ] || packages+=(debian-archive-keyring)
+    has strip || packages+=(binutils)
+    has jq || packages+=(jq)
+    /usr/bin/python3 -c 'import yaml' 2>/dev/null || packages+=(python3-yaml)
+}
+
 for part in "${parts[@]}"; do
     case "$part" in
-    build | postgres | test | vm | verify) "check_$part" ;;
+    build | postgres | test | vm | verify | faults | package | docker) "check_$part" ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, test, vm, verify or pgbackrest" ;;
+    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker or pgbackrest" ;;
     esac
 done
 
