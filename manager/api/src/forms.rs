@@ -67,6 +67,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         (_, "sync_replicas") => Form::Number(0, members - 1),
         (_, "durability") => Form::Text("(strict|available|asynchronous)".into()),
         (_, "on_leader_crash") => Form::Text("(failover|restart)".into()),
+        (_, "survive") => Form::Text("(host|zone|region)".into()),
         (_, "cascade") => Form::Text("(none|zone)".into()),
         (_, "volume_size" | "volume_limit" | "wal_volume_size") => Form::Text(volume_size()),
         (_, "slot_wal_budget") => Form::Text(format!("(auto|{})", size_from("25[6-9]|2[6-9][0-9]|[3-9][0-9]{2}"))),
@@ -105,7 +106,9 @@ fn of_parameter(parameter: &str) -> Option<Form> {
         "regions" => Form::Text(format!("{NAME}(,{NAME}){{0,{}}}", REGIONS_MAX - 1)),
         "operation" => Form::Uuid,
         // Their names are those of the spec's fields.
-        "members" | "zones_min" | "storage_class" | "placement_weights" => return of_field("ClusterSpec", parameter),
+        "members" | "survive" | "zones_min" | "storage_class" | "placement_weights" => {
+            return of_field("ClusterSpec", parameter);
+        }
         _ => return None,
     };
     Some(form)

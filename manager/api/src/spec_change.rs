@@ -13,6 +13,7 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::size::VolumeSize;
 use pgstead_types::slots::WalBudget;
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
+use pgstead_types::survival::Survive;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -32,6 +33,10 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub durability: Option<Durability>,
+    /// `host`, `zone` or `region`. The operation ends when only standbys outside of the leader's count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub survive: Option<Survive>,
     /// `auto`, or a size such as `8GB`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -134,6 +139,7 @@ impl SpecChange {
     pub fn apply_to(&self, mut spec: ClusterSpec) -> ClusterSpec {
         spec.members = self.members.unwrap_or(spec.members);
         spec.durability = self.durability.unwrap_or(spec.durability);
+        spec.survive = self.survive.unwrap_or(spec.survive);
         spec.cascade = self.cascade.unwrap_or(spec.cascade);
         // Where no standby is to have a commit, how many it was is of no meaning any more.
         let before = spec.sync_replicas.filter(|_| spec.durability != Durability::Asynchronous);

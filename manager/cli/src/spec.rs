@@ -48,6 +48,7 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     if !placement.regions.is_empty() {
         spec.regions = placement.regions.iter().cloned().collect();
     }
+    spec.survive = placement.survive.unwrap_or(spec.survive);
     spec.zones_min = placement.zones_min.or(spec.zones_min);
     spec.storage_class = placement.storage_class.clone().or(spec.storage_class);
     spec.placement_weights = placement.placement_weights.unwrap_or(spec.placement_weights);

@@ -4,6 +4,7 @@ use crate::timeouts::Policy;
 use pgstead_types::lease::LeaseTimes;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{MemberReport, NodeReport, StandbySeen, Upstream};
+use pgstead_types::survival::Place;
 use pgstead_types::{MemberId, NodeId, Tick, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -163,6 +164,11 @@ impl Observed {
         }
     }
 
+    /// The standbys that do not count while `leader` leads.
+    pub(crate) fn neighbours(&self, cluster: &ClusterRecord, leader: MemberId) -> BTreeSet<MemberId> {
+        cluster.neighbours(leader, |node| self.places.get(&node).cloned())
+    }
+
     /// Time since a member's node was heard, to be added to ages inside its report.
     pub(crate) fn report_age(&self, cluster: &ClusterRecord, member: MemberId) -> Duration {
         let node = cluster.members.get(&member).map(|member| member.node);
@@ -228,13 +234,6 @@ pub(crate) fn hears(standby: &StandbySeen, upstream: Upstream, age: Duration, po
     let receiver = standby.receiver.filter(|receiver| receiver.streaming && standby.upstream == Some(upstream))?;
     let silent = Duration::from_millis(receiver.silent_ms).saturating_add(age);
     policy.witness_silence.checked_sub(silent).filter(|left| !left.is_zero())
-}
-
-/// Where a node is.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Place {
-    pub region: String,
-    pub zone: String,
 }
 
 #[cfg(test)]

@@ -6,15 +6,18 @@
 mod facts;
 mod rules;
 mod score;
+mod voters;
 mod who;
 
 pub use facts::{Facts, NodeFacts};
 pub use rules::PlacementError;
+pub use voters::{voters_to_survive, wanted_voters};
 pub use who::Who;
 
 use pgstead_types::placement::{Against, Judged, Judgement, Load};
 use pgstead_types::record::{NodeRecord, Record};
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::survival::Survive;
 use pgstead_types::{MemberId, NodeId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,6 +93,8 @@ struct World<'a> {
     left: Vec<(&'a NodeRecord, Judged)>,
     /// Where members are that stay, and those that were chosen.
     held: Vec<&'a NodeRecord>,
+    /// Those of `held` whose members are on their way out.
+    passing: BTreeSet<NodeId>,
     chosen: Vec<Judged>,
 }
 
@@ -99,6 +104,8 @@ impl<'a> World<'a> {
         let load = load(record, goes);
         let stays = who.cluster().into_iter().flat_map(|cluster| cluster.members.values());
         let stays = stays.filter(|member| Some(member.id) != goes);
+        let lasting = who.cluster().into_iter().flat_map(|cluster| cluster.lasting_members());
+        let lasting: BTreeSet<NodeId> = lasting.map(|member| member.node).collect();
         let rules = rules::Rules::new(facts, spec, who, major);
         let judged = |node: &'a NodeRecord| {
             let load = load.get(&node.id).copied().unwrap_or_default();
@@ -123,6 +130,7 @@ impl<'a> World<'a> {
             forced: who.forced(),
             beside: if let Who::Fork { beside, .. } = who { Some(beside) } else { None },
             left: record.nodes.values().map(judged).collect(),
+            passing: stays.clone().map(|member| member.node).filter(|node| !lasting.contains(node)).collect(),
             held: stays.filter_map(|member| record.nodes.get(&member.node)).collect(),
             chosen: Vec::new(),
         }
@@ -167,16 +175,17 @@ impl<'a> World<'a> {
     }
 
     fn zone_rule(&self, held: usize, still: usize) -> rules::ZoneRule<'a> {
-        rules::ZoneRule::new(self.spec.zones_min, &self.held[..held], still)
+        rules::ZoneRule::new(self.spec, &self.held[..held], &self.passing, still)
     }
 
-    /// Fewer of the cluster in the zone go first, then fewer in the region. Every further term is there so that equal nodes fill evenly,
-    /// and the last so that two looks at one world agree.
+    /// Fewer of the cluster in the zone go first, then fewer in the region; the other way round for a cluster that survives a region.
+    /// Every further term is there so that equal nodes fill evenly, and the last so that two looks at one world agree.
     fn rank(&self, held: usize, node: &NodeRecord, judged: &Judged) -> impl Ord + use<> {
         let load = judged.load;
         let begins_there = self.beside.is_some_and(|beside| beside.contains(&node.id));
+        let (in_zone, in_region) = self.crowd(held, node);
         (
-            self.crowd(held, node),
+            if self.spec.survive == Survive::Region { (in_region, in_zone) } else { (in_zone, in_region) },
             !begins_there,
             Reverse(judged.score),
             load.members + load.leaders,

@@ -162,7 +162,8 @@ impl Backend for NodeBackend {
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
         let operation = OperationId::from_uuid(Uuid::now_v7());
-        self.check_backups(&spec)?;
+        self.check_supported(&spec)?;
+        self.check_spread(&self.cluster(cluster)?, &spec)?;
         let restart = self.checked_settings(&self.cluster(cluster)?, &spec, restart).await?;
         let added = self.placed_more(cluster, &spec).await?;
         let same_members = spec.members == self.cluster(cluster)?.spec.members && added.is_empty();
@@ -199,7 +200,8 @@ impl Backend for NodeBackend {
     async fn check_update(&self, cluster: ClusterId, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
         let held = self.cluster(cluster)?;
         self.check_extensions(&held, spec)?;
-        self.check_backups(spec)?;
+        self.check_supported(spec)?;
+        self.check_spread(&held, spec)?;
         self.settings_at_start(&held, spec).await
     }
 

@@ -27,6 +27,7 @@ pub mod software;
 pub mod spec;
 pub mod step;
 pub mod storage;
+pub mod survival;
 pub mod time;
 pub mod trouble;
 pub mod window;

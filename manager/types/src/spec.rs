@@ -5,6 +5,7 @@ pub(crate) mod error;
 pub(crate) mod limits;
 mod names;
 mod owned_settings;
+mod spread;
 
 use crate::backups::{BackupSchedule, DrillSchedule, REPOSITORIES_MAX, RecoveryWindow};
 use crate::growth::VolumeGrowth;
@@ -18,6 +19,7 @@ use crate::schedule::SnapshotSchedule;
 use crate::settings::{CONNECTIONS_DEFAULT, Settings};
 use crate::size::VolumeSize;
 use crate::slots::WalBudget;
+use crate::survival::Survive;
 use crate::window::{BadWindow, Window};
 use names::check_identifier;
 use owned_settings::{FEEDBACK, check_setting};
@@ -51,6 +53,9 @@ pub struct ClusterSpec {
     /// What happens when so many standbys are not there.
     #[serde(default)]
     pub durability: Durability,
+    /// `zone` or `region`: only standbys outside of the leader's count. The default, `host`, is not written.
+    #[serde(default, skip_serializing_if = "Survive::is_host")]
+    pub survive: Survive,
     /// The database made for the application. Default `app`.
     #[serde(default = "app")]
     pub database: String,
@@ -158,6 +163,7 @@ impl ClusterSpec {
             members: three(),
             sync_replicas: None,
             durability: Durability::Strict,
+            survive: Survive::Host,
             database: app(),
             owner: app(),
             on_leader_crash: OnLeaderCrash::default(),
@@ -286,6 +292,7 @@ impl ClusterSpec {
             }
             (Durability::Strict | Durability::Available | Durability::Asynchronous, _) => {}
         }
+        self.check_survive()?;
         check_identifier(&self.database)?;
         check_identifier(&self.owner)?;
         self.window()?;

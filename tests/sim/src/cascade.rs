@@ -3,9 +3,9 @@
 use crate::machine::{Mode, Told};
 use crate::rng::Rng;
 use crate::world::{World, member_id};
-use pgstead_core::Place;
 use pgstead_types::record::Record;
 use pgstead_types::spec::Cascade;
+use pgstead_types::survival::Place;
 use pgstead_types::{Epoch, Incarnation, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,10 +21,7 @@ pub fn of_seed(seed: u64) -> Cascade {
 
 /// What a controller is told of the nodes.
 pub fn places(record: &Record) -> BTreeMap<NodeId, Place> {
-    let place = |(id, node): (&NodeId, &pgstead_types::record::NodeRecord)| {
-        (*id, Place { region: node.region.clone(), zone: node.zone.clone() })
-    };
-    record.nodes.iter().map(place).collect()
+    record.nodes.values().map(|node| (node.id, node.place())).collect()
 }
 
 impl World {

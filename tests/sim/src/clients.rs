@@ -41,6 +41,11 @@ impl World {
         self.clients.push(Client { home, target, waiting: None, acknowledged: BTreeSet::new(), to_write });
         self.after(Duration::from_millis(1), Event::Client { client, what: Turn::Write });
     }
+    /// One that had written enough writes on.
+    pub fn resume_client(&mut self, client: usize) {
+        self.clients[client].to_write = u64::MAX;
+        self.after(Duration::from_millis(1), Event::Client { client, what: Turn::Write });
+    }
     /// But for those that a recorded change of leader has left behind.
     pub fn acknowledged_rows(&self) -> impl Iterator<Item = u64> + '_ {
         let all = self.clients.iter().flat_map(|client| client.acknowledged.iter().copied());
@@ -156,6 +161,7 @@ impl World {
         for wait in done {
             let newest = self.leader().filter(|leader| *leader != n).and_then(|leader| self.machines[leader].data());
             let held = newest.is_some_and(|data| data.wal.rows(data.flushed).any(|row| row == wait.row));
+            crate::invariants::acknowledging_outside(self, n, wait.row);
             self.checks.acknowledging(n, serving, wait.row, held, &self.record);
             self.answer(n, wait.client, wait.row, Answer::Committed);
         }

@@ -20,6 +20,7 @@ pub mod places;
 pub mod pool;
 pub mod postgres;
 pub mod raft;
+pub mod regions;
 pub mod rng;
 pub mod rollback;
 pub mod run;

@@ -65,6 +65,13 @@ pub fn play(script: &Script) -> Played {
             let durability = Durability::Asynchronous;
             World::of(1, ClusterSpec { members, durability, ..ClusterSpec::named("app") }, usize::from(members).max(3))
         }),
+        // In three regions in turn, on seven nodes.
+        ["cluster", "app", "members", members, "survive", survive] => {
+            members.parse().ok().zip(survive.parse().ok()).map(|(members, survive)| {
+                let spec = ClusterSpec { members, survive, ..ClusterSpec::named("app") };
+                World::spread_over(1, spec, &crate::regions::places())
+            })
+        }
         // In two zones, turn and turn about.
         ["cluster", "app", "members", members, "cascade"] => members.parse().ok().map(|members: u8| {
             let spec = ClusterSpec { members, cascade: Cascade::Zone, ..ClusterSpec::named("app") };
@@ -89,7 +96,7 @@ pub fn play(script: &Script) -> Played {
     };
     let Some(mut world) = world else {
         let failures = vec![format!(
-            "the first command must be `cluster app members N [sync K | nodes M | sync K nodes M | asynchronous | cascade | asynchronous cascade nodes M]`, not {first:?}"
+            "the first command must be `cluster app members N [sync K | nodes M | sync K nodes M | asynchronous | survive LOSS | cascade | asynchronous cascade nodes M]`, not {first:?}"
         )];
         return Played { transcript: String::new(), failures };
     };
@@ -175,6 +182,16 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         ["kill", "node", node] => fault(world, node, |node| Fault::KillNode { node, heard: true }),
         ["power", "off", node] => fault(world, node, |node| Fault::KillNode { node, heard: false }),
         ["restart", "node", node] | ["power", "on", node] => fault(world, node, Fault::StartNode),
+        ["power", "off", "the", area, "of", node] => {
+            for node in world.lost_with(who(world, node)?, area.parse()?) {
+                world.inflict(Fault::KillNode { node, heard: false });
+            }
+            Ok(())
+        }
+        ["ask", "to", "survive", area] => {
+            world.ask_to_survive(area.parse()?);
+            Ok(())
+        }
         ["kill", "all", "nodes"] => {
             for node in 0..world.machines.len() {
                 world.inflict(Fault::KillNode { node, heard: true });

@@ -15,6 +15,7 @@ use pgstead_types::record::{
 };
 use pgstead_types::report::NodeReport;
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::survival::Place;
 use pgstead_types::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, Secret, Tick, VolumeId, WallTime};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -209,6 +210,14 @@ impl World {
 
     /// The same for a spec named `app`.
     pub fn of(seed: u64, spec: ClusterSpec, nodes: usize) -> Self {
+        let places: Vec<Place> =
+            (0..nodes).map(|n| Place { region: "r".into(), zone: crate::cascade::zone(n) }).collect();
+        Self::spread_over(seed, spec, &places)
+    }
+
+    /// With a node at each of these places.
+    pub fn spread_over(seed: u64, spec: ClusterSpec, places: &[Place]) -> Self {
+        let nodes = places.len();
         let members = usize::from(spec.members);
         let raft = Raft::found(seed, nodes);
         let mut world = Self {
@@ -250,7 +259,7 @@ impl World {
         };
         world.now = world.raft.advance(Tick::default());
         world.began = world.now;
-        for command in founding(nodes, members, spec) {
+        for command in founding(places, members, spec) {
             world.serial += 1;
             world.tickets.insert(world.serial, (usize::MAX, 0));
             world.raft.propose(0, world.serial, command);
@@ -475,15 +484,15 @@ pub(crate) fn member_record(n: usize) -> MemberRecord {
     }
 }
 
-fn founding(nodes: usize, members: usize, spec: ClusterSpec) -> Vec<Command> {
+fn founding(places: &[Place], members: usize, spec: ClusterSpec) -> Vec<Command> {
     let at = WallTime(0);
     let node = |n: usize| NodeRecord {
         id: node_id(n),
         name: format!("n{}", n + 1),
         host: format!("10.0.0.{}", n + 1),
         port: 7480,
-        region: "r".into(),
-        zone: crate::cascade::zone(n),
+        region: places[n].region.clone(),
+        zone: places[n].zone.clone(),
         postgres_majors: vec![15],
         pools: vec!["default".into()],
         joined_at: at,
@@ -500,7 +509,7 @@ fn founding(nodes: usize, members: usize, spec: ClusterSpec) -> Vec<Command> {
         lease_ms: 10_000,
     };
     let mut commands = vec![Command::Found { at, deployment, node: node(0) }];
-    for n in 1..nodes {
+    for n in 1..places.len() {
         let token = pgstead_types::record::JoinToken {
             id: pgstead_types::TokenId::from_u128(n as u128),
             secret_sha256: String::new(),

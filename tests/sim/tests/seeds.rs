@@ -2,6 +2,7 @@
 
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::places::run_settings_seed;
+use pgstead_sim::regions::run_region_seed;
 use pgstead_sim::run::{Course, run_moving_seed, run_seed};
 
 fn hold(kind: &str, run: fn(u64) -> Course, seeds: impl Iterator<Item = u64>) {
@@ -55,6 +56,11 @@ fn the_same_seed_gives_the_same_transcript() {
 #[test]
 fn clusters_replace_whoever_is_lost_for_good() {
     hold("--lost", run_lost_seed, 1..=40);
+}
+
+#[test]
+fn clusters_write_on_without_a_zone_or_a_region() {
+    hold("--regions", run_region_seed, 1..=30);
 }
 
 /// Settings that standbys share with their leader are raised and lowered all the while.

@@ -9,6 +9,7 @@ use axum::Json;
 use axum::extract::State;
 use pgstead_types::placement::PlacementWeights;
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::survival::Survive;
 use serde::{Deserialize, Serialize};
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
@@ -32,6 +33,10 @@ pub struct PlacementParams {
     /// Minimum number of zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zones_min: Option<u8>,
+    /// `host`, `zone` or `region`: the loss that the cluster is to survive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub survive: Option<Survive>,
     /// The class of pool to use; the class of each node's first pool if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_class: Option<String>,
@@ -46,6 +51,7 @@ impl PlacementParams {
         let mut spec = ClusterSpec::named("new");
         spec.members = self.members.unwrap_or(spec.members);
         spec.regions = self.regions.iter().flat_map(|all| all.split(',')).map(|one| one.trim().to_string()).collect();
+        spec.survive = self.survive.unwrap_or_default();
         spec.zones_min = self.zones_min;
         spec.storage_class.clone_from(&self.storage_class);
         spec.placement_weights = self.placement_weights.unwrap_or_default();

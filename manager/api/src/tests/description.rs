@@ -68,6 +68,7 @@ fn the_described_spec_has_the_fields_of_the_real_one() {
         replace_after: "1h".parse().unwrap(),
         regions: ["eu".to_string()].into(),
         zones_min: Some(2),
+        survive: "zone".parse().unwrap(),
         repositories: ["near".to_string()].into(),
         backups: "weekly keep 4".parse().unwrap(),
         recovery_window: "1d".parse().unwrap(),

@@ -2,6 +2,7 @@
 //! member is at, and what would be lost if the leader were lost now.
 
 use super::backups::{ProtectionView, RestoredView, protection};
+use super::losses::{LossView, losses};
 use super::spec_schema::SpecSchema;
 use super::world::{cluster_named, cluster_ref, member_name, member_ref};
 use super::{
@@ -59,6 +60,9 @@ pub struct ClusterView {
     pub sync_set: SyncSetView,
     /// What would be lost if the leader were lost now.
     pub rpo: RpoView,
+    /// What the loss of each zone and region would mean now. Empty while no leader is observed.
+    #[serde(default)]
+    pub losses: Vec<LossView>,
     pub members: Vec<MemberView>,
     /// The leader's replication slots; `null` while they are not observed.
     pub slots: Option<SlotsView>,
@@ -250,6 +254,7 @@ impl ClusterView {
             timeline: cluster.config().map(|config| config.timeline),
             sync_set: SyncSetView::new(world, cluster),
             rpo: RpoView::new(world, cluster),
+            losses: losses(world, cluster, &members),
             members,
             slots: SlotsView::of(world, cluster),
             history: cluster.history.iter().map(|entry| HistoryView::new(cluster, entry)).collect(),
@@ -501,10 +506,16 @@ fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> 
     if !troubled.is_empty() {
         return (Health::Degraded, format!("{leader} leads; in trouble: {}", troubled.join(", ")));
     }
+    let (survive, place) = (cluster.spec.survive, |member: &MemberView| world.record.place_of(member.node.id));
+    if let Some(home) = members.iter().find(|member| member.role == Role::Leader).and_then(place)
+        && members.iter().filter(|member| member.in_sync_set).filter_map(place).any(|at| survive.joins(&at, &home))
+    {
+        return (Health::Degraded, format!("a standby in the {survive} of {leader} counts in the sync set"));
+    }
     // Whoever is fed by another standby, or is about to be, does not count; one more than a commit needs does.
     let spares = cluster.spec.cascade != Cascade::None && set.members.len() > usize::from(set.needed);
-    if set.members.len() + 1 < members.len() && !alone && !spares {
-        let total = members.len() - 1;
+    let total = members.len().saturating_sub(1 + world.record.neighbours(cluster).len());
+    if set.members.len() < total && !alone && !spares {
         return (Health::Degraded, format!("{} of {total} standbys count in the sync set", set.members.len()));
     }
     if cluster.aside.is_some() {

@@ -85,6 +85,8 @@ fn seen_of_cluster(world: &World<'_>, cluster: &ClusterRecord) -> Vec<FindingVie
     let mut all: Vec<&Finding> = observed.findings.iter().filter(about).collect();
     let held = cluster.members.keys().chain(cluster.departed.keys());
     all.extend(held.filter_map(|id| world.seen(*id)).flat_map(|seen| &seen.report.findings));
+    let voters = voters_too_close(world, cluster);
+    all.extend(&voters);
     sorted(world, all)
 }
 
@@ -103,4 +105,16 @@ fn sorted(world: &World<'_>, mut all: Vec<&Finding>) -> Vec<FindingView> {
     all.sort_by(|a, b| b.severity.cmp(&a.severity).then_with(|| a.cmp(b)));
     all.dedup();
     all.into_iter().map(|finding| FindingView::new(world, finding)).collect()
+}
+
+/// The commits survive the loss of a place, but the failover would not: most voters are there.
+fn voters_too_close(world: &World<'_>, cluster: &ClusterRecord) -> Option<Finding> {
+    let survive = Some(cluster.spec.survive).filter(|survive| !survive.is_host())?;
+    let places: Vec<_> = world.raft.voters.iter().filter_map(|node| world.record.place_of(*node)).collect();
+    let most = *survive.sizes(&places).first().filter(|most| 2 * **most >= places.len())?;
+    let text = format!(
+        "one {survive} has {most} of the {} voters, so no failover follows its loss; add a node in a third {survive}",
+        places.len()
+    );
+    Some(Finding::warning("voters_too_close", text).on_cluster(cluster.id))
 }

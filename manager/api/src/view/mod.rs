@@ -9,6 +9,7 @@ mod finding;
 mod io_limits;
 mod leaders;
 mod log;
+mod losses;
 mod member;
 mod node;
 mod objects;
@@ -30,6 +31,7 @@ pub use finding::FindingView;
 pub use io_limits::IoLimitsSchema;
 pub use leaders::{FailoverCheckView, FailoverMemberView, ForcedView, ScheduledView, SwitchoverCheckView};
 pub use log::{EventView, EventsView, OperationStateView, OperationView};
+pub use losses::LossView;
 pub use member::{Access, DataState, MemberObserved, MemberState, MemberView, Role, WorkingView};
 pub use node::{NodeObserved, NodeServiceView, NodeView, PoolStateView, PoolView};
 pub use objects::{

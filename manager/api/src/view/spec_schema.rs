@@ -9,6 +9,7 @@ use pgstead_types::schedule::SnapshotSchedule;
 use pgstead_types::size::VolumeSize;
 use pgstead_types::slots::WalBudget;
 use pgstead_types::spec::{Cascade, Durability, OnLeaderCrash};
+use pgstead_types::survival::Survive;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -45,6 +46,10 @@ pub struct SpecSchema {
     /// from it, provided that the sync set keeps one more standby than a commit needs.
     #[schema(required = false, default = "none", value_type = String)]
     cascade: Cascade,
+    /// `zone` or `region`: only standbys outside of the leader's zone or region acknowledge commits, and members are
+    /// placed so that a failover follows its loss. `host`: any standby acknowledges.
+    #[schema(required = false, default = "host", value_type = String)]
+    survive: Survive,
     /// Postgres settings, except those that the cluster's safety depends on.
     #[schema(required = false)]
     settings: BTreeMap<String, String>,

@@ -16,6 +16,7 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::size::VolumeSize;
 use pgstead_types::slots::WalBudget;
 use pgstead_types::spec::{Cascade, Durability};
+use pgstead_types::survival::Survive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -320,7 +321,7 @@ pub struct RollbackArgs {
     .args(["members", "sync_replicas", "durability", "slot_wal_budget", "cascade", "logical_replication", "volume_size",
         "volume_limit", "volume_growth", "wal_volume_size", "snapshots", "replace_after", "regions", "any_region", "zones_min", "storage_class",
         "placement_weights", "read_iops", "write_iops", "read_rate", "write_rate", "set", "unset", "memory", "maintenance_window", "file",
-        "repository", "backups", "recovery_window", "drills", "build_from"]))]
+        "repository", "backups", "recovery_window", "drills", "build_from", "survive"]))]
 pub struct UpdateArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
@@ -377,6 +378,9 @@ pub struct UpdateArgs {
     /// Place new members so that the cluster spans at least N zones; 1 removes the requirement
     #[arg(long, value_name = "N")]
     pub zones_min: Option<u8>,
+    /// zone or region: only standbys outside of the leader's acknowledge commits. host: any standby does
+    #[arg(long, value_name = "LOSS")]
+    pub survive: Option<Survive>,
     /// Create the volumes of new members in pools of this class. Existing volumes do not move
     #[arg(long, value_name = "CLASS")]
     pub storage_class: Option<String>,

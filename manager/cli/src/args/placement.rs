@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use pgstead_types::placement::PlacementWeights;
+use pgstead_types::survival::Survive;
 
 /// Of a new cluster.
 #[derive(Args, Clone, Debug)]
@@ -12,6 +13,10 @@ pub struct PlacementArgs {
     /// Spread members over at least N zones
     #[arg(long, value_name = "N")]
     pub zones_min: Option<u8>,
+    /// zone or region: only standbys outside of the leader's acknowledge commits, so that a failover follows its loss
+    /// [default: host]
+    #[arg(long, value_name = "LOSS")]
+    pub survive: Option<Survive>,
     /// Create members' volumes in pools of this class [default: the class of each node's first pool]
     #[arg(long, value_name = "CLASS")]
     pub storage_class: Option<String>,
@@ -34,7 +39,7 @@ pub enum PlacementCommands {
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
     /// Explain where this cluster's next member would go, by name or id [default: a new cluster]
-    #[arg(value_name = "CLUSTER", conflicts_with_all = ["members", "regions", "zones_min", "storage_class", "placement_weights"])]
+    #[arg(value_name = "CLUSTER", conflicts_with_all = ["members", "regions", "zones_min", "survive", "storage_class", "placement_weights"])]
     pub name: Option<String>,
     /// Members of the new cluster: 1 to 7 [default: 3]
     #[arg(long, value_name = "N")]

@@ -43,6 +43,7 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
             args.snapshots.map_or_else(String::new, |_| format!(", snapshots {}", spec.snapshots)),
             args.replace_after.map_or_else(String::new, |_| format!(", replace_after {}", spec.replace_after)),
             change.regions.as_ref().map_or_else(String::new, |_| format!(", regions {}", regions(spec))),
+            change.survive.map_or_else(String::new, |_| format!(", survive {}", spec.survive)),
             args.zones_min.map_or_else(String::new, |_| format!(", zones_min {}", spec.zones_min.unwrap_or(1))),
             match (&args.storage_class, &spec.storage_class) {
                 (None, _) => String::new(),
@@ -110,6 +111,7 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         snapshots: args.snapshots.or(file.snapshots),
         replace_after: args.replace_after.or(file.replace_after),
         regions: regions.or(file.regions),
+        survive: args.survive.or(file.survive),
         zones_min: args.zones_min.or(file.zones_min),
         storage_class: args.storage_class.clone().or(file.storage_class),
         placement_weights: args.placement_weights.or(file.placement_weights),

@@ -3,8 +3,8 @@
 use super::layout::{age, findings, or_dash, pairs, size, table, words};
 use super::{leaders, slots};
 use pgstead_api::view::{
-    Access, ClusterSummary, ClusterView, ConnectionView, DataState, Health, MemberObserved, MemberState, MemberView,
-    Phase, RpoState, WorkingView,
+    Access, ClusterSummary, ClusterView, ConnectionView, DataState, Health, LossView, MemberObserved, MemberState,
+    MemberView, Phase, RpoState, WorkingView,
 };
 use pgstead_types::record::Standing;
 use pgstead_types::spec::{Cascade, ClusterSpec};
@@ -141,6 +141,14 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         facts.push(("under way", format!("operation {operation}")));
     }
     let mut parts = vec![pairs(facts, width), of_one_cluster(&view.members, width)];
+    // A deployment in one zone has that and its region, and nothing to learn here.
+    if view.losses.len() > 2 {
+        let row = |loss: &LossView| match &loss.zone {
+            Some(zone) => vec![format!("zone {}/{zone}", loss.region), loss.text.clone()],
+            None => vec![format!("region {}", loss.region), loss.text.clone()],
+        };
+        parts.push(table(&["if lost now", "effect"], view.losses.iter().map(row).collect(), width));
+    }
     // Members' own are of interest where they keep much; findings say so.
     if let Some(held) = view.slots.as_ref().filter(|held| held.slots.iter().any(|slot| slot.member.is_none())) {
         parts.push(slots::slots(held, width));
@@ -174,6 +182,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
 fn placed(spec: &ClusterSpec) -> Option<String> {
     let regions: Vec<&str> = spec.regions.iter().map(String::as_str).collect();
     let asked = [
+        (!spec.survive.is_host()).then(|| format!("to survive the loss of a {}", spec.survive)),
         (!regions.is_empty()).then(|| format!("in region {} only", regions.join(" or "))),
         spec.zones_min.map(|zones| format!("in {zones} zones at least")),
         spec.storage_class.as_ref().map(|class| format!("in pools of class {class}")),

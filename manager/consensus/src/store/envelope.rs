@@ -41,8 +41,11 @@ const WITH_SETTINGS_OR_SEVERAL_MOVES: u32 = 6;
 
 /// And of one with repositories or restored clusters.
 const WITH_BACKUPS: u32 = 7;
+
+/// And of one with a cluster that survives the loss of a zone or a region.
+const WITH_SURVIVAL: u32 = 8;
 /// The newest that this build reads.
-const SNAPSHOT_NEWEST: u32 = WITH_BACKUPS;
+const SNAPSHOT_NEWEST: u32 = WITH_SURVIVAL;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -257,6 +260,7 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
+                    () if !record.survives().is_host() => WITH_SURVIVAL,
                     () if record.has_backups() => WITH_BACKUPS,
                     () if record.has_settings_changing() || record.has_several_moves() => {
                         WITH_SETTINGS_OR_SEVERAL_MOVES

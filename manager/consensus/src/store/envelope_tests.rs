@@ -359,9 +359,9 @@ fn a_snapshot_survives_its_stored_form() {
     assert_eq!(read.meta, snapshot.meta);
     assert_eq!(read.snapshot, snapshot.snapshot);
 
-    let newer = text.replacen(r#""version":1"#, r#""version":8"#, 1);
+    let newer = text.replacen(r#""version":1"#, r#""version":9"#, 1);
     let why = serde_json::from_str::<StoredSnapshot>(&newer).unwrap().into_raft().unwrap_err();
-    assert!(why.contains("version 8"), "{why}");
+    assert!(why.contains("version 9"), "{why}");
 
     // A voter that knows nothing of members that move stops at this, instead of forgetting them.
     let mut moving = Record::default();
@@ -382,6 +382,12 @@ fn a_snapshot_survives_its_stored_form() {
     let mut aside = cordoned.clone();
     let to = ClusterId::from_u128(101);
     aside.clusters.values_mut().next().expect("the record has a cluster").aside = Some(Aside { to, revision: 7 });
+    let mut spread = cordoned.clone();
+    spread.clusters.values_mut().next().expect("the record has a cluster").spec.survive = "zone".parse().unwrap();
+    let spread = Snapshot { snapshot: Arc::new(spread), ..snapshot.clone() };
+    let text = serde_json::to_string(&StoredSnapshot::from(&spread)).unwrap();
+    assert!(text.contains(r#""version":8,"kind":"record""#), "{text}");
+    assert_eq!(serde_json::from_str::<StoredSnapshot>(&text).unwrap().into_raft().unwrap().snapshot, spread.snapshot);
     let mut several = cordoned.clone();
     let one = Moving {
         operation: OperationId::from_u128(201),

@@ -73,12 +73,13 @@ pub(crate) fn rank(
 
 /// The change that names `chosen`, with a timeline never given before and the set that it starts with: whoever has
 /// promised and is part of its history. Where those are too few, the missing ones are waited for, under a new
-/// incarnation if they must be made anew.
+/// incarnation if they must be made anew. Its `neighbours` never count.
 pub(crate) fn choice(
     cluster: &ClusterRecord,
     promises: &Promises,
     chosen: PromiseAnswer,
     must_rebuild: &BTreeSet<MemberId>,
+    neighbours: &BTreeSet<MemberId>,
     possible_loss: Option<PossibleLoss>,
 ) -> ClusterChange {
     let mut members: BTreeSet<Incarnation> = promises
@@ -86,6 +87,7 @@ pub(crate) fn choice(
         // In an asynchronous cluster nobody counts.
         .filter(|answer| answer.incarnation != chosen.incarnation && !cluster.spec.is_asynchronous())
         .filter(|answer| cluster.is_prefix(answer.position, chosen.position))
+        .filter(|answer| !neighbours.contains(&answer.incarnation.member))
         .filter(|answer| !must_rebuild.contains(&answer.incarnation.member))
         .map(|answer| answer.incarnation)
         .collect();
@@ -102,7 +104,7 @@ pub(crate) fn choice(
     let mut rebuild = Vec::new();
     if members.len() < usize::from(needed) {
         for member in cluster.members.values().filter(|member| member.id != chosen.incarnation.member) {
-            if members.contains(&member.current()) {
+            if members.contains(&member.current()) || neighbours.contains(&member.id) {
                 continue;
             }
             let mut life = member.current();

@@ -13,3 +13,4 @@ pub mod recovered;
 pub mod slots;
 pub mod software;
 pub mod streaming;
+pub(crate) mod survival;

@@ -8,6 +8,7 @@ use pgstead_types::record::{NodeRecord, Record};
 use pgstead_types::software::{self, SoftwareUsed};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::{PoolSeen, PoolState};
+use pgstead_types::survival::Place;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why nobody can be placed.
@@ -27,6 +28,10 @@ pub enum PlacementError {
         "the node with the data of the fork is not reachable, or has no Postgres {major}; bring it back, or fork from another member"
     )]
     NotThere { major: u16 },
+    #[error(
+        "{rule}, and the free nodes are too close to each other; add a node elsewhere, or ask for less with --survive"
+    )]
+    TooClose { rule: String },
     #[error("node {node} can accept no member of this cluster: {why}")]
     Unfit { node: String, why: String },
     #[error(
@@ -157,20 +162,31 @@ pub(super) fn majors(record: &Record, facts: &Facts, spec: &ClusterSpec) -> BTre
 
 /// Members are to be in so many zones at least: a node in a zone that has one is taken only where the others that are still to be chosen
 /// can make up for it. A zone more is never refused: a cluster that falls short gets there step by step.
+/// The same holds for the zones or regions that it is to survive.
 pub(super) struct ZoneRule<'a> {
-    zones_min: Option<u8>,
+    spec: &'a ClusterSpec,
+    lasting: Vec<Place>,
     zones: BTreeSet<(&'a str, &'a str)>,
     still: usize,
 }
 
 impl<'a> ZoneRule<'a> {
     /// `still` are to be chosen after this one.
-    pub(super) fn new(zones_min: Option<u8>, held: &[&'a NodeRecord], still: usize) -> Self {
+    pub(super) fn new(
+        spec: &'a ClusterSpec,
+        held: &[&'a NodeRecord],
+        passing: &BTreeSet<NodeId>,
+        still: usize,
+    ) -> Self {
         let zones = held.iter().map(|node| (node.region.as_str(), node.zone.as_str())).collect();
-        Self { zones_min, zones, still }
+        let lasting = held.iter().filter(|node| !passing.contains(&node.id)).map(|node| node.place()).collect();
+        Self { spec, lasting, zones, still }
     }
     pub(super) fn against(&self, node: &NodeRecord) -> Option<Against> {
-        let zones_min = self.zones_min?;
+        if self.spec.shortfall(self.lasting.iter().chain([&node.place()])) > self.spec.shortfall(&self.lasting) {
+            return Some(Against::TooClose { rule: self.spec.spread_in_words() });
+        }
+        let zones_min = self.spec.zones_min?;
         let taken = self.zones.contains(&(node.region.as_str(), node.zone.as_str()));
         let short = self.zones.len() + self.still < usize::from(zones_min);
         (taken && short).then(|| Against::ZoneTaken { zone: node.zone.clone(), zones_min })
@@ -191,6 +207,9 @@ pub(super) fn why_refused(record: &Record, judgement: &Judgement, who: Who<'_>, 
     }
     let mut others: BTreeMap<&'static str, usize> = BTreeMap::new();
     for against in judgement.nodes.iter().filter_map(|node| node.against.as_ref()) {
+        if let Against::TooClose { rule } = against {
+            return PlacementError::TooClose { rule: rule.clone() };
+        }
         *others.entry(against.code()).or_default() += 1;
     }
     let (asked, others) = (judgement.wanted, Others(others));

@@ -1,5 +1,7 @@
 //! Scenarios, and what holds in every world.
 
+mod survival;
+
 use super::{rules, *};
 use pgstead_types::placement::Against;
 use pgstead_types::record::{ClusterPorts, ClusterSecrets, Command, MemberRecord, NewCluster, NodeService, Standing};

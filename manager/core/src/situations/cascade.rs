@@ -9,11 +9,12 @@ use crate::judged::rebuild::why_rebuild;
 use crate::judged::streaming::{caught_up, receives, streams};
 use crate::judged::{health, lease};
 use crate::memory::Memory;
-use crate::observed::{Observed, Place, Presence};
+use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochConfig, MemberRecord, Standing};
 use pgstead_types::report::PrimarySeen;
+use pgstead_types::survival::Place;
 use pgstead_types::{Finding, Incarnation, MemberId, NodeId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -212,6 +213,7 @@ impl<'a> View<'a> {
         memory.cascade.paused.retain(|member, pause| cluster.members.contains_key(member) && now < pause.until + kept);
         memory.cascade.broken.retain(|member, _| cluster.members.contains_key(member));
         let unfit = health::unfit(cluster, observed);
+        let neighbours = observed.neighbours(cluster, leader);
         let mut view = Self {
             config,
             zones: BTreeMap::new(),
@@ -254,7 +256,7 @@ impl<'a> View<'a> {
             }
             let counts = config.loaded().members.contains(&life);
             let could = is_well && (caught_up(primary, life) || relay.is_some());
-            if member.standing != Standing::Leaving && (counts || could) {
+            if member.standing != Standing::Leaving && (counts || could) && !neighbours.contains(&id) {
                 view.countable.insert(life);
             }
             // A relay whose stream was cut for a moment goes on; one that is no standby does not. That its daemon is away says nothing

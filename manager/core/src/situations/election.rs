@@ -52,7 +52,12 @@ pub(crate) fn plan(
             None => Plan::wait(arriving(cluster)),
         };
     }
-    let chosen = match rank(cluster, &promises, preferred, &software::not_elected(cluster, observed), &leases.over) {
+    let mut passed_over = software::not_elected(cluster, observed);
+    if let (EpochReason::CutFromStandbys, Some(last)) = (reason, cluster.configs.last()) {
+        // They have the most WAL, none of it acknowledged, and are likely to be behind the same cut.
+        passed_over.extend(observed.neighbours(cluster, last.leader.member));
+    }
+    let chosen = match rank(cluster, &promises, preferred, &passed_over, &leases.over) {
         Ok(chosen) => chosen,
         Err(missing) => {
             memory.electable = None;
@@ -114,7 +119,8 @@ pub(crate) fn plan(
     }
     let rebuild = must_rebuild(cluster, observed, policy, &promises, chosen.incarnation.member);
     let loss = lease::possible_loss(cluster, memory, &promises, chosen);
-    Plan::change(choice(cluster, &promises, chosen, &rebuild, loss))
+    let neighbours = observed.neighbours(cluster, chosen.incarnation.member);
+    Plan::change(choice(cluster, &promises, chosen, &rebuild, &neighbours, loss))
 }
 
 /// Those who have promised would be enough, and all of them have an older state than the one that was forked.

@@ -10,7 +10,7 @@ use crate::Connection;
 use crate::judged::proven::{may_leave_from, proven_from};
 use crate::judged::rebuild::why_rebuild;
 use crate::judged::streaming::{caught_up, streams};
-use crate::judged::{health, lease, streaming};
+use crate::judged::{health, lease, streaming, survival};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -96,7 +96,8 @@ pub(crate) fn plan(
     if marked().count() < too_many {
         let moved = world.staying().find(|member| moves.ready.contains(&member.id));
         let free = world.staying().filter(|member| !moves.waiting.contains(&member.id));
-        let next = moved.or_else(|| free.min_by_key(|member| world.use_of(member)));
+        let next =
+            moved.or_else(|| free.min_by_key(|member| (world.shortfall_without(member, None), world.use_of(member))));
         return next.map_or(moves.plan, |member| {
             Plan::change(ClusterChange::MarkLeaving { member: member.id, instead_of: None })
         });
@@ -205,21 +206,30 @@ impl<'a> Members<'a> {
 
     /// How many of those that stay, without the leader, have been well for a while, have it all, and count where that is asked for.
     fn sound_copies(&self, config: &EpochConfig) -> usize {
-        self.staying().filter(|other| self.has_it_all(config, other)).count()
+        let counts = |member: &MemberRecord| {
+            lease::is_asynchronous(self.cluster) || config.sync_set.members.contains(&member.current())
+        };
+        self.staying().filter(|other| self.has_it_all(other) && counts(other)).count()
     }
 
-    fn has_it_all(&self, config: &EpochConfig, member: &MemberRecord) -> bool {
+    /// How far the members would be from the spread that the spec asks for, if `goes` left and `stays` did not.
+    fn shortfall_without(&self, goes: &MemberRecord, stays: Option<&MemberRecord>) -> usize {
+        let rest = self.cluster.lasting_members().chain(stays).filter(|member| member.id != goes.id);
+        survival::shortfall(self.cluster, self.observed, rest)
+    }
+
+    fn has_it_all(&self, member: &MemberRecord) -> bool {
         self.is_sound(member)
             // A daemon that has just begun does not know yet that a disk takes no writes.
             && self.proven_from.get(&member.id).is_some_and(|from| self.observed.now >= *from)
             && caught_up(self.primary, member.current())
-            && (lease::is_asynchronous(self.cluster) || config.sync_set.members.contains(&member.current()))
+            && (lease::is_asynchronous(self.cluster) || survival::has_arrived(self.cluster, self.observed, self.primary, member))
     }
 
     /// Whether the one that takes the place of another could be lost for no less than that one could.
-    fn has_taken_over(&self, config: &EpochConfig, to: MemberId) -> bool {
+    fn has_taken_over(&self, to: MemberId) -> bool {
         let held = self.cluster.members.get(&to);
-        to == self.leader || held.is_some_and(|member| self.has_it_all(config, member))
+        to == self.leader || held.is_some_and(|member| self.has_it_all(member))
     }
 
     /// The least is of least use: away, or not well; then one that does not stream, from the leader or from the standby that
@@ -261,8 +271,10 @@ impl<'a> Members<'a> {
             member.standing == Standing::Leaving && self.is_sound(member) && streams(self.primary, member)
         });
         let Some(stays) = stays.max_by_key(|member| self.use_of(member)) else { return plan };
+        let shortfall = self.shortfall_without(stays, None);
         let from = |member: &MemberRecord| {
-            let since = memory.missed.get(&member.id)?;
+            let since =
+                memory.missed.get(&member.id).filter(|_| self.shortfall_without(member, Some(stays)) <= shortfall)?;
             Some((*since).max(self.observed.since) + self.policy.shrink_after)
         };
         let goes = self.staying().filter(|member| from(member).is_some_and(|from| self.observed.now >= from));
@@ -284,7 +296,7 @@ fn waits_for(world: &Members<'_>, config: &EpochConfig, member: &MemberRecord) -
         return Some("the number of synchronous standbys is being changed first".into());
     }
     if let Some(moving) = cluster.moves().find(|moving| moving.member == member.id)
-        && !world.has_taken_over(config, moving.to)
+        && !world.has_taken_over(moving.to)
     {
         let name = cluster.members.get(&moving.to).map_or("?", |member| member.name.as_str());
         return Some(format!(

@@ -2,8 +2,8 @@
 //! does that is too many. Until then everything is as safe as it was, and the move can be taken back. Several move at once where
 //! more than one host is lost.
 
-use crate::judged::lease;
 use crate::judged::streaming::caught_up;
+use crate::judged::{lease, survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -55,7 +55,7 @@ pub(crate) fn look(
         let counts = match lease::is_asynchronous(cluster) {
             _ if leader == moving.to => true,
             true => caught_up(primary, to.current()),
-            false => cluster.config().is_some_and(|config| config.sync_set.members.contains(&to.current())),
+            false => survival::has_arrived(cluster, observed, primary, to),
         };
         if counts {
             moves.ready.push(moving.member);

@@ -56,7 +56,8 @@ pub(crate) fn change_of_kind(
     {
         return None;
     }
-    let standbys = cluster.members.values().filter(|member| member.id != leader);
+    let neighbours = observed.neighbours(cluster, leader);
+    let standbys = cluster.members.values().filter(|member| member.id != leader && !neighbours.contains(&member.id));
     let here = standbys.filter(|member| streaming::caught_up(primary, member.current())).count();
     let needed = if cluster.spec.is_asynchronous() { 0 } else { usize::from(cluster.spec.needed()) };
     if here < needed {

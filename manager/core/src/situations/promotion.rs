@@ -256,7 +256,9 @@ fn rechoose(
                     == Some(true)
         })
     };
-    let here = cluster.members.values().filter(|member| member.id != leader && is_here(member)).count();
+    let neighbours = observed.neighbours(cluster, leader);
+    let could_count = |member: &MemberRecord| member.id != leader && !neighbours.contains(&member.id);
+    let here = cluster.members.values().filter(|member| could_count(member) && is_here(member)).count();
     (here >= needed).then(|| match waits {
         true => Plan::wait(set_away(cluster)).until(until),
         false => new_epoch::begin(cluster, observed, policy, EpochReason::SyncSetChange, Some(leader))

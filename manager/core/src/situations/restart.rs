@@ -3,7 +3,7 @@
 
 use super::{new_epoch, settings};
 use crate::judged::streaming::streams;
-use crate::judged::{slots, software};
+use crate::judged::{slots, software, survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -81,16 +81,24 @@ pub(crate) fn plan(
         sender.and_then(|sender| sender.flushed)
     };
     let lacking = software::lacking(cluster, observed);
+    // The applications are near the present leader.
+    let neighbours = observed.neighbours(cluster, leader);
     let best = cluster.members.values().filter(|member| member.id != leader && streams(primary, member)).max_by_key(
         |member| {
             // One that leaves does so for another leader.
-            (member.standing != Standing::Leaving, !lacking.contains(&member.id), lag(member))
+            (
+                member.standing != Standing::Leaving,
+                !lacking.contains(&member.id),
+                neighbours.contains(&member.id),
+                lag(member),
+            )
         },
     );
     // Before it counts for an election, only the leader that goes down could elect it.
     let counts = |target: &MemberRecord| {
         cluster.config().is_some_and(|config| {
-            config.asynchronous || (config.target.is_none() && config.sync_set.members.contains(&target.current()))
+            config.asynchronous
+                || (config.target.is_none() && survival::has_arrived(cluster, observed, primary, target))
         })
     };
     match best {

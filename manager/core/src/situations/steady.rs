@@ -9,7 +9,7 @@ use super::{
 use crate::judged::leader_lost::{LeaderSeen, leader_seen};
 use crate::judged::rebuild::why_rebuild;
 use crate::judged::streaming::{acknowledging, streams};
-use crate::judged::{health, lease, proven, slots, software, streaming};
+use crate::judged::{health, lease, proven, slots, software, streaming, survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -73,6 +73,7 @@ pub(crate) fn plan(
     plan.findings.extend(slots::findings(cluster, observed, policy, leader));
     plan.findings.extend(software::findings(cluster, observed, policy));
     plan.findings.extend(lacking);
+    plan.findings.extend(survival::finding(cluster, observed));
     if !plan.settled() {
         return plan;
     }
@@ -113,6 +114,7 @@ pub(crate) fn plan(
     }
     if let (Some(operation), Some(config)) = (cluster.updating, cluster.config())
         && config.target.is_none()
+        && !survival::counts_neighbours(cluster, observed)
         && members::are_as_asked(cluster, primary)
         && members::volumes_are_as_asked(cluster, observed)
         && config.sync_set.needed == cluster.spec.needed()
@@ -157,6 +159,7 @@ fn tend_members(
         return plan;
     }
     plan.findings.extend(doubled_senders(cluster, primary));
+    let neighbours = observed.neighbours(cluster, leader);
     for member in cluster.members.values().filter(|member| member.id != leader) {
         let in_set = config.sync_set.members.contains(&member.current());
         if member.standing == Standing::Leaving && !in_set {
@@ -198,7 +201,11 @@ fn tend_members(
         if !streaming::is_fed(cluster, observed, policy, primary, member) {
             plan.findings.extend(health::cannot_be_copied(cluster, observed, policy, leader, member));
             plan.findings.push(cascade::not_fed(cluster, member));
-        } else if !in_set && !lease::is_asynchronous(cluster) && !spared.contains(&member.current()) {
+        } else if !in_set
+            && !lease::is_asynchronous(cluster)
+            && !spared.contains(&member.current())
+            && !neighbours.contains(&member.id)
+        {
             let text =
                 format!("{} is streaming but does not count in the sync set yet: it is catching up", member.name);
             plan.findings.push(Finding::info("catching_up", text).on_cluster(cluster.id).on_member(member.id));

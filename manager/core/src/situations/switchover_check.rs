@@ -222,7 +222,9 @@ fn target(
         check.findings.push(about(Finding::info("target_is_fed", text)));
     } else if !cluster.config().is_some_and(|config| {
         // Nobody counts where the leader acknowledges alone. It stops cleanly, and its target has all that it wrote.
-        config.asynchronous || config.sync_set.members.contains(&member.current())
+        config.asynchronous
+            || config.sync_set.members.contains(&member.current())
+            || observed.neighbours(cluster, config.leader.member).contains(&member.id)
     }) {
         let text = format!("{} does not count in the sync set yet", member.name);
         check.findings.push(about(Finding::warning("target_does_not_count", text)));
@@ -263,7 +265,8 @@ fn promises(
     check: &mut SwitchoverCheck,
 ) {
     let here = could_promise(cluster, observed, policy);
-    let after = here.iter().filter(|life| life.member != member.id).count();
+    let neighbours = observed.neighbours(cluster, member.id);
+    let after = here.iter().filter(|life| life.member != member.id && !neighbours.contains(&life.member)).count();
     let needed = usize::from(cluster.spec.needed());
     if after < needed {
         let text = format!(

@@ -13,7 +13,7 @@ use crate::memory::{Memory, SetMemory};
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterChange, ClusterRecord, EpochConfig, SetChange, Standing, SyncSet};
+use pgstead_types::record::{ClusterChange, ClusterRecord, EpochConfig, MemberRecord, SetChange, Standing, SyncSet};
 use pgstead_types::report::{PrimarySeen, SetBy};
 use pgstead_types::spec::Durability;
 use pgstead_types::{Finding, Incarnation, MemberId, Tick};
@@ -153,6 +153,8 @@ struct View {
     departing: BTreeSet<Incarnation>,
     /// Members of the set that are to be fed by others; until they have left it they count like any.
     spared: BTreeSet<Incarnation>,
+    /// Standbys that would be lost with the leader. None joins; one that counts already goes once enough others stream.
+    neighbours: BTreeSet<Incarnation>,
     /// Somebody is fed by another standby, so that the set must have one more than a commit needs.
     feeds: bool,
 }
@@ -177,7 +179,10 @@ impl View {
         let none_leaves = cluster.members_surplus() > 0 && !may_leave;
         let leaving_may_join = none_leaves && !health::is_well(cluster, observed, policy, leader);
         let spec = cluster.spec.needed();
+        let neighbours = observed.neighbours(cluster, leader);
+        let is_neighbour = |member: &MemberRecord| neighbours.contains(&member.id);
         let mut view = Self {
+            neighbours: standbys().filter(|member| is_neighbour(member)).map(MemberRecord::current).collect(),
             wanted: if none_leaves { spec.max(now.needed) } else { spec },
             may_degrade: may_degrade(cluster, observed, leader),
             may_be_alone: counts_lease(cluster, observed, policy, leader),
@@ -201,6 +206,7 @@ impl View {
             let can_be_made_anew = || health::no_good_source(cluster, observed, leader, member).is_none();
             match (view.now.members.contains(&life), broken) {
                 (true, true) if can_be_made_anew() => _ = view.leaving.insert(life),
+                (false, _) if is_neighbour(member) => {}
                 (false, false) if (!departs || leaving_may_join) && caught_up(primary, life) => {
                     _ = view.joining.insert(life)
                 }
@@ -263,11 +269,11 @@ impl View {
         if self.waits_again {
             // Whoever is away or broken too, where the others are too few: commits wait for them, or for their next lives.
             if self.live(&self.staying(&members)) < usize::from(self.wanted) {
-                members.extend(&self.everyone);
+                members.extend(self.everyone.difference(&self.neighbours));
             }
             needed = self.wanted.min(count(members.len())).max(needed);
         }
-        let lasting: BTreeSet<Incarnation> = self.staying(&members).difference(&self.departing).copied().collect();
+        let lasting = &(&self.staying(&members) - &self.departing) - &self.neighbours;
         // Those who are fed come back first where more are asked for than the others are good for.
         let live = self.live(&lasting).saturating_sub(usize::from(self.feeds));
         // More are asked for only when so many stream and are to stay: it never makes commits wait that did not.
@@ -282,6 +288,12 @@ impl View {
             let rest: BTreeSet<Incarnation> = members.iter().copied().filter(|other| other != life).collect();
             rest.len() >= usize::from(needed) && self.live(&rest) >= usize::from(needed)
         };
+        // Neighbours first, or they would be what lets one of the others go.
+        for life in &self.neighbours {
+            if may_go(&members, life) {
+                members.remove(life);
+            }
+        }
         for life in self.now.members.iter() {
             let goes = self.leaving.contains(life) || self.spared.contains(life) || long_away(life);
             if goes && may_go(&members, life) {

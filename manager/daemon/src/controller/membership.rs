@@ -1,15 +1,14 @@
-//! Keeps Raft's membership in step with the recorded nodes: every node listens, and the oldest of them, an odd number of
-//! at most five, vote. Runs on the controller.
+//! Keeps Raft's membership in step with the recorded nodes: every node listens, and those that placement names vote.
+//! Runs on the controller.
 
 use pgstead_consensus::{Consensus, MembershipError, RaftAddress, TokioRuntime};
+use pgstead_core::wanted_voters;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::{NodeId, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// More voters make commits slower and survive no more than anyone needs.
-const VOTERS_MAX: usize = 5;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two looks when nothing is recorded: a learner may have caught up, or a change may have failed.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -21,19 +20,6 @@ const LOOK_AGAIN: Duration = Duration::from_millis(200);
 const MOVE_EVERY: Duration = Duration::from_secs(5);
 /// A voter that has answered within this is there.
 const HEARD_LATELY: Duration = Duration::from_secs(1);
-
-/// Who should vote: the nodes that joined first. Two nodes are an exception to the odd number: the second votes too, so
-/// that the record is on both disks, and either's loss stops decisions until it is back.
-pub fn wanted_voters(record: &Record) -> BTreeSet<NodeId> {
-    let mut nodes: Vec<_> = record.nodes.values().collect();
-    nodes.sort_by_key(|node| (node.joined_at, node.id));
-    let count = match nodes.len() {
-        n @ 0..=3 => n,
-        4 => 3,
-        _ => VOTERS_MAX,
-    };
-    nodes.into_iter().take(count).map(|node| node.id).collect()
-}
 
 /// Nodes that should vote and do not.
 pub fn not_voting(record: &Record, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {

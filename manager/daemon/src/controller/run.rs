@@ -6,7 +6,7 @@ use super::handle::{Arrived, ControllerHandle, View};
 use super::succession::Ended;
 use crate::network::server::Closed;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
-use pgstead_core::{Connection, Memory, Observed, Place, Plan, Policy, decide};
+use pgstead_core::{Connection, Memory, Observed, Plan, Policy, decide};
 use pgstead_types::lease::LeaseGrant;
 use pgstead_types::record::{ClusterRecord, Command, Record};
 use pgstead_types::{ClusterId, Finding, NodeId, Tick, WallTime};
@@ -224,11 +224,7 @@ impl Controller {
         self.observed.wall = WallTime::now();
         let record = self.consensus.record();
         self.observed.revision = record.revision;
-        self.observed.places = record
-            .nodes
-            .iter()
-            .map(|(id, node)| (*id, Place { region: node.region.clone(), zone: node.zone.clone() }))
-            .collect();
+        self.observed.places = record.nodes.iter().map(|(id, node)| (*id, node.place())).collect();
         self.policy.lease = crate::lease::times(&record);
         for cluster in record.clusters.values() {
             let due = self.wake.get(&cluster.id).is_some_and(|at| *at <= now);

@@ -18,7 +18,8 @@ use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
 use pgstead_core::{Connection, Policy, Who, place};
 use pgstead_types::memory::MemorySize;
 use pgstead_types::record::{
-    BACKUPS, ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, Standing,
+    BACKUPS, ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, SURVIVAL,
+    Standing,
 };
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
@@ -112,7 +113,11 @@ impl NodeBackend {
         }
     }
 
-    pub(crate) fn check_backups(&self, spec: &ClusterSpec) -> Result<(), Rejected> {
+    /// Refuses a spec that names what the deployment does not have, or what some host does not know yet.
+    pub(crate) fn check_supported(&self, spec: &ClusterSpec) -> Result<(), Rejected> {
+        if !spec.survive.is_host() {
+            self.check_known(SURVIVAL, "a cluster that survives the loss of a zone or region")?;
+        }
         self.consensus.record().check_repositories(spec)?;
         if spec.names_backups() { self.check_known(BACKUPS, "a cluster with backups") } else { Ok(()) }
     }
@@ -168,7 +173,7 @@ impl NodeBackend {
 
     pub(crate) fn new_cluster(&self, spec: ClusterSpec, who: Who<'_>) -> Result<NewCluster, Rejected> {
         spec.check()?;
-        self.check_backups(&spec)?;
+        self.check_supported(&spec)?;
         let record = self.consensus.record();
         if record.cluster_named(&spec.name).is_some() {
             return Err(Rejected::Refused(Refusal::Exists { what: "cluster".into(), name: spec.name.clone() }));

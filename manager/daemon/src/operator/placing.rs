@@ -42,6 +42,22 @@ impl NodeBackend {
         lately && record.nodes.keys().any(|node| !view.observed.nodes.contains_key(node))
     }
 
+    /// Refuses a change of the spec for which the present members are too close to each other.
+    pub(crate) fn check_spread(&self, cluster: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
+        let record = self.consensus.record();
+        let places: Vec<_> = cluster.lasting_members().filter_map(|member| record.place_of(member.node)).collect();
+        if spec.shortfall(&places) <= cluster.spec.shortfall(&places) {
+            return Ok(());
+        }
+        let why = format!(
+            "{}, and those of {} are too close to each other; move one with `pgstead member move`, or ask for more \
+             --members",
+            spec.spread_in_words(),
+            spec.name
+        );
+        Err(Rejected::Conflict { why })
+    }
+
     /// The members that a cluster lacks to have as many as the spec says, each with the lowest number that is free and a node of its own.
     pub(crate) async fn placed_more(
         &self,

@@ -106,6 +106,10 @@ pub enum Against {
         zone: String,
         zones_min: u8,
     },
+    /// With a member there, the cluster would not survive what its spec says.
+    TooClose {
+        rule: String,
+    },
 }
 
 impl Against {
@@ -122,6 +126,7 @@ impl Against {
             Self::NoPoolOfClass { .. } => "no_pool_of_class",
             Self::NoRoom { .. } => "no_room",
             Self::ZoneTaken { .. } => "zone_taken",
+            Self::TooClose { .. } => "too_close",
         }
     }
 }
@@ -145,6 +150,7 @@ impl fmt::Display for Against {
                 write!(f, "it has no pool of class {class}, but of {}", has.join(", "))
             }
             Self::NoRoom { why } => write!(f, "its pool takes no new volume: {why}"),
+            Self::TooClose { rule } => write!(f, "it is too close to other members: {rule}"),
             Self::ZoneTaken { zone, zones_min } => {
                 write!(f, "members must span {zones_min} zones at least, and zone {zone} already has one")
             }

@@ -75,7 +75,7 @@ impl Record {
             degraded: false,
             target: None,
         };
-        let record = ClusterRecord {
+        let mut record = ClusterRecord {
             id: new.id,
             spec: new.spec.clone(),
             revision: 1,
@@ -113,6 +113,8 @@ impl Record {
             aside: None,
             unproven: None,
         };
+        let neighbours = self.neighbours(&record);
+        record.configs[0].sync_set.members.retain(|life| !neighbours.contains(&life.member));
         let message = match origin {
             Some(Origin::Backup(from)) => {
                 format!("cluster {} restored from {} as it was at {}", new.spec.name, from.name, from.moment)

@@ -18,6 +18,7 @@ mod leadership;
 mod member;
 mod members;
 mod moves;
+mod neighbours;
 mod operations;
 mod operator;
 mod outcome;
@@ -60,8 +61,9 @@ pub use pending::{PastSwitchover, Planned, ScheduledSwitchover};
 pub use secrets::RolePasswords;
 pub use trash::{KEEP_DEFAULT, KEEP_MAX};
 
-use crate::ids::{ClusterId, DeploymentId, NodeId, OperationId, TokenId};
+use crate::ids::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, TokenId};
 use crate::secret::Secret;
+use crate::survival::{Place, Survive};
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -73,7 +75,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The forms of the record's entries. It rises with a kind that an older voter does not know, and would stop at: such an entry is
 /// proposed once every node that is heard says that it knows it ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = BACKUPS;
+pub const FORM: u32 = SURVIVAL;
+/// Specs that survive the loss of a zone or a region.
+pub const SURVIVAL: u32 = 3;
 /// Repositories, restores, and specs that say anything of backups.
 pub const BACKUPS: u32 = 2;
 /// [`ClusterChange::ChangeSettings`] with all that follows from it, planned restarts, and [`ClusterChange::ChangePassword`].
@@ -195,7 +199,25 @@ pub struct JoinToken {
     pub used_by: Option<NodeId>,
 }
 
+impl NodeRecord {
+    pub fn place(&self) -> Place {
+        Place { region: self.region.clone(), zone: self.zone.clone() }
+    }
+}
+
 impl Record {
+    pub fn place_of(&self, node: NodeId) -> Option<Place> {
+        self.nodes.get(&node).map(NodeRecord::place)
+    }
+    /// The most that any cluster is to survive.
+    pub fn survives(&self) -> Survive {
+        self.clusters.values().map(|cluster| cluster.spec.survive).max().unwrap_or_default()
+    }
+    /// [`ClusterRecord::neighbours`] of its present leader.
+    pub fn neighbours(&self, cluster: &ClusterRecord) -> BTreeSet<MemberId> {
+        let of = |leader| cluster.neighbours(leader, |node| self.place_of(node));
+        cluster.leadership.leader().map(of).unwrap_or_default()
+    }
     pub fn cluster_named(&self, name: &str) -> Option<&ClusterRecord> {
         self.clusters.values().find(|cluster| cluster.spec.name == name)
     }

@@ -30,6 +30,7 @@ impl ClusterRecord {
         kept.durability = self.spec.durability;
         kept.slot_wal_budget = self.spec.slot_wal_budget;
         kept.cascade = self.spec.cascade;
+        kept.survive = self.spec.survive;
         kept.logical_replication = self.spec.logical_replication;
         kept.volume_size = self.spec.volume_size;
         kept.volume_limit = self.spec.volume_limit;
@@ -49,7 +50,7 @@ impl ClusterRecord {
         kept.build_from.clone_from(&self.spec.build_from);
         if kept != self.spec {
             return Err(conflict(
-                "only members, sync_replicas, durability, slot_wal_budget, cascade, logical_replication, \
+                "only members, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
                  volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
                  recovery_window, drills, build_from, replace_after, regions, zones_min, storage_class, \
                  placement_weights and io_limits of a running cluster can change; settings are changed separately, \
@@ -135,5 +136,6 @@ fn placed(spec: &ClusterSpec) -> String {
         true => String::new(),
         false => format!(", placement_weights = {}", spec.placement_weights),
     };
-    format!("{regions}{zones}{class}{weights}")
+    let survive = if spec.survive.is_host() { String::new() } else { format!(", survive = {}", spec.survive) };
+    format!("{survive}{regions}{zones}{class}{weights}")
 }

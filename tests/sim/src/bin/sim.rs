@@ -2,6 +2,7 @@
 
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::places::run_settings_seed;
+use pgstead_sim::regions::run_region_seed;
 use pgstead_sim::run::{Course, run_moving_seed, run_seed};
 use pgstead_sim::tally::{Tally, required};
 use std::collections::BTreeMap;
@@ -22,6 +23,8 @@ struct Wanted {
     lost: bool,
     /// The courses in which settings change that standbys share with their leader.
     settings: bool,
+    /// The courses in which zones and regions are lost.
+    regions: bool,
 }
 
 fn wanted() -> Result<Wanted, String> {
@@ -36,6 +39,7 @@ fn wanted() -> Result<Wanted, String> {
         moving: false,
         lost: false,
         settings: false,
+        regions: false,
     };
     while let Some(argument) = arguments.next() {
         let mut number = || {
@@ -48,12 +52,13 @@ fn wanted() -> Result<Wanted, String> {
             "--threads" => wanted.threads = number()?.max(1),
             "--verbose" => wanted.verbose = true,
             "--moving" => wanted.moving = true,
+            "--regions" => wanted.regions = true,
             "--lost" => wanted.lost = true,
             "--settings" => wanted.settings = true,
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --settings"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --settings, --regions"
                 ));
             }
         }
@@ -70,6 +75,7 @@ fn main() -> ExitCode {
         }
     };
     let run = match () {
+        () if wanted.regions => run_region_seed,
         () if wanted.lost => run_lost_seed,
         () if wanted.settings => run_settings_seed,
         () if wanted.moving => run_moving_seed,
@@ -111,7 +117,7 @@ fn main() -> ExitCode {
             }
         }
     });
-    let shows_all = !(wanted.until_failed || wanted.moving || wanted.lost || wanted.settings);
+    let shows_all = !(wanted.until_failed || wanted.moving || wanted.lost || wanted.settings || wanted.regions);
     let complaints = if shows_all { tally.complaints() } else { Vec::new() };
     summary(&tally);
     for complaint in &complaints {

@@ -47,10 +47,15 @@ pub fn unsettled(world: &World) -> Option<String> {
     if let Some(n) = world.left_overs().into_iter().find(waits_for_nobody) {
         return Some(format!("n{} still has something of a member", n + 1));
     }
+    let neighbours = world.record.neighbours(cluster);
     for n in world.member_machines().into_iter().filter(|n| *n != leader) {
         let Some(member) = cluster.members.get(&member_id(n)) else { return Some("a member is missing".into()) };
         let relay = cluster.relay_of(member.id);
-        if relay.is_none() && !config.asynchronous && !config.sync_set.members.contains(&member.current()) {
+        let counts = config.sync_set.members.contains(&member.current());
+        if counts && neighbours.contains(&member.id) {
+            return Some(format!("app-{} counts though it would be lost with the leader", n + 1));
+        }
+        if relay.is_none() && !config.asynchronous && !counts && !neighbours.contains(&member.id) {
             return Some(format!("app-{} does not count in the sync set", n + 1));
         }
         let source = relay.and_then(|relay| (0..world.members).find(|n| member_id(*n) == relay)).unwrap_or(leader);

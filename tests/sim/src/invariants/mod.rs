@@ -11,6 +11,7 @@ mod no_row_lost;
 mod one_leader_per_epoch;
 mod one_link;
 mod only_copy;
+mod outside_the_area;
 mod set_covers_senders;
 
 use crate::wal::Wal;
@@ -21,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use heals::{final_state, unsettled};
 pub use no_row_lost::lost_rows;
+pub use outside_the_area::acknowledging_outside;
 
 #[derive(Default)]
 pub struct Checks {

@@ -195,7 +195,13 @@ fn new_spec(
                 why: format!("this backup was taken by a newer pgstead ({why}); upgrade pgstead"),
             })?;
             // The hosts that these were chosen for may be lost.
-            ClusterSpec { regions: Default::default(), zones_min: None, storage_class: None, ..stored }
+            ClusterSpec {
+                regions: Default::default(),
+                zones_min: None,
+                survive: Default::default(),
+                storage_class: None,
+                ..stored
+            }
         }
     };
     let name = |what| asked.name.clone().map_or_else(|| free_name(record, &source.name, what), Ok);

@@ -230,6 +230,7 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
         members,
         repositories: BTreeSet::new(),
         build_from: None,
+        survive: if members == source.members { source.survive } else { Default::default() },
         sync_replicas: source.sync_replicas.filter(|_| members == source.members),
         zones_min: source.zones_min.filter(|zones| *zones <= members),
         snapshots: SnapshotSchedule::Off,

@@ -1,0 +1,29 @@
+//! The standbys that would be lost together with a leader, and therefore do not count in its sync set.
+
+use super::cluster::ClusterRecord;
+use super::member::MemberRecord;
+use crate::ids::{MemberId, NodeId};
+use crate::survival::Place;
+use std::collections::BTreeSet;
+
+impl ClusterRecord {
+    /// The standbys in the zone or region of `leader`, whichever the spec is to survive.
+    ///
+    /// Empty where the other members are too few for any commit. No request leads there, only a host that is given another zone.
+    /// Members that are merely away are still members: commits wait for them.
+    pub fn neighbours(&self, leader: MemberId, place: impl Fn(NodeId) -> Option<Place>) -> BTreeSet<MemberId> {
+        let survive = self.spec.survive;
+        let home = self.members.get(&leader).filter(|_| !survive.is_host()).and_then(|leader| place(leader.node));
+        let Some(home) = home else { return BTreeSet::new() };
+        let is_near = |member: &&MemberRecord| place(member.node).is_some_and(|place| survive.joins(&place, &home));
+        let (near, far): (Vec<_>, Vec<_>) = self.members.values().filter(|one| one.id != leader).partition(is_near);
+        let is_possible = far.len() >= usize::from(self.spec.needed());
+        near.into_iter().filter(|_| is_possible).map(|member| member.id).collect()
+    }
+
+    /// Members that neither leave nor are being replaced.
+    pub fn lasting_members(&self) -> impl Iterator<Item = &MemberRecord> {
+        let is_replaced = |id| self.moves().any(|moving| moving.member == id && !self.is_leaving(moving.to));
+        self.members.values().filter(move |member| !self.is_leaving(member.id) && !is_replaced(member.id))
+    }
+}

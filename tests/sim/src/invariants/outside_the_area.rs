@@ -1,0 +1,20 @@
+//! A cluster that survives the loss of a zone or a region acknowledges a row only when it is on a disk outside of the leader's.
+//! That holds from the end of the operation that asks for it.
+
+use crate::world::World;
+use pgstead_types::spec::Durability;
+
+/// Machine `leader` tells its client that `row` is committed.
+pub fn acknowledging_outside(world: &mut World, leader: usize, row: u64) {
+    let Some(cluster) = world.cluster().filter(|cluster| !cluster.spec.survive.is_host()) else { return };
+    let (spec, area) = (&cluster.spec, world.lost_with(leader, cluster.spec.survive));
+    let outside: Vec<usize> = world.member_machines().into_iter().filter(|n| !area.contains(n)).collect();
+    let is_promised = cluster.updating.is_none() && spec.durability == Durability::Strict;
+    // A disk that was destroyed after its acknowledgement cannot show the row.
+    let may_have_it =
+        |n: &usize| world.machines[*n].data().is_none_or(|data| data.wal.rows(data.flushed).any(|held| held == row));
+    if is_promised && outside.len() >= usize::from(spec.needed()) && !outside.iter().any(may_have_it) {
+        let broken = format!("app-{} acknowledges row {row}, which only its own {} has", leader + 1, spec.survive);
+        world.checks.break_rule(broken);
+    }
+}
