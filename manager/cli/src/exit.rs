@@ -51,7 +51,7 @@ impl Failure {
     }
 
     /// Says it on stderr.
-    pub(crate) fn report(&self, output: Output) -> ExitCode {
+    pub fn report(&self, output: Output) -> ExitCode {
         match output {
             _ if self.message.is_empty() => {}
             Output::Table => eprintln!("error: {}", shown(&self.message)),

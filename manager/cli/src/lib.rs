@@ -16,9 +16,13 @@ mod wait;
 
 pub use args::{BackupCommands, Commands, GlobalArgs, LocationArgs, NodeCommands, Output, TargetArgs};
 pub use exit::{EXIT_CODES, Exit, Failure};
+// For `pgstead drill`, which reads and prints like the commands here.
+pub use plain::one_line;
+pub use render::table;
+pub use screen::Screen;
+pub use spec_file::{decode, flatten_settings};
 
 use pgstead_api::client::{Client, Profile};
-use screen::Screen;
 use std::process::ExitCode;
 
 /// Does one command and answers with its exit code. Makes a runtime of its own, so call it outside of any.

@@ -87,12 +87,18 @@ fn fields(path: &Path, input: &mut dyn BufRead, name: &str) -> Result<Value, Fai
             return Err(bad(format!("it names {said}, but the command names {name}; expected the same name or none")));
         }
     }
+    flatten_settings(fields).map_err(bad)?;
+    Ok(value)
+}
+
+/// Brings the `settings` among a spec's fields into the form that the API takes.
+pub fn flatten_settings(fields: &mut Map<String, Value>) -> Result<(), String> {
     if let Some(Value::Object(settings)) = fields.get_mut("settings") {
         let mut flat = Map::new();
-        flatten("", std::mem::take(settings), &mut flat).map_err(bad)?;
+        flatten("", std::mem::take(settings), &mut flat)?;
         *settings = flat;
     }
-    Ok(value)
+    Ok(())
 }
 
 /// By the name; by the first letter where there is no name that says it.

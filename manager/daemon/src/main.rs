@@ -20,11 +20,11 @@ mod stop;
 mod storage;
 
 use anyhow::Context;
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use host::{command, config};
 use network::{greeting, tls};
 use pgstead_types::Secret;
-use programs::{backup, founding, make_pool, recover};
+use programs::{backup, founding, inject, make_pool, recover, reference};
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -55,6 +55,13 @@ enum Top {
     /// Take, list, verify and test backups
     #[command(subcommand)]
     Backup(BackupCommand),
+    /// Break a cluster under load, and judge what its clients saw
+    #[command(subcommand)]
+    Drill(DrillCommand),
+    /// Print the completion script for a shell
+    Completions { shell: clap_complete::Shell },
+    /// Write the manual pages into a directory
+    Manual { directory: PathBuf },
     /// Parent of one Postgres; started by the daemon
     #[command(hide = true)]
     Guard(GuardArgs),
@@ -91,6 +98,15 @@ enum BackupCommand {
     Fetch(backup::fetch::FetchArgs),
     /// Apply retention to an append-only repository, with an access key that can delete. It needs no deployment
     Expire(backup::expire::ExpireArgs),
+}
+
+#[derive(Subcommand)]
+enum DrillCommand {
+    #[command(flatten)]
+    Operator(pgstead_drills::Commands),
+    /// Holds one fault on this host; started by `drill run`
+    #[command(hide = true)]
+    Inject(ConfigArgs),
 }
 
 #[derive(Args)]
@@ -137,6 +153,10 @@ fn main() -> ExitCode {
         Top::Backup(BackupCommand::Operator(command)) => return pgstead_cli::run_backup(&command, &cli.global),
         Top::Backup(BackupCommand::Fetch(args)) => backup::fetch::run(&args),
         Top::Backup(BackupCommand::Expire(args)) => backup::expire::run(&args),
+        Top::Drill(DrillCommand::Operator(command)) => return pgstead_drills::run(&command, &cli.global),
+        Top::Drill(DrillCommand::Inject(args)) => inject::run(&args.config),
+        Top::Completions { shell } => reference::print_completions(Cli::command(), shell),
+        Top::Manual { directory } => reference::write_manual(Cli::command(), &directory),
         Top::Init(args) => init(&args),
         Top::Pool(command) => make_pool::run(command),
         Top::Node(NodeCommand::Run(args)) => run_node(&args),

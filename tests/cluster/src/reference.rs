@@ -1,12 +1,12 @@
 //! What pgstead is compared with: a plain Postgres primary with one synchronous standby, and somebody who promotes the
 //! standby the instant the primary dies. Nothing decides, nothing is fenced, nobody could be wrong: the floor.
 
-use crate::client::Target;
 use crate::command;
 use crate::place::{END_TIME, Place, address, clear};
 use crate::processes::{below_folder, wait_until_gone};
-use crate::wait::until;
 use anyhow::{Context, bail};
+use pgstead_drills::load::Target;
+use pgstead_drills::until;
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};

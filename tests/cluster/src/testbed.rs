@@ -1,16 +1,16 @@
 //! A deployment for one test: nodes that are started, joined, killed, frozen and brought back, and what they say meanwhile.
 //! Whatever happens to the test, none of its processes outlives it for longer than until the next testbed is made.
 
-use crate::client::Target;
 use crate::command::{self, Said};
 use crate::lab::{Disk, Lab};
 use crate::place::{END_TIME, Place, address, clear, end_all_below};
 use crate::processes::{Process, below_folder, signal_all_below, wait_until_gone};
-use crate::wait::until;
 use anyhow::{Context, bail};
 use pgstead_api::Code;
 use pgstead_api::client::{Client, ClientError, Profile};
 use pgstead_api::view::{ClusterView, ConnectionView, Health, MemberView, OperationStateView};
+use pgstead_drills::load::Target;
+use pgstead_drills::until;
 use pgstead_types::spec::{ClusterSpec, Durability};
 use rustix::process::Signal;
 use std::fs;

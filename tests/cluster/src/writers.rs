@@ -1,7 +1,7 @@
 //! Clients that write and note what was acknowledged and when, and the check that all of it is there afterwards.
 
-use crate::client::{Target, TargetError};
 use anyhow::Context;
+use pgstead_drills::load::{Target, TargetError};
 use pgstead_types::Tick;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -128,7 +128,7 @@ impl Writers {
             let why = self.last_error().unwrap_or_else(|| "no error".to_string());
             Err(format!("clients {late:?} have written nothing since; the last error: {why}"))
         };
-        crate::wait::until(deadline, waiting)
+        pgstead_drills::until(deadline, waiting)
             .await
             .map_err(|(passed, seen)| anyhow::anyhow!("after {passed:?} not all clients write again: {seen}"))
     }

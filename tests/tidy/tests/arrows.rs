@@ -23,6 +23,7 @@ const ARROWS: &[(&str, Option<&[&str]>)] = &[
     ("volumes/lvm", Some(&[TYPES])),
     ("replication", Some(&[TYPES])),
     ("backups", Some(&[TYPES])),
+    ("drills", Some(&[TYPES, "pgstead-core", "pgstead-api", "pgstead-cli", "pgstead-replication"])),
     ("tests/sim", None),
     ("tests/model", None),
     ("tests/cluster", None),

@@ -6,7 +6,7 @@ use pgstead_api::view::FindingView;
 use pgstead_types::{Bytes, Severity};
 
 /// A table without lines: columns under upper-case heads.
-pub(super) fn table(head: &[&str], rows: Vec<Vec<String>>, width: u16) -> String {
+pub fn table(head: &[&str], rows: Vec<Vec<String>>, width: u16) -> String {
     let mut table = bare(width);
     table.set_header(head.iter().map(|name| name.to_uppercase()));
     for row in rows {

@@ -12,6 +12,7 @@ mod slots;
 
 pub use backups::{archives, reach, repositories, repository, restore};
 pub use cluster::{cluster, clusters, connection, describe_steps, members};
+pub use layout::table;
 pub use leaders::{failover_check, switchover_check};
 pub use lists::{Status, about_token, node, nodes, snapshots, status, volumes};
 pub use log::{event, events, operation, operations};

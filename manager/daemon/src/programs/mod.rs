@@ -2,6 +2,8 @@
 
 pub mod backup;
 pub mod founding;
+pub(crate) mod inject;
 pub mod make_pool;
 pub mod recover;
+pub(crate) mod reference;
 pub mod rotate_key;

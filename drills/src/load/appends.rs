@@ -1,7 +1,7 @@
 //! Clients that append to lists and read them, and note everything for the check of the whole history.
 
-use crate::client::{Target, TargetError};
-use crate::history::{Append, History, Look, Outcome, Stamp};
+use super::client::{Target, TargetError};
+use super::history::{Append, History, Look, Outcome, Stamp};
 use anyhow::Context;
 use pgstead_types::Tick;
 use std::collections::BTreeMap;
@@ -12,8 +12,14 @@ use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 use tokio_postgres::{Client, Row, Statement};
 
-/// Few enough that clients meet on a list, many enough that lists stay short.
-const KEYS: i32 = 24;
+/// Lists in use at a time: few enough that clients meet on one.
+const KEYS: i64 = 24;
+/// Then the next lists are begun. Every answer holds a whole list, so the history would grow with the square of their length.
+const VALUES_PER_KEYS: i64 = KEYS * 32;
+/// A shorter time without an acknowledgement is no pause.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+/// Further kinds of errors are counted together.
+const ERROR_KINDS_MAX: usize = 20;
 const WHO: &str = "host(inet_server_addr()), substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8)";
 /// A client gives up on a statement after this and connects anew.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -27,9 +33,6 @@ const PER_SECOND: u32 = 20;
 static NEXT_VALUE: AtomicI64 = AtomicI64::new(1);
 static NEXT_CLIENT: AtomicUsize = AtomicUsize::new(0);
 
-/// Where a client connects.
-pub type Via = Target;
-
 /// A group of running clients.
 pub struct Appends {
     notes: Arc<Mutex<Notes>>,
@@ -42,37 +45,59 @@ struct Notes {
     history: History,
     /// When each client was last acknowledged an append.
     last: BTreeMap<usize, Tick>,
+    /// The latest beginning of an append that was acknowledged.
+    newest_begun: Tick,
+    /// The pauses that have ended, together.
+    paused: Duration,
     tried: usize,
     last_error: Option<String>,
+}
+
+impl Notes {
+    fn pause_until(&self, now: Tick) -> Duration {
+        let last = self.last.values().max().filter(|last| **last != Tick::default());
+        last.map(|last| now.since(*last)).filter(|pause| *pause >= PAUSE_MIN).unwrap_or_default()
+    }
+
+    fn failed(&mut self, why: String) {
+        let errors = &mut self.history.errors;
+        let has_room = errors.len() < ERROR_KINDS_MAX || errors.contains_key(&why);
+        *errors.entry(if has_room { why.clone() } else { "other errors".to_string() }).or_default() += 1;
+        self.last_error = Some(why);
+    }
 }
 
 impl Appends {
     /// Makes the lists, empty.
     pub async fn prepare(target: &Target) -> anyhow::Result<()> {
-        let text = format!(
-            "create table if not exists lists (key int primary key, list bigint[] not null default '{{}}');\
-             insert into lists (key) select n from generate_series(0, {}) n on conflict do nothing",
-            KEYS - 1
-        );
-        let made = target.in_a_session(async |client| client.batch_execute(&text).await);
+        let text = "create table if not exists lists (key int primary key, list bigint[] not null)";
+        let made = target.in_a_session(async |client| client.batch_execute(text).await);
         made.await.context("the lists cannot be made")
     }
 
-    /// The lists as they are.
+    /// The lists as the leader has them. A replaced one may still answer with old rows, but gets no write acknowledged.
     pub async fn lists(target: &Target) -> anyhow::Result<BTreeMap<i32, Vec<i64>>> {
-        let read = target.in_a_session(async |client| client.query("select key, list from lists", &[]).await);
+        let read = target.in_a_session(async |client| {
+            client.batch_execute("set synchronous_commit = on; comment on table lists is 'checked'").await?;
+            client.query("select key, list from lists", &[]).await
+        });
         let rows = read.await.context("the check cannot read")?;
         Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
     }
 
     /// One client for each.
-    pub fn start(targets: impl IntoIterator<Item = Via>) -> Self {
+    pub fn start(targets: impl IntoIterator<Item = Target>) -> Self {
+        Self::start_at(targets, PER_SECOND)
+    }
+
+    /// Each sends so many statements a second.
+    pub fn start_at(targets: impl IntoIterator<Item = Target>, per_second: u32) -> Self {
         let (notes, stop) = (Arc::<Mutex<Notes>>::default(), Arc::<AtomicBool>::default());
         let tasks = targets.into_iter().map(|target| {
             let number = NEXT_CLIENT.fetch_add(1, Ordering::Relaxed);
             notes.lock().expect("nobody else has it yet").last.insert(number, Tick::default());
             let client = One { target, number, notes: notes.clone(), stop: stop.clone() };
-            tokio::spawn(client.run())
+            tokio::spawn(client.run(Duration::from_secs(1) / per_second))
         });
         Self { tasks: tasks.collect(), notes, stop }
     }
@@ -83,6 +108,19 @@ impl Appends {
     /// Operations that were begun so far, those included that did not get as far as a connection.
     pub fn tried(&self) -> usize {
         self.with(|notes| notes.tried)
+    }
+
+    /// For how long nobody was acknowledged anything, all pauses together and the present one among them.
+    pub fn paused(&self) -> Duration {
+        self.with(|notes| notes.paused + notes.pause_until(Tick::now()))
+    }
+
+    /// Whether an append was begun after `since` and acknowledged; otherwise the last error.
+    pub fn appends_since(&self, since: Tick) -> Result<(), String> {
+        self.with(|notes| match notes.newest_begun > since {
+            true => Ok(()),
+            false => Err(notes.last_error.clone().unwrap_or_else(|| "the clients wait for an answer".to_string())),
+        })
     }
 
     /// Waits until each client has been acknowledged something after `since`.
@@ -125,19 +163,21 @@ struct One {
 }
 
 impl One {
-    async fn run(self) {
+    async fn run(mut self, every: Duration) {
         let mut session = None;
-        let mut pace = tokio::time::interval(Duration::from_secs(1) / PER_SECOND);
+        let mut pace = tokio::time::interval(every);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut turn = self.number as u64;
         while !self.stop.load(Ordering::Relaxed) {
             pace.tick().await;
             turn += 1;
             // Each client goes through the keys by another stride, so that any two of them meet.
-            let key = (turn.wrapping_mul(2 * self.number as u64 + 1) % KEYS.unsigned_abs() as u64) as i32;
+            let first = NEXT_VALUE.load(Ordering::Relaxed) / VALUES_PER_KEYS * KEYS;
+            let key = first as i32 + (turn.wrapping_mul(2 * self.number as u64 + 1) % KEYS.unsigned_abs()) as i32;
             self.note(|notes| notes.tried += 1);
             let work = async {
-                if turn.is_multiple_of(READ_EVERY) {
+                // Shifted with each round through the keys, or a client would never read a list that it appends to.
+                if (turn + turn / KEYS.unsigned_abs()).is_multiple_of(READ_EVERY) {
                     self.read(&mut session, key).await
                 } else {
                     self.append(&mut session, key).await
@@ -150,7 +190,9 @@ impl One {
             };
             if let Some(why) = failed {
                 session = None;
-                self.note(|notes| notes.last_error = Some(why));
+                // A frozen host accepts connections, so the driver would not get past it.
+                self.target = self.target.beginning_with(1);
+                self.note(|notes| notes.failed(why));
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -163,9 +205,14 @@ impl One {
     async fn open<'a>(&self, session: &'a mut Option<Session>) -> Result<&'a Session, TargetError> {
         if session.is_none() {
             let client = self.target.connect().await?;
-            let append = format!("update lists set list = list || $2::bigint where key = $1 returning list, {WHO}");
+            let append = format!(
+                "insert into lists values ($1, array[$2::bigint]) \
+                 on conflict (key) do update set list = lists.list || excluded.list returning list, {WHO}"
+            );
             let append = client.prepare(&append).await?;
-            let read = client.prepare(&format!("select list, {WHO} from lists where key = $1")).await?;
+            let read = client
+                .prepare(&format!("select coalesce((select list from lists where key = $1), '{{}}'), {WHO}"))
+                .await?;
             *session = Some(Session { client, append, read });
         }
         Ok(session.as_ref().expect("opened above"))
@@ -185,6 +232,8 @@ impl One {
         let (list, stamp) = answer(&row);
         self.note(|notes| {
             notes.history.appends[place].outcome = Outcome::Acknowledged { at, stamp, list };
+            notes.paused += notes.pause_until(at);
+            notes.newest_begun = notes.newest_begun.max(begun);
             notes.last.insert(self.number, at);
         });
         Ok(())

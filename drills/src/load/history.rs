@@ -49,24 +49,26 @@ pub struct Look {
 pub struct History {
     pub appends: Vec<Append>,
     pub looks: Vec<Look>,
+    /// How often each error was seen.
+    pub errors: BTreeMap<String, usize>,
 }
 
 /// What no order of the appends explains.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Fault {
-    /// Acknowledged, and not in the list.
+    #[error("row {value} was acknowledged by {} on timeline {}, and is gone", by.member, by.timeline)]
     Lost { key: i32, value: i64, by: Stamp },
-    /// Twice in the lists.
+    #[error("row {value} is there twice")]
     Duplicated { key: i32, value: i64 },
-    /// In the list of a key that nobody has appended it to.
+    #[error("row {value} is in list {key}, where no client wrote it")]
     Foreign { key: i32, value: i64 },
-    /// `later` was begun when `earlier` had been acknowledged, and stands before it.
+    #[error("row {later} was written after row {earlier} was acknowledged, and stands before it")]
     Reordered { key: i32, earlier: i64, later: i64 },
-    /// A client saw what is no beginning of the list: this one differs, at this place.
+    #[error("client {client} saw list {key} in a state that differs from its final one at position {place}")]
     NotABeginning { key: i32, client: usize, place: usize, saw: Vec<i64> },
-    /// A leader did not show what had been acknowledged before by it or by an earlier one.
+    #[error("{} did not show row {value}, which it or an earlier leader had acknowledged", by.member)]
     Forgotten { key: i32, client: usize, value: i64, by: Stamp },
-    /// Two members wrote in one epoch.
+    #[error("{} and {} both wrote on timeline {timeline}", members[0], members[1])]
     TwoOnATimeline { timeline: u32, members: [String; 2] },
 }
 
@@ -82,9 +84,12 @@ impl History {
     pub fn merge(&mut self, other: Self) {
         self.appends.extend(other.appends);
         self.looks.extend(other.looks);
+        for (error, count) in other.errors {
+            *self.errors.entry(error).or_default() += count;
+        }
     }
 
-    fn acknowledged(&self) -> impl Iterator<Item = (&Append, Tick, &Stamp, &Vec<i64>)> {
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (&Append, Tick, &Stamp, &Vec<i64>)> {
         self.appends.iter().filter_map(|append| match &append.outcome {
             Outcome::Acknowledged { at, stamp, list } => Some((append, *at, stamp, list)),
             Outcome::Unknown => None,
@@ -246,7 +251,7 @@ mod tests {
     }
 
     fn faults(appends: Vec<Append>, list: &[i64]) -> Vec<Fault> {
-        History { appends, looks: Vec::new() }.faults(&BTreeMap::from([(1, list.to_vec())]))
+        History { appends, ..History::default() }.faults(&BTreeMap::from([(1, list.to_vec())]))
     }
 
     #[test]
@@ -284,7 +289,8 @@ mod tests {
             |list: &[i64]| Look { key: 1, client: 3, begun: Tick::from_millis(6), stamp: stamp(1), list: list.into() };
         let check = |list: &[i64]| {
             let appends = vec![append(1, (0, 5), 1, &[1]), unknown(2, 6), append(3, (20, 25), 2, &[1, 3])];
-            History { appends, looks: vec![look(list)] }.faults(&BTreeMap::from([(1, vec![1, 3])]))
+            History { appends, looks: vec![look(list)], ..History::default() }
+                .faults(&BTreeMap::from([(1, vec![1, 3])]))
         };
         assert_eq!(check(&[1]), []);
         let saw = vec![1, 2];
@@ -292,7 +298,10 @@ mod tests {
         // The old leader may show old things, the new one may not.
         let late = Look { begun: Tick::from_millis(30), ..look(&[1]) };
         let appends = || vec![append(1, (0, 5), 1, &[1]), append(3, (20, 25), 2, &[1, 3])];
-        let with = |look| History { appends: appends(), looks: vec![look] }.faults(&BTreeMap::from([(1, vec![1, 3])]));
+        let with = |look| {
+            History { appends: appends(), looks: vec![look], ..History::default() }
+                .faults(&BTreeMap::from([(1, vec![1, 3])]))
+        };
         assert_eq!(with(late.clone()), []);
         let found = with(Look { stamp: stamp(2), ..late });
         assert_eq!(found, [Fault::Forgotten { key: 1, client: 3, value: 3, by: stamp(2) }]);
@@ -303,7 +312,7 @@ mod tests {
         let history = |begun| {
             let appends =
                 vec![append(1, (0, 5), 1, &[1]), append(2, (10, 15), 2, &[1, 2]), append(3, (begun, 40), 1, &[1, 3])];
-            History { appends, looks: Vec::new() }.split_brain()
+            History { appends, ..History::default() }.split_brain()
         };
         assert_eq!(history(14), [], "it was answered late");
         assert_eq!(history(35), [SplitBrain { older: 1, newer: 2, overlap: Duration::from_millis(20) }]);

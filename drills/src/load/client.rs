@@ -1,4 +1,4 @@
-//! How the tests connect: several hosts, one CA, the certificate checked against the host (`sslmode=verify-full`).
+//! How the load connects: several hosts, one CA, the certificate checked against the host (`sslmode=verify-full`).
 
 use crate::wait::until;
 use pgstead_api::view::{ConnectionView, Endpoints};
@@ -153,7 +153,7 @@ impl Target {
             Ok(done) => done.map_err(|error: TargetError| error.to_string()),
             Err(_) => Err(TargetError::Timeout(ATTEMPT_TIME).to_string()),
         });
-        done.await.map_err(|(passed, seen)| anyhow::anyhow!("in vain for {passed:?}: {seen}"))
+        done.await.map_err(|(passed, seen)| anyhow::anyhow!("it failed for {passed:.0?}: {seen}"))
     }
 
     /// A session that comes within `patience`.

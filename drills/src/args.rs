@@ -1,0 +1,106 @@
+//! Everything that can be typed after `pgstead drill`. The texts are the manual.
+
+use crate::host::keeper::Kept;
+use crate::measure::Limit;
+use clap::{Args, Subcommand};
+use pgstead_api::parse_duration;
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Subcommand, Clone, Debug)]
+pub enum Commands {
+    /// Run drills on a throwaway cluster on this machine, or on a real one. Exits with 1 if an expectation is not met
+    #[command(after_help = "Examples:\n  pgstead drill run host-lost\n  \
+        pgstead drill run host-lost --command 'make e2e' --report drill-report\n  \
+        pgstead drill run --all --short --skip-unsupported\n  pgstead drill run ten-switchovers --cluster app")]
+    Run(RunArgs),
+    /// List the drills of the library
+    List,
+    /// Check and print a drill, or print the verdict of a saved report
+    Show {
+        /// A drill of the library, a drill file, or a report's directory or drill.json
+        #[arg(value_name = "DRILL|REPORT")]
+        what: String,
+    },
+    /// Show two reports side by side. Exits with 1 if the second is a regression
+    Compare {
+        /// The earlier report: its directory or its drill.json
+        old: PathBuf,
+        /// The later report
+        new: PathBuf,
+        /// How much times and errors may grow, beyond a small fixed allowance for noise
+        #[arg(long, value_name = "PERCENT", default_value_t = 25)]
+        tolerance: u16,
+    },
+    /// Cleans up when its input ends; started by `drill run`
+    #[command(subcommand, hide = true)]
+    Keep(Kept),
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct RunArgs {
+    /// Drills of the library, or drill files
+    #[arg(value_name = "DRILL", required_unless_present = "all")]
+    pub drills: Vec<String>,
+    /// Run every drill of the library
+    #[arg(long)]
+    pub all: bool,
+    /// Hold each fault only until the cluster has reacted, and repeat none more than twice
+    #[arg(long)]
+    pub short: bool,
+    /// Skip the drills that this machine or cluster cannot run, instead of refusing all
+    #[arg(long)]
+    pub skip_unsupported: bool,
+    /// Replace an expectation of the drills, such as write_gap=10s; may be repeated
+    #[arg(long, value_name = "NAME=LIMIT")]
+    pub expect: Vec<Limit>,
+    /// Write drill.json, junit.xml, summary.md and report.html into this directory
+    #[arg(long, value_name = "DIR")]
+    pub report: Option<PathBuf>,
+    /// The directory with the Postgres programs of a throwaway cluster [default: the newest in /usr/lib/postgresql]
+    #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
+    pub postgres_bin: Option<PathBuf>,
+    #[command(flatten)]
+    pub application: ApplicationArgs,
+    #[command(flatten)]
+    pub real: RealArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(next_help_heading = "Your application")]
+pub struct ApplicationArgs {
+    /// A shell command that runs before the load, such as migrations. It gets DATABASE_URL and the PG* variables
+    #[arg(long, value_name = "COMMAND")]
+    pub setup: Option<String>,
+    /// A shell command that runs during the faults, with the same variables. It must exit with 0
+    #[arg(long)]
+    pub command: Option<String>,
+    /// Run the command again and again until the faults are over
+    #[arg(long, requires = "command")]
+    pub repeat: bool,
+    /// How long one run of either command may take
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "30m")]
+    pub command_timeout: Duration,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(next_help_heading = "A real cluster")]
+pub struct RealArgs {
+    /// Run on this cluster of the profile's deployment
+    #[arg(long, value_name = "NAME")]
+    pub cluster: Option<String>,
+    /// The names of the clusters that may be disturbed outside of their maintenance windows
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', requires = "cluster")]
+    pub confirm: Vec<String>,
+    /// Abort when the write gaps of all drills add up to this
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "30s", requires = "cluster")]
+    pub budget: Duration,
+    /// How to run pgstead on a node, as the daemon's user. {node} is its name, and {host} its address
+    #[arg(
+        long,
+        value_name = "COMMAND",
+        default_value = "ssh -o BatchMode=yes root@{host} pgstead",
+        requires = "cluster"
+    )]
+    pub via: String,
+}

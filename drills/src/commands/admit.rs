@@ -1,0 +1,135 @@
+//! Reads and checks every drill of a run before the first one starts.
+
+use crate::args::RunArgs;
+use crate::drill::aim::aim;
+use crate::drill::check::{check_expectations, check_faults, check_throwaway};
+use crate::drill::file;
+use crate::drill::library::{self, LIBRARY};
+use crate::drill::parts::{Action, Drill, Origin};
+use crate::measure::Measure;
+use crate::stage::deployment::{Deployment, Scene, spread, unwell};
+use crate::stage::real::{self, Real, needs_confirmation};
+use crate::stage::throwaway;
+use pgstead_cli::{Exit, Failure, Screen};
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+/// The report must stay readable.
+const DRILLS_MAX: usize = 200;
+
+pub struct Admitted {
+    pub drill: Drill,
+    pub skipped: Option<String>,
+}
+
+pub fn refusal(asked: &str, why: impl Display) -> Failure {
+    Failure::usage(format!("{asked}: {why}"))
+}
+
+/// The drill and its text.
+pub fn read(asked: &str) -> Result<(Drill, String), Failure> {
+    let (name, text) = library::find(asked).map_err(|why| refusal(asked, why))?;
+    Ok((file::parse(&name, &text).map_err(|mistake| refusal(asked, mistake))?, text))
+}
+
+/// The drills as the options change them.
+pub fn drills(args: &RunArgs) -> Result<Vec<Drill>, Failure> {
+    if args.drills.len() > DRILLS_MAX {
+        return Err(Failure::usage(format!(
+            "{} drills are too many; expected at most {DRILLS_MAX}",
+            args.drills.len()
+        )));
+    }
+    let mut all: Vec<Drill> = Vec::new();
+    for asked in
+        LIBRARY.iter().filter(|_| args.all).map(|(name, _)| *name).chain(args.drills.iter().map(String::as_str))
+    {
+        let (mut drill, _) = read(asked)?;
+        if all.iter().any(|other| other.name == drill.name) {
+            return Err(refusal(
+                asked,
+                format!("two drills are called {}; name each once, or rename the file", drill.name),
+            ));
+        }
+        let restores = drill.has(|action| action == Action::Restore);
+        let limits = args.expect.iter().filter(|limit| limit.measure != Measure::Restore || restores);
+        drill.limits.extend(limits.map(|limit| (limit.measure, (limit.most, Origin::Option))));
+        if args.short {
+            drill.shorten();
+        }
+        check_expectations(&drill).map_err(|mistake| refusal(asked, mistake))?;
+        if args.real.cluster.is_none() {
+            check_throwaway(&drill).map_err(|mistake| refusal(asked, mistake))?;
+        }
+        all.push(drill);
+    }
+    Ok(all)
+}
+
+fn admitted(drill: Drill, unsupported: Option<String>, args: &RunArgs) -> Result<Admitted, Failure> {
+    match unsupported {
+        Some(why) if !args.skip_unsupported => Err(Failure::new(
+            Exit::Refused,
+            format!("{}: {why}. Nothing was run; --skip-unsupported skips such drills", drill.name),
+        )),
+        skipped => Ok(Admitted { drill, skipped }),
+    }
+}
+
+pub fn on_this_machine(drill: Drill, args: &RunArgs) -> Result<Admitted, Failure> {
+    let unsupported = throwaway::unsupported(&drill);
+    admitted(drill, unsupported, args)
+}
+
+/// Asks for the names of the clusters that would be disturbed outside of their windows.
+pub async fn on_real_cluster(
+    drills: Vec<Drill>,
+    args: &RunArgs,
+    (deployment, real): &mut (Deployment, Real),
+    screen: &mut Screen<'_>,
+) -> Result<Vec<Admitted>, Failure> {
+    let scene = deployment.scene().await?;
+    if let Some(why) = unwell(&scene.cluster, &scene.nodes) {
+        let name = &scene.cluster.name;
+        return Err(Failure::new(
+            Exit::Refused,
+            format!("no drill starts on {name} while it is unwell: {why}. See `pgstead cluster show {name}`"),
+        ));
+    }
+    let (mut all, mut names) = (Vec::new(), BTreeSet::new());
+    for drill in drills {
+        let unsupported = unconfirmed(&drill, deployment, real, &scene).await.map(|more| names.extend(more)).err();
+        all.push(admitted(drill, unsupported, args)?);
+    }
+    for name in &names {
+        let mut typed = String::new();
+        if screen.asks {
+            write!(
+                screen.err,
+                "The drill interrupts the clients of {name}, outside of a maintenance window.\nType {name} to continue: "
+            )?;
+            screen.input.read_line(&mut typed)?;
+        }
+        if typed.trim() != name {
+            return Err(Failure::new(Exit::Refused, needs_confirmation(&names)));
+        }
+    }
+    real.confirmed.extend(names);
+    Ok(all)
+}
+
+async fn unconfirmed(
+    drill: &Drill,
+    deployment: &Deployment,
+    real: &Real,
+    scene: &Scene,
+) -> Result<BTreeSet<String>, String> {
+    let (spread, mut names) = (spread(&scene.cluster, &scene.nodes), BTreeSet::new());
+    real::unsupported(drill, &spread).map_or(Ok(()), Err)?;
+    check_faults(drill, &spread).map_err(|mistake| mistake.to_string())?;
+    for fault in &drill.faults {
+        let more = real.unconfirmed(deployment, scene, fault, &aim(fault, &spread)?).await;
+        names.extend(more.map_err(|why| fault.origin.refuses(why).to_string())?);
+    }
+    Ok(names)
+}

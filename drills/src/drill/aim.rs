@@ -1,0 +1,71 @@
+//! The hosts that a fault hits, if the cluster survives that.
+
+use super::parts::{Action, Aim, Fault};
+use pgstead_types::survival::{Host, LossEffect, Part, Spread, Survive};
+use std::collections::BTreeSet;
+
+/// Names of nodes.
+pub type Hit = BTreeSet<String>;
+
+pub fn names(hit: &Hit) -> String {
+    hit.iter().cloned().collect::<Vec<_>>().join(", ")
+}
+
+pub fn aim(fault: &Fault, spread: &Spread) -> Result<Hit, String> {
+    let mut hit = Hit::new();
+    for aim in &fault.on {
+        hit.extend(find(*aim, spread, &hit)?.into_iter().map(|host| host.name.clone()));
+    }
+    match fault.action {
+        Action::Switchover => return find(Aim::Standby, spread, &hit).map(|_| hit),
+        action if !action.takes_host() && fault.on.contains(&Aim::Quorum) => {
+            return Err(format!("{action} does not affect the quorum; aim it at the leader or a standby"));
+        }
+        action if !action.takes_host() => {
+            hit.retain(|name| spread.hosts.iter().any(|host| host.name == *name && host.part != Part::NoMember));
+        }
+        _ => {}
+    }
+    // A slow member still serves, and a killed Postgres is started again at once.
+    if fault.action == Action::SlowDisk || (fault.action == Action::KillPostmaster && hit.len() == 1) {
+        return Ok(hit);
+    }
+    survived(spread, &hit).map(|_| hit)
+}
+
+pub fn survived(spread: &Spread, hit: &Hit) -> Result<LossEffect, String> {
+    let effect = spread.effect(|host| hit.contains(&host.name));
+    effect.is_survived().then_some(effect).ok_or_else(|| {
+        format!(
+            "the cluster cannot survive the loss of {} ({effect}); hit fewer hosts, or give it more hosts, members or `survive`",
+            names(hit)
+        )
+    })
+}
+
+fn find<'a>(aim: Aim, spread: &'a Spread, taken: &Hit) -> Result<Vec<&'a Host>, String> {
+    let playing = |part| spread.hosts.iter().filter(move |host| host.part == part);
+    let leader = playing(Part::Leader).next().ok_or("the cluster has no leader")?;
+    let standby = |area: Survive| {
+        let mut all = playing(Part::Counts).chain(playing(Part::Follows));
+        let found = all.find(|host| !taken.contains(&host.name) && !area.joins(&host.place, &leader.place));
+        found
+            .map(|host| (host, area))
+            .ok_or_else(|| format!("the cluster has too few standbys outside of the leader's {area}"))
+    };
+    let (first, area) = match aim {
+        Aim::Leader => (leader, Survive::Host),
+        Aim::LeaderZone => (leader, Survive::Zone),
+        Aim::LeaderRegion => (leader, Survive::Region),
+        Aim::Standby => standby(Survive::Host)?,
+        Aim::StandbyZone => standby(Survive::Zone)?,
+        Aim::StandbyRegion => standby(Survive::Region)?,
+        Aim::Quorum => {
+            let least_needed = [Part::NoMember, Part::Follows, Part::Counts, Part::Leader];
+            let mut voters: Vec<&Host> = least_needed.into_iter().flat_map(playing).filter(|host| host.votes).collect();
+            voters.truncate(voters.len().div_ceil(2));
+            return Ok(voters);
+        }
+    };
+    Ok(spread.hosts.iter().filter(|host| host.name == first.name || area.joins(&host.place, &first.place)).collect())
+}

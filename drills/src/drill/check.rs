@@ -1,0 +1,110 @@
+//! Refuses, before anything is started, a drill that could not pass.
+
+use super::aim::aim;
+use super::parts::{Action, Drill, Fault, Mistake};
+use crate::measure::{Amount, Measure};
+use pgstead_core::{Facts, Who, place, voters_to_survive};
+use pgstead_types::record::{NodeRecord, Record};
+use pgstead_types::spec::{ClusterSpec, Durability};
+use pgstead_types::survival::{Host, Part, Spread};
+use pgstead_types::{NodeId, WallTime};
+use std::time::Duration;
+
+/// No configuration suspects a silent host sooner.
+const SILENCE_MIN: Duration = Duration::from_secs(1);
+/// It bounds how long a fault is held, too.
+const EXPECTED_MAX: Duration = Duration::from_secs(3600);
+
+pub fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
+    let between_writes = Duration::from_secs(1) / drill.per_second;
+    let is_silent = drill.faults.iter().any(|fault| fault.replaces_leader() && fault.action.is_silent());
+    let changes = |fault: &&Fault| fault.replaces_leader() || fault.action.is_planned();
+    let changes: usize = drill.faults.iter().filter(changes).map(|fault| fault.times).sum();
+    for (measure, &(most, origin)) in &drill.limits {
+        let why = match (measure, most) {
+            (_, Amount::Ms(0)) => "everything takes some time".to_string(),
+            (_, Amount::Ms(_)) if most > EXPECTED_MAX.into() => "a drill waits for an hour at most".to_string(),
+            (Measure::WriteGap, _) if is_silent && most <= SILENCE_MIN.into() => {
+                format!("a silent leader is suspected after {SILENCE_MIN:?} at the earliest")
+            }
+            (Measure::WriteGap, _) if most <= between_writes.into() => {
+                format!("a client writes only every {between_writes:?}")
+            }
+            (Measure::LeaderChanges, _) if most < changes.into() => format!("the faults cause at least {changes}"),
+            (Measure::Restore, _) if !drill.has(|action| action == Action::Restore) => {
+                "no fault is a restore".to_string()
+            }
+            _ => continue,
+        };
+        return Err(
+            origin.refuses(format!("{} = {most} cannot be expected: {why}; change or remove it", measure.key()))
+        );
+    }
+    Ok(())
+}
+
+/// Every fault, against the cluster as it stands.
+pub fn check_faults(drill: &Drill, spread: &Spread) -> Result<(), Mistake> {
+    let loses_nothing = matches!(drill.limits.get(&Measure::RowsLost), Some((Amount::Count(0), _)));
+    for fault in &drill.faults {
+        aim(fault, spread).map_err(|why| fault.origin.refuses(why))?;
+        if spread.asynchronous && fault.replaces_leader() && loses_nothing {
+            let why =
+                "an asynchronous cluster may lose commits with its leader; say how many with the expectation rows_lost";
+            return Err(fault.origin.refuses(why));
+        }
+    }
+    Ok(())
+}
+
+/// Places the cluster on the drill's hosts as the controller would, and checks the faults under each possible leader.
+pub fn check_throwaway(drill: &Drill) -> Result<(), Mistake> {
+    let (mut record, spec) = (Record::default(), &drill.spec);
+    for (number, at) in (1..).zip(&drill.hosts) {
+        let node = NodeRecord {
+            id: NodeId::from_u128(number),
+            name: format!("n{number}"),
+            host: String::new(),
+            port: 0,
+            region: at.region.clone(),
+            zone: at.zone.clone(),
+            // Any version will do, since all hosts have the same.
+            postgres_majors: vec![15],
+            pools: Vec::new(),
+            joined_at: WallTime(0),
+            service: Default::default(),
+        };
+        record.nodes.insert(node.id, node);
+    }
+    let placed = place(&record, &Facts::default().with_all(record.nodes.keys().copied()), spec, Who::New).nodes();
+    let (members, _) =
+        placed.map_err(|error| drill.spec_origin.refuses(format!("the hosts do not fit the cluster: {error}")))?;
+    let voters = voters_to_survive(&record, spec.survive);
+    members.iter().map(|leader| &record.nodes[leader]).try_for_each(|leader| {
+        let host = |node: &NodeRecord| Host {
+            name: node.name.clone(),
+            place: node.place(),
+            votes: voters.contains(&node.id),
+            part: match node.id {
+                id if id == leader.id => Part::Leader,
+                id if !members.contains(&id) => Part::NoMember,
+                _ if spec.is_asynchronous() || spec.survive.joins(&node.place(), &leader.place()) => Part::Follows,
+                _ => Part::Counts,
+            },
+            reachable: true,
+            serves: true,
+        };
+        check_faults(drill, &healthy_spread(spec, record.nodes.values().map(host).collect()))
+    })
+}
+
+/// Of a cluster whose sync set is what its spec asks for.
+pub fn healthy_spread(spec: &ClusterSpec, hosts: Vec<Host>) -> Spread {
+    Spread {
+        hosts,
+        needed: usize::from(spec.needed()),
+        survive: spec.survive,
+        asynchronous: spec.is_asynchronous(),
+        may_degrade: spec.durability == Durability::Available,
+    }
+}

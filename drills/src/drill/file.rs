@@ -1,0 +1,196 @@
+//! Reads a drill from TOML. Every refusal names its line.
+
+use super::parts::{Action, Aim, CLUSTER, Drill, Fault, Mistake, Origin, Timing};
+use crate::measure::{Amount, Limit, Measure};
+use pgstead_api::parse_duration;
+use pgstead_types::spec::{ClusterSpec, check_name};
+use pgstead_types::survival::Place;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use toml::Spanned;
+
+const HOSTS_MAX: usize = 9;
+const FAULTS_MAX: usize = 50;
+const TIME_MAX: Duration = Duration::from_secs(600);
+
+type Keys = BTreeMap<Spanned<String>, Value>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    #[serde(default)]
+    description: String,
+    hosts: Option<Spanned<Vec<String>>>,
+    #[serde(default)]
+    timing: BTreeMap<Timing, u32>,
+    #[serde(default)]
+    cluster: Keys,
+    #[serde(default)]
+    load: LoadTable,
+    #[serde(default)]
+    fault: Vec<FaultTable>,
+    #[serde(default)]
+    expect: Keys,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LoadTable {
+    clients: Option<Spanned<i64>>,
+    per_second: Option<Spanned<i64>>,
+    warm_up: Option<Spanned<Value>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FaultTable {
+    #[serde(rename = "do")]
+    action: Spanned<Action>,
+    on: Option<Spanned<Value>>,
+    #[serde(rename = "for")]
+    lasts: Option<Spanned<Value>>,
+    times: Option<Spanned<i64>>,
+    delay: Option<Spanned<Value>>,
+}
+
+pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
+    let source = Source(text);
+    let file: File = toml::from_str(text).map_err(|error| {
+        error.span().map_or(Origin::Default, |span| source.line(span.start)).refuses(error.message())
+    })?;
+    if !(1..=FAULTS_MAX).contains(&file.fault.len()) {
+        let why = format!("it has {} faults; expected 1 to {FAULTS_MAX} tables [[fault]]", file.fault.len());
+        return Err(source.line(text.trim_end().len()).refuses(why));
+    }
+    let first_key = file.cluster.keys().map(|key| key.span().start).min();
+    let spec_origin = first_key.or(file.hosts.as_ref().map(|hosts| hosts.span().start));
+    let spec_origin = spec_origin.map_or(Origin::Default, |at| source.line(at));
+    let spec = source.spec(&file.cluster, spec_origin)?;
+    let always = [Measure::RowsLost, Measure::Anomalies, Measure::CommandFailures];
+    let mut limits = BTreeMap::from(always.map(|measure| (measure, (Amount::Count(0), Origin::Default))));
+    for (key, value) in &file.expect {
+        let limit = Limit::parse(key.get_ref(), &bare(value)).map_err(|why| source.of(key).refuses(why))?;
+        limits.insert(limit.measure, (limit.most, source.of(key)));
+    }
+    Ok(Drill {
+        name: name.to_string(),
+        description: file.description,
+        hosts: source.hosts(file.hosts, &spec)?,
+        timing_ms: file.timing,
+        spec,
+        spec_origin,
+        clients: source.number(file.load.clients, 1..=32)?.map_or(4, usize::from),
+        per_second: source.number(file.load.per_second, 10..=500)?.map_or(50, u32::from),
+        warm_up: source.time(file.load.warm_up)?.unwrap_or(Duration::from_secs(2)),
+        faults: file.fault.into_iter().map(|table| source.fault(table)).collect::<Result<_, _>>()?,
+        limits,
+    })
+}
+
+fn bare(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_string)
+}
+
+/// The text, to find lines in.
+struct Source<'a>(&'a str);
+
+impl Source<'_> {
+    fn line(&self, offset: usize) -> Origin {
+        Origin::Line(1 + self.0.bytes().take(offset).filter(|byte| *byte == b'\n').count())
+    }
+
+    fn of<T>(&self, value: &Spanned<T>) -> Origin {
+        self.line(value.span().start)
+    }
+
+    fn number(&self, value: Option<Spanned<i64>>, allowed: RangeInclusive<u16>) -> Result<Option<u16>, Mistake> {
+        let Some(value) = value else { return Ok(None) };
+        let number = u16::try_from(*value.get_ref()).ok().filter(|number| allowed.contains(number));
+        let why = format!("{} is out of range; expected {} to {}", value.get_ref(), allowed.start(), allowed.end());
+        number.map(Some).ok_or_else(|| self.of(&value).refuses(why))
+    }
+
+    fn time(&self, value: Option<Spanned<Value>>) -> Result<Option<Duration>, Mistake> {
+        let Some(value) = value else { return Ok(None) };
+        match parse_duration(&bare(value.get_ref())) {
+            Ok(time) if time <= TIME_MAX => Ok(Some(time)),
+            Ok(_) => Err(self.of(&value).refuses(format!("that is too long; expected at most {TIME_MAX:?}"))),
+            Err(why) => Err(self.of(&value).refuses(why)),
+        }
+    }
+
+    /// One key after the other, so that the first failure is that key's.
+    fn spec(&self, keys: &Keys, origin: Origin) -> Result<ClusterSpec, Mistake> {
+        let mut fields = Map::from_iter([("name".to_string(), CLUSTER.into())]);
+        let mut spec = ClusterSpec::named(CLUSTER);
+        for (key, value) in keys {
+            let refuse = |why: String| self.of(key).refuses(why);
+            if ["name", "repositories", "build_from"].contains(&key.get_ref().as_str()) {
+                return Err(refuse(format!("the drill sets {} itself; remove this key", key.get_ref())));
+            }
+            fields.insert(key.get_ref().clone(), value.clone());
+            pgstead_cli::flatten_settings(&mut fields).map_err(refuse)?;
+            spec = serde_json::from_value(Value::Object(fields.clone())).map_err(|error| refuse(error.to_string()))?;
+        }
+        spec.check().map_err(|error| origin.refuses(format!("in [cluster]: {error}")))?;
+        Ok(spec)
+    }
+
+    fn hosts(&self, named: Option<Spanned<Vec<String>>>, spec: &ClusterSpec) -> Result<Vec<Place>, Mistake> {
+        let origin = named.as_ref().map_or(Origin::Default, |named| self.of(named));
+        let one_each = || ('a'..).take(usize::from(spec.members.max(3))).map(String::from).collect();
+        let named = named.map_or_else(one_each, Spanned::into_inner);
+        if !(usize::from(spec.members)..=HOSTS_MAX).contains(&named.len()) {
+            let why = format!(
+                "there are {} hosts; expected {} (one for each member) to {HOSTS_MAX}",
+                named.len(),
+                spec.members
+            );
+            return Err(origin.refuses(why));
+        }
+        let place = |text: &String| {
+            let (region, zone) = text.split_once('/').unwrap_or(("default", text));
+            check_name("region", region)
+                .and(check_name("zone", zone))
+                .map_err(|error| origin.refuses(error.to_string()))?;
+            Ok(Place { region: region.to_string(), zone: zone.to_string() })
+        };
+        named.iter().map(place).collect()
+    }
+
+    fn fault(&self, table: FaultTable) -> Result<Fault, Mistake> {
+        let action = *table.action.get_ref();
+        for (key, value, applies) in [
+            ("on", &table.on, action.hits_hosts()),
+            ("for", &table.lasts, action.lasts()),
+            ("delay", &table.delay, action == Action::SlowDisk),
+        ] {
+            if let Some(value) = value.as_ref().filter(|_| !applies) {
+                return Err(self.of(value).refuses(format!("{action} takes no `{key}`; remove this key")));
+            }
+        }
+        Ok(Fault {
+            origin: self.of(&table.action),
+            action,
+            on: match &table.on {
+                Some(on) => self.aims(on)?,
+                None if action.hits_hosts() => vec![Aim::Leader],
+                None => Vec::new(),
+            },
+            lasts: self.time(table.lasts)?.unwrap_or_default(),
+            times: self.number(table.times, 1..=100)?.map_or(1, usize::from),
+            delay: self.time(table.delay)?.unwrap_or(Duration::from_millis(200)),
+        })
+    }
+
+    fn aims(&self, on: &Spanned<Value>) -> Result<Vec<Aim>, Mistake> {
+        let named = on.get_ref().as_array().map_or(std::slice::from_ref(on.get_ref()), Vec::as_slice);
+        if !(1..=HOSTS_MAX).contains(&named.len()) {
+            return Err(self.of(on).refuses(format!("expected 1 to {HOSTS_MAX} targets, such as \"leader\"")));
+        }
+        named.iter().map(|one| Aim::deserialize(one).map_err(|error| self.of(on).refuses(error.to_string()))).collect()
+    }
+}

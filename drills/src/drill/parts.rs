@@ -1,0 +1,191 @@
+//! What a drill consists of: hosts, a cluster, a load, faults and expectations.
+
+use crate::measure::{Amount, Measure};
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::survival::Place;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+/// The name of a throwaway cluster.
+pub const CLUSTER: &str = "app";
+
+/// Where something was written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Origin {
+    Line(usize),
+    Option,
+    Default,
+}
+
+/// Why a drill is refused.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Mistake {
+    pub origin: Origin,
+    pub why: String,
+}
+
+impl Origin {
+    pub fn refuses(self, why: impl Into<String>) -> Mistake {
+        Mistake { origin: self, why: why.into() }
+    }
+}
+
+impl fmt::Display for Mistake {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.origin {
+            Origin::Line(line) => write!(f, "line {line}: {}", self.why),
+            Origin::Option => write!(f, "--expect: {}", self.why),
+            Origin::Default => f.write_str(&self.why),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Drill {
+    pub name: String,
+    pub description: String,
+    /// These three are for a throwaway cluster.
+    pub hosts: Vec<Place>,
+    pub timing_ms: BTreeMap<Timing, u32>,
+    pub spec: ClusterSpec,
+    pub spec_origin: Origin,
+    pub clients: usize,
+    /// Statements of each client.
+    pub per_second: u32,
+    pub warm_up: Duration,
+    pub faults: Vec<Fault>,
+    pub limits: BTreeMap<Measure, (Amount, Origin)>,
+}
+
+/// The keys of `[timing]` in a node's configuration.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Timing {
+    HeartbeatMs,
+    ProbeMs,
+    RaftHeartbeatMs,
+    RaftElectionMsMin,
+    RaftElectionMsMax,
+    SuspicionMs,
+    LeaseMs,
+}
+
+#[derive(Clone, Debug)]
+pub struct Fault {
+    pub origin: Origin,
+    pub action: Action,
+    /// Empty for an action that hits no host.
+    pub on: Vec<Aim>,
+    /// At least.
+    pub lasts: Duration,
+    pub times: usize,
+    /// Of each flush of a slow disk.
+    pub delay: Duration,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Action {
+    KillPostmaster,
+    KillDaemon,
+    KillHost,
+    FreezeHost,
+    CutOff,
+    CutInbound,
+    CutOutbound,
+    SlowDisk,
+    FillDisk,
+    Switchover,
+    Restart,
+    LoseRepository,
+    Restore,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Aim {
+    Leader,
+    Standby,
+    LeaderZone,
+    LeaderRegion,
+    StandbyZone,
+    StandbyRegion,
+    /// Just enough voters that the rest are no majority.
+    Quorum,
+}
+
+impl Action {
+    pub fn hits_hosts(self) -> bool {
+        !(self.is_planned() || self.needs_repository())
+    }
+    pub fn is_planned(self) -> bool {
+        matches!(self, Self::Switchover | Self::Restart)
+    }
+    pub fn is_cut(self) -> bool {
+        matches!(self, Self::CutOff | Self::CutInbound | Self::CutOutbound)
+    }
+    /// Nobody is told: only a timeout finds it.
+    pub fn is_silent(self) -> bool {
+        self.is_cut() || self == Self::FreezeHost
+    }
+    /// It hits the other clusters of a host too.
+    pub fn takes_host(self) -> bool {
+        self.is_silent() || matches!(self, Self::KillHost | Self::KillDaemon)
+    }
+    /// A leader that it hits is replaced.
+    pub fn ends_leader(self) -> bool {
+        self.is_silent() || matches!(self, Self::KillHost | Self::KillPostmaster | Self::FillDisk)
+    }
+    /// It is held for a time, and then taken back.
+    pub fn lasts(self) -> bool {
+        !(self.is_planned() || matches!(self, Self::KillPostmaster | Self::Restore))
+    }
+    pub fn needs_repository(self) -> bool {
+        matches!(self, Self::LoseRepository | Self::Restore)
+    }
+    /// Throwaway hosts need networks and mounts of their own for it, or their processes are traced.
+    pub fn needs_root(self) -> bool {
+        self.is_cut() || matches!(self, Self::FillDisk | Self::SlowDisk)
+    }
+    /// It could outlast the runner on a real cluster.
+    pub fn is_throwaway_only(self) -> bool {
+        self.needs_repository() || self == Self::FillDisk
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl Fault {
+    pub fn replaces_leader(&self) -> bool {
+        let is_leader = |aim: &Aim| matches!(aim, Aim::Leader | Aim::LeaderZone | Aim::LeaderRegion);
+        self.action.ends_leader() && self.on.iter().any(is_leader)
+    }
+}
+
+impl Drill {
+    pub fn has(&self, kind: impl Fn(Action) -> bool) -> bool {
+        self.faults.iter().any(|fault| kind(fault.action))
+    }
+
+    /// How long to wait for what is measured. Longer than expected, so that the verdict can say by how much it was missed.
+    pub fn patience(&self, measure: Measure) -> Duration {
+        let expected = match self.limits.get(&measure) {
+            Some((Amount::Ms(ms), _)) => Duration::from_millis(*ms),
+            _ => Duration::from_secs(240),
+        };
+        expected + Duration::from_secs(60)
+    }
+
+    pub fn shorten(&mut self) {
+        for fault in &mut self.faults {
+            fault.lasts = fault.lasts.min(Duration::from_secs(1));
+            fault.times = fault.times.min(2);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Drill files that are read, and those that are refused.
+
+use super::check::{check_expectations, check_throwaway};
+use super::file::parse;
+use super::library::{LIBRARY, find};
+use super::parts::{Drill, Mistake, Origin};
+
+fn checked(text: &str) -> Result<Drill, Mistake> {
+    let drill = parse("mine", text)?;
+    check_expectations(&drill).and(check_throwaway(&drill)).map(|()| drill)
+}
+
+#[test]
+fn every_drill_of_the_library_can_pass() {
+    for (name, text) in LIBRARY {
+        assert_eq!(checked(text).err(), None, "{name}");
+    }
+    assert_eq!(std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/library")).unwrap().count(), LIBRARY.len());
+}
+
+#[test]
+fn a_mistake_is_refused_with_its_line_and_reason() {
+    // `;` ends a line, and `F` stands for the two lines of a fault.
+    for (text, line, reason) in [
+        ("", 1, "it has 0 faults"),
+        ("colour = 1;F", 1, "unknown field `colour`"),
+        ("F;length = '1s'", 3, "unknown field `length`"),
+        ("[[fault]];do = 'burn'", 2, "kill-postmaster"),
+        ("F;on = 'primary'", 3, "leader-zone"),
+        ("F;on = []", 3, "targets"),
+        ("F;for = 10", 3, "with a unit"),
+        ("F;for = '1h'", 3, "too long"),
+        ("F;times = -1", 3, "expected 1 to 100"),
+        ("F;delay = '1s'", 3, "takes no `delay`"),
+        ("F;[load];per_second = 0", 4, "expected 10 to 500"),
+        ("F;[timing];ttl = 20", 4, "suspicion_ms"),
+        ("F;[cluster];members = 3;sync = 1", 5, "unknown field `sync`"),
+        ("F;[cluster];members = 9", 4, "in [cluster]"),
+        ("F;[cluster];survive = 'region'", 4, "needs members in 3 regions"),
+        ("hosts = ['a', 'b'];F", 1, "one for each member"),
+        ("hosts = ['a', 'b', 'c\"'];F", 1, "zone"),
+        ("F;[expect];gap = '1s'", 4, "write_gap"),
+        ("F;[expect];rows_lost = -1", 4, "whole number"),
+        ("F;[expect];recovery = '0s'", 4, "takes some time"),
+        ("F;[expect];write_gap = '900ms'", 4, "silent leader"),
+        ("[[fault]];do = 'restart';[expect];write_gap = '5ms'", 4, "writes only every 20ms"),
+        ("F;times = 2;[expect];leader_changes = 1", 5, "at least 2"),
+        ("F;[expect];restore = '1m'", 4, "no fault is a restore"),
+        ("F;[cluster];durability = 'asynchronous'", 2, "rows_lost"),
+        ("F;on = ['leader', 'standby']", 2, "may lack commits"),
+        ("F;on = 'quorum'", 2, "too few voters"),
+        ("F;on = 'leader-region'", 2, "no member is left"),
+        ("F;[cluster];members = 2", 2, "writes wait"),
+        ("hosts = ['a', 'a', 'b', 'b', 'c'];F;on = 'leader-zone';[cluster];members = 5", 3, "may lack commits"),
+        ("[[fault]];do = 'switchover';[cluster];members = 1", 2, "too few standbys"),
+    ] {
+        let refused = checked(&text.replace('F', "[[fault]];do = 'freeze-host'").replace(';', "\n")).expect_err(text);
+        assert!(refused.origin == Origin::Line(line) && refused.why.contains(reason), "{text}: {refused}");
+    }
+}
+
+#[test]
+fn a_file_from_windows_is_read_and_a_huge_one_is_not() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("Mine.TOML").display().to_string();
+    let text = "\u{feff}[cluster.settings]\r\nmax_connections = 50\r\n[[fault]]\r\ndo = 'restart'\r\n";
+    for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+        std::fs::write(&path, bytes).unwrap();
+        let (name, text) = find(&path).unwrap();
+        assert_eq!((name.as_str(), checked(&text).unwrap().spec.setting("max_connections")), ("Mine", Some("50")));
+    }
+    assert!(find("/dev/zero").unwrap_err().contains("larger than"));
+}

@@ -1,0 +1,83 @@
+//! Holds one fault on this node for as long as the runner is heard. Every fault is a value that takes it back when dropped.
+
+use super::cut::{Cut, Rules};
+use super::lifeline::Lifeline;
+use super::order::{ANSWER_TIME, HELD, Order, READY, SILENCE_MAX};
+use super::processes::{LocalNode, Stopped};
+use super::slow_disk::SlowDisk;
+use crate::drill::parts::Action;
+use crate::wait::until;
+use anyhow::{Context, anyhow, bail, ensure};
+use pgstead_replication::proc::Stat;
+use rustix::process::Signal;
+use std::fs::File;
+use std::io;
+use std::time::Duration;
+use tokio::time::timeout;
+
+pub fn inject(node: &LocalNode) -> anyhow::Result<()> {
+    Lifeline::with(async |runner| {
+        let line = runner.next().await.context("no order came; --via must pass standard input on")?;
+        let order: Order =
+            serde_json::from_str(&line).context("the order cannot be read; use the same version of pgstead here")?;
+        check(node, &order)?;
+        runner.say(READY);
+        if timeout(ANSWER_TIME, runner.next()).await.context("the runner is silent")?.is_none() {
+            return Ok(());
+        }
+        let nothing = || Ok(());
+        match order.action {
+            Action::KillPostmaster => hold(runner, node.postmaster(order.member)?.signal(Signal::KILL)?, nothing).await,
+            Action::KillDaemon => hold(runner, keep_down(node, LocalNode::daemons).await?, nothing).await,
+            Action::KillHost => hold(runner, keep_down(node, LocalNode::everything).await?, nothing).await,
+            Action::FreezeHost => hold(runner, Stopped::all(|| node.everything())?, nothing).await,
+            Action::SlowDisk => {
+                let delay = Duration::from_millis(order.delay_ms);
+                hold(runner, SlowDisk::begin(node.postmaster(order.member)?, delay).await?, nothing).await
+            }
+            Action::CutOff | Action::CutInbound | Action::CutOutbound => {
+                let cut = Cut(Rules::checked(&order)?);
+                hold(runner, &cut, || cut.renew()).await
+            }
+            other => bail!("{other} is not done on a node"),
+        }
+    })
+}
+
+/// Whatever can be known before any node of a zone is hit.
+fn check(node: &LocalNode, order: &Order) -> anyhow::Result<()> {
+    ensure!(
+        order.node == node.id,
+        "this is node {}, not {}; --via must lead to the node that it is given",
+        node.id,
+        order.node
+    );
+    ensure!(!node.daemons()?.is_empty(), "the node's daemon is not seen; run this beside it, as its user");
+    match order.action {
+        Action::SlowDisk => SlowDisk::check(),
+        action if action.is_cut() => Rules::checked(order).map(drop),
+        _ => Ok(()),
+    }
+}
+
+async fn hold<T>(runner: &mut Lifeline, _fault: T, renew: impl Fn() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    renew()?;
+    runner.say(HELD);
+    let silent = |_| anyhow!("the runner was silent for {SILENCE_MAX:?}, so the fault was taken back");
+    while timeout(SILENCE_MAX, runner.next()).await.map_err(silent)?.is_some() {
+        renew()?;
+    }
+    Ok(())
+}
+
+/// Kills, and takes the daemon's lock. The service manager keeps starting the daemon, which succeeds once the lock is dropped.
+async fn keep_down(node: &LocalNode, find: fn(&LocalNode) -> io::Result<Vec<Stat>>) -> anyhow::Result<File> {
+    let lock = File::open(&node.lock)?;
+    let locked = until(ANSWER_TIME / 2, async || {
+        // Stopped first, so that none of them can tell of another's death.
+        Stopped::all(|| find(node)).and_then(Stopped::kill).map_err(|error| error.to_string())?;
+        lock.try_lock().map_err(|error| error.to_string())
+    });
+    locked.await.map_err(|(_, why)| anyhow!("the daemon cannot be kept down: {why}"))?;
+    Ok(lock)
+}

@@ -1,0 +1,126 @@
+//! A process that owns a part of a drill, and removes it when its input ends. As a child subreaper it stays the ancestor of
+//! everything that it started, so nothing escapes.
+
+use super::lifeline::Lifeline;
+use super::order::READY;
+use super::processes::{Stopped, is_postgres};
+use crate::command;
+use crate::wait::until;
+use anyhow::{Context, ensure};
+use clap::Subcommand;
+use pgstead_replication::proc::{self, Stat};
+use rustix::process::{Signal, WaitOptions, getpid, set_child_subreaper};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// A node's keeper says so when the node has its identity.
+pub const JOINED: &str = "joined";
+/// As in the systemd unit.
+const RESTART_AFTER: Duration = Duration::from_secs(1);
+/// For processes that were asked to end, before they are killed.
+const QUIT_TIME: Duration = Duration::from_secs(3);
+const KILL_TIME: Duration = Duration::from_secs(60);
+
+#[derive(Subcommand, Clone, Debug)]
+pub enum Kept {
+    /// Makes a temporary directory, and says its path
+    Directory { within: PathBuf },
+    /// Reads a join token, or an empty line for the first node, and keeps the daemon running
+    Node { directory: PathBuf, config: String },
+    /// Runs a shell command, and ends with its exit status
+    Command { text: String },
+}
+
+/// Returns the exit status.
+pub fn keep(kept: &Kept) -> anyhow::Result<u8> {
+    set_child_subreaper(Some(getpid()))?;
+    Lifeline::with(async |runner| match kept {
+        Kept::Directory { within } => {
+            let directory = tempfile::Builder::new().prefix("pgstead-drill-").tempdir_in(within)?;
+            runner.say(&directory.path().display().to_string());
+            runner.next().await;
+            // The nodes' keepers share this lock until their processes are gone.
+            File::open(directory.path())?.lock()?;
+            fs::remove_dir_all(directory.keep())?;
+            Ok(0)
+        }
+        Kept::Node { directory, config } => {
+            let _in_use = share(directory)?;
+            let ran = run_node(runner, config).await;
+            // Postgres removes its shared memory if it may end by itself, and nobody must start it again meanwhile.
+            let others = Stopped::all(|| descendants(|pid| !is_postgres(pid)));
+            end(is_postgres, Signal::QUIT, QUIT_TIME).await;
+            end(|_| true, Signal::KILL, KILL_TIME).await;
+            drop(others);
+            ran.map(|()| 0)
+        }
+        Kept::Command { text } => {
+            let ran = run(runner, &mut command::of(&["sh", "-c", text])).await;
+            end(|_| true, Signal::TERM, QUIT_TIME).await;
+            end(|_| true, Signal::KILL, KILL_TIME).await;
+            Ok(ran?.unwrap_or(1))
+        }
+    })
+}
+
+fn share(directory: &Path) -> io::Result<File> {
+    let file = File::open(directory)?;
+    file.lock_shared().map(|()| file)
+}
+
+async fn run_node(runner: &mut Lifeline, config: &str) -> anyhow::Result<()> {
+    runner.say(READY);
+    let Some(token) = runner.next().await else { return Ok(()) };
+    let binary = command::own_binary()?;
+    let pgstead = |words: &[&str]| command::of(&[&[binary.as_str()], words, &["--config", config]].concat());
+    let mut first = pgstead(if token.is_empty() { &["init"] } else { &["node", "join"] });
+    let Some(status) = run(runner, first.env("PGSTEAD_JOIN_TOKEN", token)).await? else { return Ok(()) };
+    ensure!(status == 0, "the node cannot be set up");
+    runner.say(JOINED);
+    while run(runner, &mut pgstead(&["node", "run"])).await?.is_some() {
+        tokio::time::sleep(RESTART_AFTER).await;
+    }
+    Ok(())
+}
+
+/// The exit status as a shell gives it; `None` if the runner went first. Orphans are reaped meanwhile.
+async fn run(runner: &mut Lifeline, program: &mut Command) -> anyhow::Result<Option<u8>> {
+    let mut ends = signal(SignalKind::child())?;
+    let child = program.stdout(io::stderr()).spawn().context("cannot start the program")?.id();
+    loop {
+        while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
+            if pid.as_raw_nonzero().get().unsigned_abs() == child {
+                let code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
+                return Ok(Some(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)));
+            }
+        }
+        tokio::select! {
+            _ = ends.recv() => {}
+            _ = runner.next() => return Ok(None),
+        }
+    }
+}
+
+fn descendants(chosen: fn(i32) -> bool) -> io::Result<Vec<Stat>> {
+    let all = proc::descendants_of(getpid().as_raw_nonzero().get())?;
+    Ok(all.into_iter().filter(|process| process.state != 'Z' && chosen(process.pid)).collect())
+}
+
+/// Signals each chosen descendant once, until none is left or the time is over.
+async fn end(chosen: fn(i32) -> bool, how: Signal, patience: Duration) {
+    let mut told = std::collections::BTreeSet::new();
+    let gone = until(patience, async || {
+        let left = descendants(chosen).map_err(|error| error.to_string())?;
+        for process in left.iter().map(Stat::id).filter(|process| told.insert(*process)) {
+            let _ = process.signal(how).and_then(|_| process.signal(Signal::CONT));
+        }
+        // In a container, the first process may never reap what it inherits.
+        while let Ok(Some(_)) = rustix::process::wait(WaitOptions::NOHANG) {}
+        if left.is_empty() { Ok(()) } else { Err(String::new()) }
+    });
+    let _ = gone.await;
+}

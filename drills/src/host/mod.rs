@@ -1,0 +1,10 @@
+//! What runs in processes of its own, tied to the runner by a pipe: `inject` holds a fault on a node, and `keeper` holds a throwaway
+//! node, a directory or the user's command. Each undoes its work when the pipe ends, however the runner went.
+
+mod cut;
+pub mod inject;
+pub mod keeper;
+mod lifeline;
+pub mod order;
+pub mod processes;
+mod slow_disk;

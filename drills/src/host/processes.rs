@@ -1,0 +1,106 @@
+//! The processes of one node. They are found by the node's own files, so another node or Postgres on this machine is never hit.
+
+use anyhow::Context;
+use pgstead_replication::proc::{self, ProcessId, Stat};
+use pgstead_types::{MemberId, NodeId};
+use rustix::process::Signal;
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// The node on this host.
+pub struct LocalNode {
+    pub id: NodeId,
+    /// The file that its daemon holds locked.
+    pub lock: PathBuf,
+    /// The directory with a run directory for each member.
+    pub run: PathBuf,
+    /// The gateway's state directory.
+    pub gateway: PathBuf,
+}
+
+fn file_id(path: impl AsRef<Path>) -> io::Result<(u64, u64)> {
+    fs::metadata(path).map(|file| (file.dev(), file.ino()))
+}
+
+pub(super) fn is_postgres(pid: i32) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "postgres")
+}
+
+impl LocalNode {
+    pub(super) fn daemons(&self) -> io::Result<Vec<Stat>> {
+        let lock = file_id(&self.lock)?;
+        let is_daemon = |process: &Stat| {
+            let open = || fs::read_dir(format!("/proc/{}/fd", process.pid)).into_iter().flatten().flatten();
+            proc::command_line(process.pid).windows(2).any(|words| words == ["node", "run"])
+                && open().any(|file| file_id(file.path()).is_ok_and(|id| id == lock))
+        };
+        Ok(proc::all()?.into_iter().filter(is_daemon).collect())
+    }
+
+    /// Guards or gateways that were started on something in `directory`.
+    fn started_on(&self, subcommand: &str, directory: &Path) -> io::Result<Vec<Stat>> {
+        let lock = file_id(&self.lock)?;
+        let is_ours = |process: &Stat| {
+            let words = proc::command_line(process.pid);
+            // A node in a container on this host may use the same paths.
+            let its_lock = || file_id(format!("/proc/{}/root{}", process.pid, self.lock.display()));
+            words.get(1).is_some_and(|word| word == subcommand)
+                && words.iter().any(|word| Path::new(word).starts_with(directory))
+                && !its_lock().is_ok_and(|id| id != lock)
+        };
+        Ok(proc::all()?.into_iter().filter(is_ours).collect())
+    }
+
+    pub(super) fn everything(&self) -> io::Result<Vec<Stat>> {
+        let mut all =
+            [self.daemons()?, self.started_on("guard", &self.run)?, self.started_on("gateway", &self.gateway)?]
+                .concat();
+        for parent in all.clone() {
+            all.extend(proc::descendants_of(parent.pid)?);
+        }
+        Ok(all)
+    }
+
+    pub(super) fn postmaster(&self, member: Option<MemberId>) -> anyhow::Result<ProcessId> {
+        let run = self.run.join(member.context("the cluster has no member on this node")?.short());
+        let guard = self.started_on("guard", &run)?.pop().context("the member has no guard")?;
+        let postmaster = proc::children_of(guard.pid)?.into_iter().find(|child| is_postgres(child.pid));
+        Ok(postmaster.context("the member's Postgres does not run")?.id())
+    }
+}
+
+/// Stopped processes. They go on when this is dropped.
+#[derive(Default)]
+pub(super) struct Stopped(BTreeSet<ProcessId>);
+
+impl Stopped {
+    /// Looks again until nobody is new: a process may fork before it is stopped.
+    pub fn all(find: impl Fn() -> io::Result<Vec<Stat>>) -> io::Result<Self> {
+        let mut stopped = Self::default();
+        loop {
+            let known = stopped.0.len();
+            for process in find()? {
+                if stopped.0.insert(process.id()) {
+                    process.id().signal(Signal::STOP)?;
+                }
+            }
+            if stopped.0.len() == known {
+                return Ok(stopped);
+            }
+        }
+    }
+
+    pub fn kill(self) -> io::Result<()> {
+        self.0.iter().try_for_each(|process| process.signal(Signal::KILL).map(drop))
+    }
+}
+
+impl Drop for Stopped {
+    fn drop(&mut self) {
+        for process in &self.0 {
+            let _ = process.signal(Signal::CONT);
+        }
+    }
+}

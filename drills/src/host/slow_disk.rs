@@ -1,0 +1,42 @@
+//! Delays every flush of one Postgres, with strace. That works on any storage, spares other users of the disk, and ends with strace.
+
+use crate::command;
+use crate::wait::until;
+use anyhow::{Context, anyhow};
+use pgstead_replication::proc::{self, ProcessId};
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+const ATTACH_TIME: Duration = Duration::from_secs(20);
+
+pub struct SlowDisk(Child);
+
+impl SlowDisk {
+    pub fn check() -> anyhow::Result<()> {
+        command::output(&["strace", "-V"]).map(drop).context("a slow disk needs strace; install it")
+    }
+
+    pub async fn begin(postmaster: ProcessId, delay: Duration) -> anyhow::Result<Self> {
+        let children = proc::children_of(postmaster.pid)?.into_iter().map(|child| child.pid);
+        let inject = format!("--inject=fsync,fdatasync:delay_enter={}", delay.as_micros());
+        let mut strace =
+            command::of(&["setpriv", "--pdeathsig=KILL", "strace", "-f", "--trace=fsync,fdatasync", &inject]);
+        strace.args(std::iter::once(postmaster.pid).chain(children).map(|pid| format!("--attach={pid}")));
+        let slow = Self(strace.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("cannot run strace")?);
+        let traced = format!("TracerPid:\t{}\n", slow.0.id());
+        let attached = until(ATTACH_TIME, async || {
+            let status = std::fs::read_to_string(format!("/proc/{}/status", postmaster.pid)).unwrap_or_default();
+            if status.contains(&traced) { Ok(()) } else { Err(String::new()) }
+        });
+        attached.await.map_err(|_| anyhow!("strace cannot attach to Postgres; it needs root with CAP_SYS_PTRACE"))?;
+        Ok(slow)
+    }
+}
+
+impl Drop for SlowDisk {
+    fn drop(&mut self) {
+        // The kernel lets the traced processes go on.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

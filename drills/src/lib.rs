@@ -1,0 +1,24 @@
+//! `pgstead drill`: breaks a cluster under load, and judges what its clients saw.
+//!
+//! From the top: `commands` is what can be typed; `run` performs one drill on a `stage`, which is a throwaway or a real deployment;
+//! `verdict` is the result in all its forms; `drill` is the file; `load` writes and checks; `host` runs in processes of its own, which
+//! hold faults and clean up even if the runner is killed.
+
+mod args;
+mod command;
+mod commands;
+mod drill;
+mod host;
+pub mod load;
+mod measure;
+mod run;
+mod stage;
+mod text_file;
+mod verdict;
+mod wait;
+
+pub use args::Commands;
+pub use commands::run;
+pub use host::inject::inject;
+pub use host::processes::LocalNode;
+pub use wait::{POLL, until};

@@ -1,0 +1,106 @@
+//! The user's own commands, with the cluster's connection strings in their environment.
+
+use super::site::{Site, Stage, say};
+use crate::command;
+use crate::stage::helper::Helper;
+use crate::stage::scratch::open_to_all;
+use anyhow::{Context, anyhow, ensure};
+use std::cell::Cell;
+use std::process::{ExitStatus, Stdio};
+
+/// These would lead libpq to another server than the drilled one.
+const MISLEADING: [&str; 2] = ["PGHOSTADDR", "PGSERVICE"];
+
+pub struct Application<'a> {
+    site: &'a Site<'a>,
+    environment: Vec<(&'static str, String)>,
+    pub failures: Cell<usize>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Faults {
+    Ahead,
+    Begun,
+    Over,
+}
+
+/// The user and group who called sudo. Root is needed for faults, not for their commands.
+fn caller() -> Option<(u32, u32)> {
+    let id = |name| std::env::var(name).ok()?.parse().ok();
+    id("SUDO_UID").zip(id("SUDO_GID")).filter(|_| rustix::process::geteuid().is_root())
+}
+
+impl<'a> Application<'a> {
+    pub async fn new(site: &'a Site<'a>) -> anyhow::Result<Self> {
+        let view = site.deployment.api.connection(&site.deployment.cluster).await?;
+        let ca = site.scratch.path.join("ca.pem");
+        std::fs::write(&ca, &view.ca_pem).and_then(|()| open_to_all(&ca))?;
+        let url = |url: &str| url.replace("sslrootcert=ca.pem", &format!("sslrootcert={}", ca.display()));
+        let mut environment = vec![
+            ("DATABASE_URL", url(&view.read_write.url)),
+            ("DATABASE_READ_ONLY_URL", url(&view.read_only.url)),
+            ("PGHOST", view.read_write.hosts.join(",")),
+            ("PGPORT", view.read_write.port.to_string()),
+            ("PGDATABASE", view.database),
+            ("PGUSER", view.user),
+            ("PGPASSWORD", view.password),
+            ("PGSSLMODE", "verify-full".into()),
+            ("PGSSLROOTCERT", ca.display().to_string()),
+            ("PGCONNECT_TIMEOUT", "10".into()),
+            ("PGSTEAD_CLUSTER", site.deployment.cluster.clone()),
+        ];
+        if let Stage::Throwaway(_) = site.stage {
+            let profile = site.scratch.path.join("profile.json");
+            site.deployment.profile.save(&profile)?;
+            std::os::unix::fs::chown(&profile, caller().map(|(user, _)| user), None)?;
+            environment.push(("PGSTEAD_PROFILE", profile.display().to_string()));
+        }
+        Ok(Self { site, environment, failures: Cell::new(0) })
+    }
+
+    async fn run(&self, text: &str) -> anyhow::Result<ExitStatus> {
+        let as_caller = caller().map(|(user, group)| format!("setpriv --reuid={user} --regid={group} --init-groups"));
+        let words = as_caller.iter().flat_map(|line| line.split(' '));
+        let words: Vec<&str> =
+            words.chain([&self.site.scratch.binary, "drill", "keep", "command", "--", text]).collect();
+        let mut keeper = command::of(&words);
+        keeper.envs(self.environment.clone());
+        for name in MISLEADING {
+            keeper.env_remove(name);
+        }
+        let (mut keeper, limit) = (Helper::start(keeper, Stdio::inherit())?, self.site.application.command_timeout);
+        let ended = tokio::time::timeout(limit, keeper.status()).await;
+        ended
+            .map_err(|_| anyhow!("the command still ran after {limit:?}; raise --command-timeout"))?
+            .context("the command is lost")
+    }
+
+    pub async fn set_up(&self) -> anyhow::Result<()> {
+        let Some(text) = &self.site.application.setup else { return Ok(()) };
+        let status = self.run(text).await?;
+        ensure!(status.success(), "the setup command failed ({status})");
+        Ok(())
+    }
+
+    pub async fn run_during(&self, faults: &Cell<Faults>) -> anyhow::Result<()> {
+        let args = self.site.application;
+        let Some(text) = &args.command else { return Ok(()) };
+        loop {
+            let status = self.run(text).await?;
+            if !status.success() {
+                self.failures.set(self.failures.get() + 1);
+                ensure!(faults.get() != Faults::Ahead, "the command failed before the first fault ({status})");
+                say(self.site.drill, &format!("the command failed ({status})"));
+            }
+            match faults.get() {
+                Faults::Ahead | Faults::Begun if args.repeat => {}
+                Faults::Ahead => {
+                    return Err(anyhow!(
+                        "the command ended before the first fault, so it proves nothing; add --repeat"
+                    ));
+                }
+                Faults::Begun | Faults::Over => return Ok(()),
+            }
+        }
+    }
+}

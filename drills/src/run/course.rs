@@ -1,0 +1,186 @@
+//! The faults, one after the other. Each begins on a healthy cluster, is held until the cluster has reacted to it, and is taken back.
+
+use super::application::Faults;
+use super::held::Held;
+use super::log::Log;
+use super::restore::restore_to_now;
+use super::site::{Site, Stage, say};
+use super::watch::Watch;
+use crate::drill::aim::{Hit, aim};
+use crate::drill::parts::{Action, Aim, Fault};
+use crate::load::{Appends, Target};
+use crate::measure::{Amount, Measure, millis};
+use crate::stage::deployment::{STEP_TIME, Scene, is_reachable, spread, wait_for};
+use crate::stage::real::needs_confirmation;
+use crate::verdict::record::FaultSpan;
+use anyhow::{Error, ensure};
+use pgstead_api::view::{ClusterView, MemberView, Phase, Role};
+use pgstead_types::{Lsn, Tick, WallTime};
+use std::cell::Cell;
+
+/// WAL is sent every few seconds. Beyond this, a sending has failed.
+const WAL_LATE_MS: u64 = 5000;
+
+pub struct Course<'a> {
+    pub site: &'a Site<'a>,
+    pub target: &'a Target,
+    pub load: &'a Appends,
+    pub watch: &'a Watch,
+    pub faults: &'a Cell<Faults>,
+    pub begun: Tick,
+}
+
+impl Course<'_> {
+    /// May be dropped at any point. The caller then takes back what is `held`.
+    pub async fn run(&self, held: &mut Held, log: &mut Log) -> anyhow::Result<()> {
+        self.load.all_append_again(self.begun, STEP_TIME).await?;
+        tokio::time::sleep(self.site.drill.warm_up).await;
+        for fault in self.site.drill.faults.iter().flat_map(|fault| std::iter::repeat_n(fault, fault.times)) {
+            self.go_through(fault, held, log).await?;
+        }
+        self.faults.set(Faults::Over);
+        Ok(())
+    }
+
+    fn now_ms(&self) -> u64 {
+        millis(Tick::now().since(self.begun))
+    }
+
+    async fn go_through(&self, fault: &Fault, held: &mut Held, log: &mut Log) -> anyhow::Result<()> {
+        let Site { drill, deployment, .. } = *self.site;
+        let (scene, hit) = self.prepare(fault, held).await?;
+        self.faults.set(Faults::Begun);
+        let span = log.faults.push_mut(FaultSpan {
+            action: fault.action,
+            nodes: hit.clone(),
+            from_ms: self.now_ms(),
+            until_ms: None,
+            recovered_ms: None,
+        });
+        say(drill, &span.to_string());
+        let disks = || hit.iter().map(|node| self.site.throwaway()?.disk(node));
+        let hold = async || self.hold(fault, &scene.cluster, &hit).await;
+        match fault.action {
+            Action::Switchover => deployment.switch_over(None).await?,
+            Action::Restart => {
+                let accepted = deployment.api.restart_cluster(&deployment.cluster, None).await?;
+                deployment.finish(accepted, STEP_TIME * u32::from(scene.cluster.spec.members)).await?;
+            }
+            Action::Restore => log.restores.push(restore_to_now(self.site).await?),
+            Action::LoseRepository => {
+                self.site.throwaway()?.swap_repository()?;
+                hold().await?;
+                self.site.throwaway()?.swap_repository()?;
+            }
+            Action::FillDisk => {
+                disks().try_for_each(|disk| disk?.fill())?;
+                hold().await?;
+                disks().try_for_each(|disk| disk?.free())?;
+            }
+            Action::KillPostmaster => held.begin().await?,
+            _ => {
+                held.begin().await?;
+                tokio::select! {
+                    over = hold() => over?,
+                    lost = held.keep() => return Err(lost),
+                }
+            }
+        }
+        let until_ms = *span.until_ms.insert(self.now_ms());
+        held.take_back().await?;
+        if fault.action == Action::KillPostmaster {
+            hold().await?;
+        }
+        self.recover(fault, &hit).await?;
+        let recovered_ms = *span.recovered_ms.insert(self.now_ms());
+        say(drill, &format!("all members are back {} after its end", Amount::Ms(recovered_ms - until_ms)));
+        Ok(())
+    }
+
+    async fn prepare(&self, fault: &Fault, held: &mut Held) -> anyhow::Result<(Scene, Hit)> {
+        let deployment = self.site.deployment;
+        let (scene, hit) = self.guarded(fault).await?;
+        self.watch.ask_through(deployment.api_beside(&scene.nodes, &hit)?);
+        if fault.action.hits_hosts() && !fault.action.is_throwaway_only() {
+            held.prepare(self.site, &scene, fault, &hit).await?;
+        }
+        if let Stage::Throwaway(_) = self.site.stage {
+            return Ok((scene, hit));
+        }
+        // Logging in to the nodes takes time, in which a real fault may have come.
+        let (scene, still) = self.guarded(fault).await?;
+        ensure!(still == hit, "the cluster changed its leader just before the fault; run the drill again");
+        Ok((scene, hit))
+    }
+
+    async fn guarded(&self, fault: &Fault) -> anyhow::Result<(Scene, Hit)> {
+        let deployment = self.site.deployment;
+        // Other clusters of the same hosts may still be recovering from the fault before.
+        let allowed = wait_for("the next fault is safe", self.site.drill.patience(Measure::Recovery), async || {
+            let scene = deployment.healthy_scene().await?;
+            let hit = aim(fault, &spread(&scene.cluster, &scene.nodes))?;
+            let unconfirmed = match self.site.stage {
+                Stage::Real(real) => real.unconfirmed(deployment, &scene, fault, &hit).await?,
+                Stage::Throwaway(_) => Default::default(),
+            };
+            Ok((scene, hit, unconfirmed))
+        });
+        let (scene, hit, unconfirmed) = allowed.await?;
+        ensure!(unconfirmed.is_empty(), needs_confirmation(&unconfirmed));
+        Ok((scene, hit))
+    }
+
+    /// A fault that ended before the cluster had got over it would let a cluster pass that cannot fail over.
+    async fn hold(&self, fault: &Fault, before: &ClusterView, hit: &Hit) -> anyhow::Result<()> {
+        let (end, patience) = (Tick::now() + fault.lasts, self.site.drill.patience(Measure::WriteGap));
+        let reacts = async || match &self.watch.seen.borrow().last {
+            Some(now) if has_reacted(fault, before, now, hit) => Ok(()),
+            Some(now) => Err(now.why.clone()),
+            None if fault.on.contains(&Aim::Quorum) => Ok(()),
+            None => Err("no node answers".to_string()),
+        };
+        wait_for("the cluster reacts to the fault", patience, reacts).await?;
+        tokio::time::sleep(end.since(Tick::now())).await;
+        let since = Tick::now();
+        wait_for("clients write again", patience, async || self.load.appends_since(since)).await
+    }
+
+    async fn recover(&self, fault: &Fault, hit: &Hit) -> anyhow::Result<()> {
+        let (deployment, patience) = (self.site.deployment, self.site.drill.patience(Measure::Recovery));
+        if fault.action == Action::LoseRepository {
+            deployment.wait_restorable(WallTime::now(), patience).await?;
+        }
+        // A report from before the fault would say "streaming" too, but cannot name this position.
+        let since = Tick::now();
+        wait_for("clients write again", patience, async || self.load.appends_since(since)).await?;
+        let position = self
+            .target
+            .in_a_session(async |client| client.query_one("select pg_current_wal_flush_lsn()::text", &[]).await);
+        let position: Lsn = position.await?.get::<_, &str>(0).parse().map_err(Error::msg)?;
+        let is_behind =
+            |member: &&MemberView| member.observed.as_ref().and_then(|seen| seen.flushed_lsn) < Some(position);
+        let are_back = async || {
+            let Scene { cluster, nodes } = deployment.healthy_scene().await?;
+            let away = nodes.iter().find(|node| hit.contains(&node.name) && !is_reachable(node)).map(|node| &node.name);
+            let late = away.or(cluster.members.iter().find(is_behind).map(|member| &member.name));
+            late.map_or(Ok(()), |name| Err(format!("{name} has not caught up")))
+        };
+        wait_for("all members are back", patience, are_back).await
+    }
+}
+
+fn has_reacted(fault: &Fault, before: &ClusterView, now: &ClusterView, hit: &Hit) -> bool {
+    let is_hit = |member: &&MemberView| hit.contains(&member.node.name);
+    let leader_is_hit =
+        |view: &ClusterView| view.members.iter().filter(is_hit).any(|member| member.role == Role::Leader);
+    let has_new_leader = now.epoch > before.epoch && now.phase == Phase::Confirmed;
+    match fault.action {
+        Action::LoseRepository => now.backups.iter().all(|one| one.wal_age_ms > Some(WAL_LATE_MS)),
+        // The same member may lead again.
+        Action::KillPostmaster if leader_is_hit(before) => has_new_leader,
+        action if action.ends_leader() && leader_is_hit(before) => has_new_leader && !leader_is_hit(now),
+        _ if fault.on.contains(&Aim::Quorum) => now.findings.iter().any(|finding| finding.code == "no_quorum"),
+        action if action.takes_host() => !now.members.iter().filter(is_hit).any(MemberView::is_well),
+        _ => true,
+    }
+}

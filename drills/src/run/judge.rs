@@ -1,0 +1,218 @@
+//! From what the clients and the watch saw to a verdict. Pure.
+
+use super::log::{Lists, Log, Restored};
+use super::watch::Watched;
+use crate::drill::parts::{Action, Drill};
+use crate::load::{Fault, History};
+use crate::measure::{Amount, Measure, millis};
+use crate::verdict::record::{Expectation, Outcome, Point, Timeline, Verdict};
+use pgstead_types::Tick;
+use std::collections::BTreeSet;
+
+/// A report stays small however long the drill was.
+const POINTS_MAX: u64 = 300;
+const STEP_MS_MIN: u64 = 200;
+const EXAMPLES_MAX: usize = 5;
+
+#[derive(Default)]
+pub struct Evidence {
+    pub begun: Tick,
+    pub ended: Tick,
+    pub history: History,
+    /// `None` if they could not be read in the end.
+    pub lists: Option<Lists>,
+    pub log: Log,
+    pub watched: Watched,
+    pub asynchronous: bool,
+    /// `None` without a command.
+    pub command_failures: Option<usize>,
+    pub aborted: Option<String>,
+}
+
+/// What is wrong with the data, in words.
+#[derive(Default)]
+struct Damage {
+    lost: Vec<String>,
+    anomalies: Vec<String>,
+}
+
+impl Evidence {
+    pub fn judge(self, drill: &Drill) -> Verdict {
+        let (gap_from_ms, gap_until_ms) = self.longest_gap();
+        let damage = self.lists.as_ref().map(|lists| self.damage(lists));
+        let timelines: BTreeSet<u32> = self.history.acknowledged().map(|(_, _, stamp, _)| stamp.timeline).collect();
+        let recoveries: Option<Vec<u64>> =
+            self.log.faults.iter().map(|fault| Some(fault.recovered_ms? - fault.until_ms?)).collect();
+        let expectation = |measure| {
+            let measured = match measure {
+                Measure::WriteGap => Some(Amount::Ms(gap_until_ms - gap_from_ms)),
+                Measure::RowsLost => damage.as_ref().map(|damage| damage.lost.len().into()),
+                Measure::Anomalies => damage.as_ref().map(|damage| damage.anomalies.len().into()),
+                Measure::Errors => Some(self.history.errors.values().sum::<usize>().into()),
+                Measure::Recovery => recoveries.iter().flatten().max().copied().map(Amount::Ms),
+                Measure::LeaderChanges => Some(timelines.len().saturating_sub(1).into()),
+                Measure::Restore if !drill.has(|action| action == Action::Restore) => return None,
+                Measure::Restore => self.log.restores.iter().map(|restored| restored.took.into()).max(),
+                Measure::CommandFailures => Some(self.command_failures?.into()),
+            };
+            Some(Expectation::new(measure, drill.limits.get(&measure).map(|(most, _)| *most), measured))
+        };
+        let expectations: Vec<Expectation> = Measure::ALL.into_iter().filter_map(expectation).collect();
+        let outcome = match &self.aborted {
+            Some(_) => Outcome::Aborted,
+            None if expectations.iter().all(|one| one.met) => Outcome::Passed,
+            None => Outcome::Failed,
+        };
+        let length_ms = self.offset_ms(self.ended);
+        let step_ms = length_ms.div_ceil(POINTS_MAX).max(STEP_MS_MIN);
+        let points = self.points(length_ms, step_ms);
+        let Damage { lost, anomalies } = damage.unwrap_or_default();
+        let mut lanes: Vec<_> = self.watched.lanes.into_values().collect();
+        lanes.sort_by(|one, other| one.node.cmp(&other.node));
+        Verdict {
+            expectations,
+            rows_acknowledged: self.history.acknowledged_count(),
+            damage: [lost, anomalies].into_iter().flat_map(|all| all.into_iter().take(EXAMPLES_MAX)).collect(),
+            errors: self.history.errors,
+            findings: self.watched.findings,
+            timeline: Timeline {
+                length_ms,
+                gap_from_ms,
+                gap_until_ms,
+                faults: self.log.faults,
+                lanes,
+                step_ms,
+                points,
+            },
+            ..Verdict::new(drill, outcome, self.aborted)
+        }
+    }
+
+    fn offset_ms(&self, at: Tick) -> u64 {
+        millis(at.min(self.ended).since(self.begun))
+    }
+
+    /// From the first acknowledgement on. A gap that had not ended counts until the end.
+    fn longest_gap(&self) -> (u64, u64) {
+        let times = self.history.acknowledged().map(|(_, at, _, _)| at).chain([self.ended]);
+        let mut times: Vec<u64> = times.map(|at| self.offset_ms(at)).collect();
+        times.sort_unstable();
+        let gaps = times.windows(2).map(|pair| (pair[0], pair[1]));
+        gaps.max_by_key(|(from, until)| until - from).unwrap_or((0, self.offset_ms(self.ended)))
+    }
+
+    fn damage(&self, lists: &Lists) -> Damage {
+        let mut damage = Damage::default();
+        for fault in self.history.faults(lists) {
+            match fault {
+                Fault::Lost { .. } => damage.lost.push(fault.to_string()),
+                // Clients had seen the commits that such a cluster may lose.
+                Fault::NotABeginning { .. } | Fault::Forgotten { .. } if self.asynchronous => {}
+                _ => damage.anomalies.push(fault.to_string()),
+            }
+        }
+        for split in self.history.split_brain() {
+            let (older, newer, overlap) = (split.older, split.newer, Amount::from(split.overlap));
+            damage
+                .anomalies
+                .push(format!("two primaries: timelines {older} and {newer} both acknowledged for {overlap}"));
+        }
+        for Restored { after, before, lists, .. } in &self.log.restores {
+            for (append, at, ..) in self.history.acknowledged() {
+                let value = append.value;
+                match lists.get(&append.key).is_some_and(|list| list.contains(&value)) {
+                    false if at < *after => damage.lost.push(format!("row {value} is missing in the restored copy")),
+                    true if append.begun > *before => {
+                        damage.anomalies.push(format!("row {value} is newer than the restored moment"))
+                    }
+                    _ => {}
+                }
+            }
+        }
+        damage
+    }
+
+    /// The last, incomplete step is left out: it would look like a drop.
+    fn points(&self, length_ms: u64, step_ms: u64) -> Vec<Point> {
+        let mut points = vec![Point::default(); (length_ms / step_ms) as usize];
+        let step = |at| (self.offset_ms(at) / step_ms) as usize;
+        for (append, at, ..) in self.history.acknowledged() {
+            let Some(point) = points.get_mut(step(at)) else { continue };
+            point.writes += 1;
+            point.latency_ms_max = point.latency_ms_max.max(millis(at.since(append.begun)).max(1));
+        }
+        for (at, lag) in &self.watched.lag {
+            let Some(point) = points.get_mut(step(*at)) else { continue };
+            point.lag_bytes_max = point.lag_bytes_max.max(lag.0);
+        }
+        points
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::drill::file::parse;
+    use crate::load::{self, Append, Stamp};
+    use std::time::Duration;
+
+    /// Rows 1, 2 and 3 are acknowledged at 100, 200 and 900 ms, and the drill ends at 1 s.
+    fn evidence() -> Evidence {
+        let append = |(value, ms): (i64, u64)| {
+            let stamp = Stamp { timeline: 2, member: "a".into() };
+            let outcome = load::Outcome::Acknowledged { at: Tick::from_millis(ms), stamp, list: (1..=value).collect() };
+            Append { key: 0, value, client: 0, begun: Tick::from_millis(ms - 10), outcome }
+        };
+        let history = History { appends: (1..).zip([100, 200, 900]).map(append).collect(), ..History::default() };
+        Evidence {
+            ended: Tick::from_millis(1000),
+            history,
+            lists: Some([(0, vec![1, 2, 3])].into()),
+            ..Evidence::default()
+        }
+    }
+
+    fn missed(evidence: Evidence, expect: &str) -> Vec<Measure> {
+        let verdict =
+            evidence.judge(&parse("mine", &format!("[[fault]]\ndo = 'restore'\n[expect]\n{expect}")).unwrap());
+        let missed: Vec<Measure> = verdict.missed().map(|one| one.measure).collect();
+        assert_eq!(verdict.outcome == Outcome::Passed, missed.is_empty());
+        missed
+    }
+
+    #[test]
+    fn a_gap_is_held_against_its_limit_also_if_it_never_ended() {
+        assert_eq!(missed(evidence(), "write_gap = '700ms'"), []);
+        assert_eq!(missed(evidence(), "write_gap = '699ms'"), [Measure::WriteGap]);
+        assert_eq!(
+            missed(Evidence { ended: Tick::from_millis(1601), ..evidence() }, "write_gap = '700ms'"),
+            [Measure::WriteGap]
+        );
+    }
+
+    #[test]
+    fn what_was_not_measured_is_not_met() {
+        let unread = Evidence { lists: None, ..evidence() };
+        assert_eq!(missed(unread, "recovery = '1m'"), [Measure::RowsLost, Measure::Anomalies, Measure::Recovery]);
+    }
+
+    #[test]
+    fn only_an_asynchronous_cluster_loses_a_row_without_an_anomaly() {
+        let lost = |asynchronous| Evidence { lists: Some([(0, vec![1, 2])].into()), asynchronous, ..evidence() };
+        assert_eq!(missed(lost(true), ""), [Measure::RowsLost]);
+        assert_eq!(missed(lost(true), "rows_lost = 1"), []);
+        assert_eq!(missed(lost(false), "rows_lost = 1"), [Measure::Anomalies]);
+    }
+
+    #[test]
+    fn a_restored_copy_must_end_at_its_moment() {
+        let restored = |list: &[i64]| {
+            let (after, before, took) = (Tick::from_millis(500), Tick::from_millis(502), Duration::from_secs(2));
+            let restores = vec![Restored { after, before, took, lists: [(0, list.to_vec())].into() }];
+            Evidence { log: Log { restores, ..Log::default() }, ..evidence() }
+        };
+        assert_eq!(missed(restored(&[1, 2]), "restore = '1s'"), [Measure::Restore]);
+        assert_eq!(missed(restored(&[1]), ""), [Measure::RowsLost]);
+        assert_eq!(missed(restored(&[1, 2, 3]), ""), [Measure::Anomalies]);
+    }
+}

@@ -1,0 +1,23 @@
+//! What the course of faults notes for the verdict.
+
+use crate::verdict::record::FaultSpan;
+use pgstead_types::Tick;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The load's lists, by their keys.
+pub type Lists = BTreeMap<i32, Vec<i64>>;
+
+#[derive(Default)]
+pub struct Log {
+    pub faults: Vec<FaultSpan>,
+    pub restores: Vec<Restored>,
+}
+
+/// A copy as it was at a moment between `after` and `before`.
+pub struct Restored {
+    pub after: Tick,
+    pub before: Tick,
+    pub took: Duration,
+    pub lists: Lists,
+}

@@ -1,0 +1,116 @@
+//! The order of a drill: prepare, write, go through the faults, take back whatever is held, check every row, clean up.
+
+use super::application::{Application, Faults};
+use super::course::Course;
+use super::held::Held;
+use super::judge::Evidence;
+use super::log::Log;
+use super::site::{DATABASE, Site, Stage, say};
+use super::watch::Watch;
+use crate::load::{Appends, Target};
+use crate::stage::deployment::{STEP_TIME, wait_for};
+use crate::verdict::record::Verdict;
+use crate::wait::POLL;
+use anyhow::{Context, anyhow, ensure};
+use pgstead_api::CreateDatabase;
+use pgstead_api::client::Client;
+use pgstead_types::Tick;
+use std::cell::Cell;
+
+/// The history is kept in memory, at about 300 bytes for each.
+const STATEMENTS_MAX: usize = 2_000_000;
+
+/// An error means that no fault was begun.
+pub async fn perform(site: &Site<'_>) -> anyhow::Result<Verdict> {
+    let (api, cluster) = (&site.deployment.api, &site.deployment.cluster);
+    let application = Application::new(site).await?;
+    site.interrupt.or(application.set_up()).await?;
+    let target = site.target(cluster).await?;
+    create_database(site).await?;
+    let verdict = under_load(site, &application, &target).await;
+    if let Stage::Real(_) = site.stage {
+        let dropped = async || api.drop_database(cluster, DATABASE, true).await.map_err(|error| error.to_string());
+        if let Err(why) = wait_for("the load's database is dropped", STEP_TIME / 2, dropped).await {
+            say(site.drill, &format!("{why}; run `pgstead database drop {cluster} {DATABASE}`"));
+        }
+    }
+    verdict
+}
+
+async fn create_database(site: &Site<'_>) -> anyhow::Result<()> {
+    let (api, cluster) = (&site.deployment.api, &site.deployment.cluster);
+    let busy = "another drill seems to run on this cluster; wait for its end";
+    if let Stage::Real(_) = site.stage {
+        // A killed runner leaves it behind. Postgres refuses this while another drill's clients are connected.
+        api.drop_database(cluster, DATABASE, false).await.context(busy)?;
+    }
+    let database = CreateDatabase { name: DATABASE.into(), owner: None, extensions: Default::default() };
+    ensure!(
+        api.create_database(cluster, &database).await.context("the load's database cannot be created")?.changed,
+        busy
+    );
+    Ok(())
+}
+
+async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Target) -> anyhow::Result<Verdict> {
+    let Site { drill, deployment, .. } = *site;
+    site.interrupt.or(Appends::prepare(target)).await?;
+    let cluster = deployment.api.cluster(&deployment.cluster).await?;
+    let (watch, begun) = (Watch::new(Client::new(&deployment.profile)?), Tick::now());
+    let load = Appends::start_at((0..drill.clients).map(|number| target.beginning_with(number)), drill.per_second);
+    let (mut held, mut log, faults) = (Held::default(), Log::default(), Cell::new(Faults::Ahead));
+    let course = Course { site, target, load: &load, watch: &watch, faults: &faults, begun };
+    let both = futures::future::try_join(course.run(&mut held, &mut log), application.run_during(&faults));
+    let outcome = tokio::select! {
+        outcome = site.interrupt.or(both) => outcome.map(drop),
+        spent = overspent(site, &load) => Err(spent),
+        never = watch.run(&deployment.cluster, begun) => match never {},
+    };
+    if let Err(why) = &outcome {
+        say(drill, &format!("aborted, and every fault is taken back: {why:#}"));
+    }
+    // Where no fault began, a node's refusal is in the outcome already.
+    let taken_back = held.take_back().await.err().filter(|_| !log.faults.is_empty());
+    let ended = Tick::now();
+    if let Stage::Real(real) = site.stage {
+        real.budget.set(real.budget.get().saturating_sub(load.paused()));
+    }
+    let history = load.stop().await;
+    let lists = Appends::lists(target).await;
+    let troubles = [outcome.as_ref().err(), taken_back.as_ref(), lists.as_ref().err()];
+    let troubles: Vec<String> = troubles.into_iter().flatten().map(|why| format!("{why:#}")).collect();
+    let evidence = Evidence {
+        begun,
+        ended,
+        history,
+        lists: lists.ok(),
+        log,
+        watched: watch.seen.into_inner(),
+        asynchronous: cluster.spec.is_asynchronous(),
+        command_failures: site.application.command.as_ref().map(|_| application.failures.get()),
+        aborted: (!troubles.is_empty()).then(|| troubles.join("; ")),
+    };
+    let (spec, major) = (&cluster.spec, cluster.postgres_major);
+    let name = if let Stage::Real(_) = site.stage {
+        format!("Cluster {}", spec.name)
+    } else {
+        "Throwaway cluster".to_string()
+    };
+    let setting = format!(
+        "{name}: Postgres {major}, {} members, durability {}, survives a {}. {} clients, each at {} statements a second.",
+        spec.members, spec.durability, spec.survive, drill.clients, drill.per_second
+    );
+    Ok(Verdict { setting, ..evidence.judge(drill) })
+}
+
+async fn overspent(site: &Site<'_>, load: &Appends) -> anyhow::Error {
+    loop {
+        if matches!(site.stage, Stage::Real(real) if load.paused() > real.budget.get()) {
+            return anyhow!("the write gaps have used up --budget");
+        }
+        if load.tried() > STATEMENTS_MAX {
+            return anyhow!("the load has reached {STATEMENTS_MAX} statements; lower clients or per_second");
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}

@@ -1,0 +1,93 @@
+//! Everything that a drill is performed with, and the way to interrupt it.
+
+use crate::args::ApplicationArgs;
+use crate::drill::parts::Drill;
+use crate::load::Target;
+use crate::stage::deployment::Deployment;
+use crate::stage::real::Real;
+use crate::stage::scratch::Scratch;
+use crate::stage::throwaway::Throwaway;
+use anyhow::{anyhow, bail};
+use pgstead_api::view::{ConnectionView, NodeView};
+use pgstead_cli::{Exit, one_line};
+use std::io::Write;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+/// The built-in load has a database of its own, so that it meets neither the application's tables nor its publications.
+pub const DATABASE: &str = "pgstead_drill";
+
+#[derive(Clone, Copy)]
+pub enum Stage<'a> {
+    Throwaway(&'a Throwaway),
+    Real(&'a Real),
+}
+
+pub struct Site<'a> {
+    pub drill: &'a Drill,
+    pub stage: Stage<'a>,
+    pub deployment: &'a Deployment,
+    pub scratch: &'a Scratch,
+    pub application: &'a ApplicationArgs,
+    pub interrupt: &'a Interrupt,
+}
+
+impl Site<'_> {
+    pub fn throwaway(&self) -> anyhow::Result<&Throwaway> {
+        let Stage::Throwaway(nodes) = self.stage else { bail!("this fault runs on throwaway clusters only") };
+        Ok(nodes)
+    }
+
+    pub fn injector(&self, node: &NodeView) -> Vec<String> {
+        match self.stage {
+            Stage::Throwaway(nodes) => nodes.injector(&node.name),
+            Stage::Real(real) => real.injector(node),
+        }
+    }
+
+    /// The load's database in a cluster, through the gateways.
+    pub async fn target(&self, cluster: &str) -> anyhow::Result<Target> {
+        let view = ConnectionView { database: DATABASE.into(), ..self.deployment.api.connection(cluster).await? };
+        Ok(Target::of(&view, &view.read_write)?)
+    }
+}
+
+/// Progress goes to standard error, and is no reason to stop if nobody reads it.
+pub fn say(drill: &Drill, text: &str) {
+    let _ = writeln!(std::io::stderr(), "{}", one_line(&format!("{}: {text}", drill.name)));
+}
+
+/// The first signal aborts the drill in good order. The second one ends the runner, and its helpers clean up.
+pub struct Interrupt(watch::Receiver<bool>);
+
+impl Interrupt {
+    pub fn listen() -> std::io::Result<Self> {
+        let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let (sender, receiver) = watch::channel(false);
+        tokio::spawn(async move {
+            loop {
+                tokio::select! {
+                    _ = interrupt.recv() => {}
+                    _ = terminate.recv() => {}
+                }
+                if sender.send_replace(true) {
+                    std::process::exit(Exit::Interrupted as i32);
+                }
+            }
+        });
+        Ok(Self(receiver))
+    }
+
+    pub fn has_come(&self) -> bool {
+        *self.0.borrow()
+    }
+
+    pub async fn or<T>(&self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+        let mut signals = self.0.clone();
+        tokio::select! {
+            biased;
+            _ = signals.wait_for(|has_come| *has_come) => Err(anyhow!("it was interrupted")),
+            done = work => done,
+        }
+    }
+}

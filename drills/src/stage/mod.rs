@@ -1,0 +1,10 @@
+//! Where a drill is performed: on `throwaway` nodes of this machine, or on a `real` cluster behind guards. Both are asked through
+//! their API (`deployment`).
+
+pub mod deployment;
+mod disk;
+pub mod helper;
+mod network;
+pub mod real;
+pub mod scratch;
+pub mod throwaway;

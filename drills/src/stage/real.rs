@@ -1,0 +1,105 @@
+//! The guards of a drill on a real cluster. They are asked before the drill, and again before each fault.
+
+use super::deployment::{Deployment, Scene, spread, unwell};
+use crate::args::RealArgs;
+use crate::drill::aim::{Hit, survived};
+use crate::drill::parts::{Drill, Fault};
+use pgstead_api::view::{ClusterView, Health, NodeView};
+use pgstead_types::WallTime;
+use pgstead_types::survival::{LossEffect, Spread};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+pub struct Real {
+    /// Clusters whose names were typed.
+    pub confirmed: BTreeSet<String>,
+    /// The write gap that is left for this drill and the later ones.
+    pub budget: Cell<Duration>,
+    via: Vec<String>,
+}
+
+/// Why the drill is not for this cluster, which survives its faults.
+pub fn unsupported(drill: &Drill, spread: &Spread) -> Option<String> {
+    drill.faults.iter().find_map(|fault| {
+        let why = match fault.action {
+            action if action.is_throwaway_only() => {
+                format!("{action} runs on throwaway clusters only; leave out --cluster")
+            }
+            _ if spread.asynchronous && fault.replaces_leader() => LOSES_COMMITS.to_string(),
+            _ => return None,
+        };
+        Some(fault.origin.refuses(why).to_string())
+    })
+}
+
+const LOSES_COMMITS: &str =
+    "the cluster is asynchronous, so the loss of its leader could lose real commits; drill a throwaway one";
+
+impl Real {
+    pub fn new(args: &RealArgs) -> Result<Self, String> {
+        let via = shlex::split(&args.via).filter(|words| !words.is_empty());
+        let via =
+            via.ok_or("--via is empty or has an open quote; expected a command such as 'ssh root@{host} pgstead'")?;
+        Ok(Self { confirmed: args.confirm.iter().cloned().collect(), budget: Cell::new(args.budget), via })
+    }
+
+    /// The command line of `drill inject` on a node. No shell reads it here.
+    pub fn injector(&self, node: &NodeView) -> Vec<String> {
+        let via = self.via.iter().map(|word| word.replace("{node}", &node.name).replace("{host}", &node.host));
+        via.chain(["drill", "inject"].map(String::from)).collect()
+    }
+
+    /// The clusters that the fault would disturb without leave. An error if another cluster would not survive it.
+    pub async fn unconfirmed(
+        &self,
+        deployment: &Deployment,
+        scene: &Scene,
+        fault: &Fault,
+        hit: &Hit,
+    ) -> Result<BTreeSet<String>, String> {
+        let mut disturbed = vec![scene.cluster.clone()];
+        if fault.action.takes_host() {
+            disturbed.extend(bystanders(deployment, scene, hit).await?);
+        }
+        for cluster in &disturbed {
+            let spread = spread(cluster, &scene.nodes);
+            let why = match survived(&spread, hit) {
+                Ok(LossEffect::FailoverWithLoss) if fault.action.ends_leader() => Some(LOSES_COMMITS.to_string()),
+                Err(why) if fault.action.takes_host() => Some(why),
+                _ => unwell(cluster, &scene.nodes),
+            };
+            if let Some(why) = why {
+                return Err(format!("{} would hit cluster {}: {why}", fault.action, cluster.name));
+            }
+        }
+        let now = WallTime::now();
+        let is_in_window = |cluster: &ClusterView| {
+            let window = cluster.spec.window().ok().flatten().map(|window| window.next(now));
+            window.is_some_and(|(from, until)| from <= now && now.plus(fault.lasts) < until)
+        };
+        let outside = disturbed.into_iter().filter(|cluster| !is_in_window(cluster)).map(|cluster| cluster.name);
+        Ok(outside.filter(|name| !self.confirmed.contains(name)).collect())
+    }
+}
+
+/// The other clusters with a member on these hosts; all of them, if the quorum goes too.
+async fn bystanders(deployment: &Deployment, scene: &Scene, hit: &Hit) -> Result<Vec<ClusterView>, String> {
+    let (lost, left): (Vec<_>, Vec<_>) =
+        scene.nodes.iter().filter(|node| node.votes).partition(|node| hit.contains(&node.name));
+    let nodes = scene.nodes.iter().filter(|node| hit.contains(&node.name) || left.len() <= lost.len());
+    let ids: BTreeSet<_> = nodes.flat_map(|node| &node.members).map(|member| member.cluster.id).collect();
+    let mut all = Vec::new();
+    for id in ids.into_iter().filter(|id| *id != scene.cluster.id) {
+        all.push(deployment.api.cluster(&id.to_string()).await.map_err(|error| error.to_string())?);
+    }
+    all.retain(|cluster| !matches!(cluster.health, Health::Deleted | Health::Deleting));
+    Ok(all)
+}
+
+pub fn needs_confirmation(names: &BTreeSet<String>) -> String {
+    let names = names.iter().cloned().collect::<Vec<_>>().join(",");
+    format!(
+        "the drill would disturb {names} outside of a maintenance window; wait for the window, or add --confirm {names}"
+    )
+}

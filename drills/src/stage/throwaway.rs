@@ -1,0 +1,214 @@
+//! A deployment on this machine that lives for one drill: real daemons, guards, gateways and Postgres, each node under a keeper.
+
+use super::deployment::{Deployment, STEP_TIME, is_reachable, wait_for};
+use super::disk::Disk;
+use super::helper::Helper;
+use super::network::{CLUSTER_PORTS, NODE_PORT, Network};
+use super::scratch::{Scratch, open_to_all};
+use crate::command;
+use crate::drill::parts::{Action, Aim, CLUSTER, Drill};
+use crate::host::keeper::JOINED;
+use crate::host::order::READY;
+use anyhow::{Context, anyhow};
+use futures::future::join_all;
+use pgstead_api::backups::AddRepository;
+use pgstead_api::client::Profile;
+use pgstead_api::view::Role;
+use pgstead_types::memory::MemorySize;
+use pgstead_types::{Bytes, Secret, WallTime};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+const REPOSITORY: &str = "repository";
+/// Each member would otherwise take a share of the whole machine.
+const MEMORY: MemorySize = MemorySize(Bytes(512 << 20));
+
+pub struct Throwaway {
+    pub scratch: Scratch,
+    network: Network,
+    /// Both by the node's name.
+    keepers: BTreeMap<String, Helper>,
+    disks: BTreeMap<String, Disk>,
+}
+
+/// Why this machine cannot run the drill.
+pub fn unsupported(drill: &Drill) -> Option<String> {
+    let action = drill.faults.iter().map(|fault| fault.action).find(|action| action.needs_root())?;
+    if command::output(&["unshare", "--net", "--mount", "true"]).is_err() {
+        return Some(format!("{action} needs root; use sudo, or a privileged container"));
+    }
+    let programs = [
+        (["ip", "-V"], "iproute2", true),
+        (["nft", "-v"], "nftables", drill.has(Action::is_cut)),
+        (["strace", "-V"], "strace", drill.has(|action| action == Action::SlowDisk)),
+    ];
+    let (words, package, _) =
+        programs.iter().find(|(words, _, is_needed)| *is_needed && command::output(words).is_err())?;
+    Some(format!("it needs the program {}; install the package {package}", words[0]))
+}
+
+impl Throwaway {
+    /// Without nodes yet.
+    pub async fn new(drill: &Drill) -> anyhow::Result<Self> {
+        let is_bridged = drill.has(Action::needs_root);
+        let scratch = Scratch::make(if is_bridged { &["unshare", "--net"] } else { &[] }).await?;
+        let network = if is_bridged { Network::bridged(scratch.keeper.pid)? } else { Network::loopback()? };
+        Ok(Self { scratch, network, keepers: BTreeMap::new(), disks: BTreeMap::new() })
+    }
+
+    /// Starts the nodes, and waits until the cluster is healthy.
+    pub async fn start(&mut self, drill: &Drill, postgres_bin: Option<&Path>) -> anyhow::Result<Deployment> {
+        self.add_node(drill, 1, "", postgres_bin).await?;
+        let numbers = || (1..).take(drill.hosts.len());
+        let mut profile = Profile::load(Path::new(&self.file("n1", "d/secrets/admin.json")))?;
+        profile.servers =
+            numbers().map(|number| format!("https://{}:{NODE_PORT}", self.network.address(number))).collect();
+        let deployment = Deployment::new(profile, CLUSTER)?;
+        let api = &deployment.api;
+        for number in numbers().skip(1) {
+            let token = wait_for("the first node answers", STEP_TIME, async || {
+                api.create_token(None).await.map_err(|error| error.to_string())
+            });
+            self.add_node(drill, number, &token.await?.token, postgres_bin).await?;
+        }
+        let joined = wait_for("every node has joined", STEP_TIME, async || {
+            let nodes = api.nodes().await.map_err(|error| error.to_string())?;
+            let mut pending =
+                nodes.iter().flat_map(|node| &node.findings).filter(|found| found.code == "not_voting_yet");
+            let ready = nodes.iter().filter(|node| is_reachable(node)).count();
+            if ready == drill.hosts.len() && pending.next().is_none() { Ok(()) } else { Err(format!("{ready} answer")) }
+        });
+        joined.await?;
+        self.create_cluster(drill, &deployment).await.context("the cluster cannot be created")?;
+        Ok(deployment)
+    }
+
+    async fn create_cluster(&self, drill: &Drill, deployment: &Deployment) -> anyhow::Result<()> {
+        let mut spec = drill.spec.clone();
+        spec.memory_default = spec.memory.is_none().then_some(MEMORY);
+        if drill.has(Action::needs_repository) {
+            let (url, recovery_key) = (self.repository().display().to_string(), Secret::new("none".to_string()));
+            deployment
+                .api
+                .add_repository(&AddRepository { name: REPOSITORY.into(), url, recovery_key, ..Default::default() })
+                .await?;
+            spec.repositories.insert(REPOSITORY.into());
+        }
+        deployment.finish(deployment.api.create_cluster(&spec).await?, 2 * STEP_TIME).await?;
+        let scene = wait_for("it is healthy", STEP_TIME, async || deployment.healthy_scene().await).await?;
+        // Zones differ in size, and each run is to lose the same one.
+        let hits_area = drill
+            .faults
+            .iter()
+            .flat_map(|fault| &fault.on)
+            .any(|aim| matches!(aim, Aim::LeaderZone | Aim::LeaderRegion));
+        let first = scene.cluster.members.iter().min_by_key(|member| &member.node.name);
+        if let Some(first) = first.filter(|first| hits_area && first.role != Role::Leader) {
+            deployment.switch_over(Some(first.name.clone())).await?;
+        }
+        if drill.has(Action::needs_repository) {
+            deployment.wait_restorable(WallTime(0), STEP_TIME).await?;
+        }
+        Ok(())
+    }
+
+    fn file(&self, node: &str, name: &str) -> String {
+        format!("{}/{node}/{name}", self.scratch.path.display())
+    }
+
+    async fn add_node(
+        &mut self,
+        drill: &Drill,
+        number: u8,
+        token: &str,
+        postgres_bin: Option<&Path>,
+    ) -> anyhow::Result<()> {
+        let (name, place) = (format!("n{number}"), &drill.hosts[usize::from(number) - 1]);
+        let [home, config, log, disk] = ["", "node.toml", "daemon.log", "disk"].map(|file| self.file(&name, file));
+        fs::create_dir(&home).and_then(|()| open_to_all(Path::new(&home)))?;
+        let mut keys = json!({
+            "name": name, "region": place.region, "zone": place.zone,
+            "host": self.network.address(number), "port": NODE_PORT,
+            "ports": { "first": CLUSTER_PORTS.start(), "last": CLUSTER_PORTS.end() },
+            "data_dir": self.file(&name, "d"), "pool": [{ "name": "default", "driver": "dir", "path": disk }],
+            "timing": drill.timing_ms,
+        });
+        if let Some(bin) = postgres_bin {
+            keys["postgres_bin"] = json!([std::path::absolute(bin)?.display().to_string()]);
+        }
+        if rustix::process::geteuid().is_root() {
+            keys["run_as"] = "postgres".into();
+        }
+        fs::write(&config, toml::to_string(&keys)?)?;
+        let launcher: &[&str] = if self.network.is_bridged() { &["unshare", "--net", "--mount"] } else { &[] };
+        let mut keeper = command::of(&[launcher, &[&self.scratch.binary, "drill", "keep", "node"]].concat());
+        keeper.arg(&self.scratch.path).arg(config).current_dir("/");
+        let keeper = self.keepers.entry(name.clone()).or_insert(Helper::start(keeper, File::create(&log)?)?);
+        let failed = |error| {
+            let said = fs::read_to_string(&log).ok().and_then(|text| Some(text.lines().next()?.to_string()));
+            said.map_or(error, |said| anyhow!(said)).context(format!("node {name} cannot start"))
+        };
+        keeper.expect(READY).await.map_err(failed)?;
+        self.network.attach(number, keeper.pid)?;
+        if drill.has(|action| action == Action::FillDisk) {
+            self.disks.insert(name.clone(), Disk::make(keeper.pid, disk)?);
+        }
+        keeper.tell(token).await;
+        keeper.expect(JOINED).await.map_err(failed)
+    }
+
+    /// The command line of `drill inject` on a node.
+    pub fn injector(&self, node: &str) -> Vec<String> {
+        let keeper = self.keepers.get(node).filter(|_| self.network.is_bridged());
+        let enter =
+            keeper.into_iter().flat_map(|keeper| ["nsenter".to_string(), format!("--net=/proc/{}/ns/net", keeper.pid)]);
+        enter
+            .chain(
+                [&self.scratch.binary, "drill", "inject", "--config", &self.file(node, "node.toml")].map(String::from),
+            )
+            .collect()
+    }
+
+    pub fn disk(&self, node: &str) -> anyhow::Result<&Disk> {
+        self.disks.get(node).with_context(|| format!("{node} has no disk of its own"))
+    }
+
+    fn repository(&self) -> PathBuf {
+        self.scratch.path.join(REPOSITORY)
+    }
+
+    /// Exchanges the repository with a file, so that nothing can be read or made there. A second call brings it back.
+    pub fn swap_repository(&self) -> anyhow::Result<()> {
+        use rustix::fs::{CWD, RenameFlags, renameat_with};
+        let other = self.scratch.path.join("elsewhere");
+        if !other.exists() {
+            File::create(&other)?;
+        }
+        renameat_with(CWD, self.repository(), CWD, other, RenameFlags::EXCHANGE).context("cannot move the repository")
+    }
+
+    /// Copies the logs of the daemons, gateways and Postgres.
+    pub fn save_logs(&self, into: &Path) -> std::io::Result<()> {
+        fs::create_dir_all(into)?;
+        for node in self.keepers.keys() {
+            let own = [("daemon", "daemon.log"), ("gateway", "d/gateway/gateway.log")];
+            let own = own.map(|(name, file)| (name.to_string(), PathBuf::from(self.file(node, file))));
+            let members = fs::read_dir(self.file(node, "d/run")).into_iter().flatten().flatten();
+            let members =
+                members.map(|run| (format!("postgres-{}", run.file_name().display()), run.path().join("postgres.log")));
+            for (name, log) in own.into_iter().chain(members).filter(|(_, log)| log.exists()) {
+                // Not with its mode: the next step of a pipeline runs as another user.
+                std::io::copy(&mut File::open(log)?, &mut File::create(into.join(format!("{node}-{name}.log")))?)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn end(mut self) -> anyhow::Result<()> {
+        // A keeper that failed has said so at the start.
+        join_all(self.keepers.values_mut().map(Helper::end)).await;
+        self.scratch.keeper.end().await.with_context(|| format!("cannot remove {}", self.scratch.path.display()))
+    }
+}

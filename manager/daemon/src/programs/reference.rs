@@ -1,0 +1,20 @@
+//! Shell completions and manual pages, made from the commands' own help.
+
+use anyhow::Context;
+use clap::Command;
+use clap_complete::Shell;
+use std::io::Write;
+use std::path::Path;
+
+pub fn print_completions(mut command: Command, shell: Shell) -> anyhow::Result<()> {
+    // The generator panics if it cannot write.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, "pgstead", &mut script);
+    std::io::stdout().write_all(&script).context("the output cannot be written")
+}
+
+pub fn write_manual(command: Command, directory: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(command, directory))
+        .with_context(|| format!("cannot write the manual pages into {}", directory.display()))
+}

@@ -1,0 +1,63 @@
+//! A deployment that is broken on purpose fails every expectation.
+
+use super::{has_root, measured};
+use crate::support::Bed;
+use anyhow::ensure;
+
+fn misses(bed: &Bed, measures: &[&str]) -> anyhow::Result<()> {
+    let (verdict, xml) = (bed.verdict()?, std::fs::read_to_string(bed.folder().join("report/junit.xml"))?);
+    ensure!(verdict["outcome"] == "failed", "{verdict}");
+    for measure in measures {
+        ensure!(
+            measured(&verdict, measure) > Some(0) && xml.contains(&format!("<failure message=\"{measure} ")),
+            "{measure}: {xml}"
+        );
+    }
+    ensure!(bed.folder().join("report/logs-mine/n1-daemon.log").exists(), "the logs were not saved");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_timeout_of_twenty_seconds_fails_the_drill_and_the_application() -> anyhow::Result<()> {
+    let bed = Bed::empty().await?;
+    // A new controller does not wait that long for a node that it never heard, so its election is as slow.
+    let file = bed.drill_file(
+        "[timing]\nsuspicion_ms = 20000\nraft_election_ms_min = 20000\nraft_election_ms_max = 21000\n\
+         [[fault]]\ndo = 'freeze-host'\n[expect]\nwrite_gap = '6s'\nerrors = 0\nrecovery = '1ms'",
+    )?;
+    bed.drill(&file, &["--repeat", "--command", "timeout 12 psql -XAtc 'select pg_sleep(1)'"], 1).await?;
+    ensure!(measured(&bed.verdict()?, "write_gap") > Some(15_000), "{}", bed.verdict()?);
+    misses(&bed, &["write_gap", "errors", "recovery", "command_failures"])
+}
+
+/// The leader that is cut off acknowledges commits that no standby has.
+#[tokio::test]
+async fn commits_that_wait_for_no_standby_are_found_lost() -> anyhow::Result<()> {
+    if !has_root()? {
+        return Ok(());
+    }
+    let bed = Bed::empty().await?;
+    let file = bed.drill_file("[[fault]]\ndo = 'cut-off'")?;
+    bed.drill(&file, &["--setup", "psql -Xc 'alter role app set synchronous_commit = local'"], 1).await?;
+    misses(&bed, &["rows_lost", "anomalies"])
+}
+
+#[tokio::test]
+async fn a_needless_change_of_leader_and_a_slow_restore_fail_and_are_a_regression() -> anyhow::Result<()> {
+    let bed = Bed::empty().await?;
+    let file = bed.drill_file("[[fault]]\ndo = 'restore'\n[expect]\nleader_changes = 0\nrestore = '1ms'")?;
+    // The drill's clients write before it, and under the new leader.
+    let command = "rows() { psql -XAtc 'select sum(cardinality(list)) from lists' pgstead_drill; }; \
+                   until [ -n \"$(rows)\" ]; do :; done; \
+                   until \"$PGSTEAD_BIN\" cluster list | grep -q ^restored; do :; done; \
+                   \"$PGSTEAD_BIN\" cluster restart \"$PGSTEAD_CLUSTER\"; \
+                   before=$(rows); while [ \"$(rows)\" = \"$before\" ]; do :; done";
+    bed.drill(&file, &["--command", command], 1).await?;
+    misses(&bed, &["leader_changes", "restore"])?;
+
+    let [old, new] = ["old.json", "report/drill.json"].map(|name| bed.folder().join(name).display().to_string());
+    std::fs::write(&old, std::fs::read_to_string(&new)?.replace("\"failed\"", "\"passed\""))?;
+    let compared = bed.pgstead(&["drill", "compare", &old, &new]).await?;
+    ensure!(compared.code == Some(1) && compared.stdout.contains("REGRESSION"), "{compared:?}");
+    bed.pgstead(&["drill", "compare", &new, &old]).await?.output().map(drop)
+}

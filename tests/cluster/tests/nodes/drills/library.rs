@@ -1,0 +1,77 @@
+//! Each drill of the library passes in its short form, and its report shows that the fault was real.
+
+use super::{ANY_SPEED, has_root, measured};
+use crate::support::Bed;
+use anyhow::{Error, ensure};
+use serde_json::Value;
+
+async fn passes(name: &str, was_felt: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
+    let (bed, name) = (Bed::empty().await?, name.replace('_', "-"));
+    let listed: Value =
+        serde_json::from_str(&bed.pgstead(&["drill", "show", &name, "--output=json"]).await?.output()?)?;
+    if listed["needs_root"] == true && !has_root()? {
+        return Ok(());
+    }
+    let said = bed.drill(&format!("{name} --short {ANY_SPEED}"), &[], 0).await?;
+    ensure!(said.stdout.starts_with(&format!("PASSED {name}: ")) && said.stdout.lines().count() == 1, "{said:?}");
+    let verdict = bed.verdict()?;
+    ensure!(verdict["rows_acknowledged"].as_u64() > Some(0) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
+    ensure!(was_felt(&verdict), "the fault had no effect: {verdict}");
+    bed.has_nothing_left().map_err(Error::msg)
+}
+
+fn changes_leader(times: u64) -> impl Fn(&Value) -> bool {
+    move |verdict| measured(verdict, "leader_changes") >= Some(times)
+}
+
+fn loses_two_hosts(verdict: &Value) -> bool {
+    changes_leader(1)(verdict) && verdict["timeline"]["faults"][0]["nodes"] == serde_json::json!(["n1", "n2"])
+}
+
+fn slows_commits(verdict: &Value) -> bool {
+    verdict["timeline"]["points"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .any(|point| point["latency_ms_max"].as_u64() >= Some(200))
+}
+
+fn restores(verdict: &Value) -> bool {
+    measured(verdict, "restore").is_some()
+}
+
+macro_rules! library {
+    ($($name:ident: $was_felt:expr,)*) => {
+        const TESTED: &[&str] = &[$(stringify!($name)),*];
+        $(#[tokio::test]
+        async fn $name() -> anyhow::Result<()> {
+            passes(stringify!($name), $was_felt).await
+        })*
+    };
+}
+
+library! {
+    postmaster_killed: changes_leader(2),
+    host_lost: changes_leader(1),
+    host_frozen: changes_leader(1),
+    host_cut_off: changes_leader(1),
+    host_cut_one_way: changes_leader(2),
+    slow_disk: slows_commits,
+    full_disk: changes_leader(1),
+    control_plane_lost: |verdict| verdict["findings"]["no_quorum"].is_string(),
+    zone_lost: loses_two_hosts,
+    region_lost: loses_two_hosts,
+    rolling_restart: changes_leader(1),
+    ten_switchovers: changes_leader(2),
+    repository_lost: restores,
+    restore_to_moment: restores,
+}
+
+#[tokio::test]
+async fn every_listed_drill_is_tested() -> anyhow::Result<()> {
+    let listed = Bed::empty().await?.pgstead(&["drill", "list"]).await?.output()?;
+    let names: Vec<String> =
+        listed.lines().skip(1).filter_map(|line| Some(line.split(' ').next()?.replace('-', "_"))).collect();
+    ensure!(names == TESTED, "{listed}");
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! `pgstead drill`, as a pipeline runs it: through `ci/drill.sh`.
+
+mod broken;
+mod library;
+mod real;
+mod runner;
+
+use crate::support::{Bed, LATER};
+use anyhow::{Context, ensure};
+use pgstead_cluster_tests::{Lab, Said, Setup, below_folder, run, spawn_piped};
+use serde_json::Value;
+use std::path::Path;
+use std::process::Child;
+
+/// No test fails on the speed of a busy machine; `make drill` holds the library to its own limits. Rows lost and anomalies stay at 0.
+const ANY_SPEED: &str =
+    "--expect=write_gap=2m --expect=recovery=5m --expect=restore=5m --expect=errors=100000 --expect=leader_changes=100";
+
+/// CI must be able to cut networks and fill disks. Elsewhere, a machine that cannot says so.
+fn has_root() -> anyhow::Result<bool> {
+    let Some(why) = Lab::missing() else { return Ok(true) };
+    ensure!(std::env::var_os("CI").is_none(), "in CI this test must run: {why}");
+    eprintln!("NOT RUN: {why}");
+    Ok(false)
+}
+
+fn measured(verdict: &Value, measure: &str) -> Option<u64> {
+    let found = verdict["expectations"].as_array()?.iter().find(|one| one["measure"] == measure)?;
+    found["measured"].as_object()?.values().next()?.as_u64()
+}
+
+impl Bed {
+    /// A directory for drills that start their own nodes.
+    async fn empty() -> anyhow::Result<Self> {
+        Self::prepared(Setup::default()).await
+    }
+
+    fn drill_file(&self, text: &str) -> anyhow::Result<String> {
+        let path = self.folder().join("mine.toml");
+        std::fs::write(&path, text)?;
+        Ok(path.display().to_string())
+    }
+
+    /// The arguments of `env`. `line` is split at spaces, and `more` is not.
+    fn drill_words(&self, line: &str, more: &[&str]) -> Vec<String> {
+        let (report, profile) = (self.folder().join("report"), self.profile());
+        let paths = [
+            ("PGSTEAD_BIN", self.binary()),
+            ("PGSTEAD_REPORT", &report),
+            ("PGSTEAD_PROFILE", &profile),
+            ("TMPDIR", self.folder()),
+        ];
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ci/drill.sh");
+        let words = [script].into_iter().chain(line.split(' ')).chain(more.iter().copied()).map(String::from);
+        paths.iter().map(|(name, path)| format!("{name}={}", path.display())).chain(words).collect()
+    }
+
+    async fn drill(&self, line: &str, more: &[&str], status: i32) -> anyhow::Result<Said> {
+        let words = self.drill_words(line, more);
+        let said = run(Path::new("env"), &words.iter().map(String::as_str).collect::<Vec<_>>(), &[]).await?;
+        ensure!(said.code == Some(status), "{line}: {said:?}\n{}", self.verdict().unwrap_or_default()["findings"]);
+        Ok(said)
+    }
+
+    /// Returns when some process is frozen by the drill.
+    async fn begin_freezing(&self, line: &str, more: &[&str]) -> anyhow::Result<Child> {
+        let line = format!("{} {line}", self.drill_file("[[fault]]\ndo = 'freeze-host'\nfor = '10m'")?);
+        let words = self.drill_words(&line, more);
+        let runner = spawn_piped(Path::new("env"), &words.iter().map(String::as_str).collect::<Vec<_>>())?;
+        self.wait_for("a node is frozen", LATER, async || self.has_frozen().then_some(()).ok_or(String::new())).await?;
+        Ok(runner)
+    }
+
+    fn has_frozen(&self) -> bool {
+        below_folder(self.folder()).iter().any(|process| process.state == 'T' && process.program == "postgres")
+    }
+
+    /// Of the first drill of the last run.
+    fn verdict(&self) -> anyhow::Result<Value> {
+        let report: Value = serde_json::from_slice(&std::fs::read(self.folder().join("report/drill.json"))?)?;
+        report["drills"].get(0).cloned().context("the report has no drill")
+    }
+
+    fn has_nothing_left(&self) -> Result<(), String> {
+        let names = std::fs::read_dir(self.folder()).into_iter().flatten().flatten().map(|entry| entry.file_name());
+        let directories: Vec<_> = names.filter(|name| name.to_string_lossy().starts_with("pgstead-drill")).collect();
+        let processes = below_folder(self.folder());
+        if directories.is_empty() && processes.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("left: {directories:?} {processes:?}"))
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Drills with `--cluster`: the guards, and every way in which a fault is taken back.
+
+use super::{ANY_SPEED, measured};
+use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use anyhow::{Context, ensure};
+use pgstead_api::view::Health;
+use pgstead_cluster_tests::{Process, Setup};
+use pgstead_types::WallTime;
+use pgstead_types::spec::ClusterSpec;
+use rustix::process::Signal;
+use std::time::Duration;
+
+impl Bed {
+    /// A busy machine does not make its cluster unwell, and a frozen leader is not replaced soon.
+    async fn patient() -> anyhow::Result<Self> {
+        let config =
+            format!("{LONG_LEASE}\nsuspicion_ms = 60000\nraft_election_ms_min = 4000\nraft_election_ms_max = 5000");
+        let bed = Self::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
+        bed.create_cluster(&ClusterSpec::named("app")).await?;
+        Ok(bed)
+    }
+
+    fn via(&self, node: &str) -> String {
+        format!("--via=env PGSTEAD_CONFIG={}/{node}/node.toml {}", self.folder().display(), self.binary().display())
+    }
+
+    async fn refuses_drill(&self, line: &str, why: &str) -> anyhow::Result<()> {
+        let said = self.drill(line, &["--cluster=app", &self.via("{node}")], 4).await?;
+        ensure!(said.stderr.contains(why), "{line}: expected {why:?}, found {said:?}");
+        Ok(())
+    }
+
+    async fn is_thawed(&self) -> anyhow::Result<()> {
+        self.wait_for("nothing is frozen", SOON, async || (!self.has_frozen()).then_some(()).ok_or(String::new()))
+            .await?;
+        self.wait_healthy("app", LATER).await.map(drop)
+    }
+}
+
+#[tokio::test]
+async fn a_real_cluster_is_drilled_only_with_leave_and_while_it_is_well() -> anyhow::Result<()> {
+    let mut bed = Bed::patient().await?;
+    bed.refuses_drill("postmaster-killed --confirm=ap", "add --confirm app").await?;
+    bed.refuses_drill("region-lost --confirm=app", "no member is left").await?;
+    bed.refuses_drill("full-disk --confirm=app", "throwaway clusters only").await?;
+    let other = format!("n{}", bed.others(bed.leader_node("app").await?)[0]);
+    let said = bed.drill("host-frozen --cluster=app --confirm=app", &[&bed.via(&other)], 1).await?;
+    ensure!(
+        said.stdout.contains("--via must lead to") && measured(&bed.verdict()?, "leader_changes") == Some(0),
+        "{said:?}"
+    );
+
+    let [from, until] = [23, 1].map(|hours| WallTime::now().plus(Duration::from_secs(3600 * hours)).to_string());
+    let window = format!("daily {}-{}", &from[11..16], &until[11..16]);
+    bed.pgstead(&["cluster", "update", "app", "--maintenance-window", &window]).await?.output()?;
+    bed.drill(&format!("postmaster-killed --short --cluster=app --budget=5m {ANY_SPEED}"), &[&bed.via("{node}")], 0)
+        .await?;
+    let databases = bed.client()?.databases("app").await?;
+    ensure!(databases.iter().all(|database| database.name != "pgstead_drill"), "{databases:?}");
+
+    bed.create_cluster(&ClusterSpec::named("shop")).await?;
+    bed.refuses_drill("host-lost", "add --confirm shop").await?;
+    bed.pgstead(&["cluster", "update", "shop", "--sync-replicas", "2"]).await?.output()?;
+    bed.refuses_drill("host-lost --confirm=shop", "would hit cluster shop: the cluster cannot survive").await?;
+
+    let standby = bed.others(bed.leader_node("app").await?)[0];
+    bed.kill_node(standby)?;
+    bed.health("app", Health::Degraded).await?;
+    bed.refuses_drill("postmaster-killed", "while it is unwell").await
+}
+
+#[tokio::test]
+async fn a_fault_ends_with_the_budget_and_with_a_runner_that_is_interrupted_killed_or_silent() -> anyhow::Result<()> {
+    let bed = Bed::patient().await?;
+    let (via, line) = (bed.via("{node}"), "--cluster=app --confirm=app");
+    let said = bed.drill(&format!("host-frozen rolling-restart {line} --budget=1s"), &[&via], 1).await?;
+    ensure!(said.stdout.contains("used up --budget") && said.stdout.contains("SKIPPED rolling-restart"), "{said:?}");
+    ensure!(!bed.has_frozen(), "the runner ended before its fault");
+    bed.is_thawed().await?;
+    for (signal, status) in [(Signal::INT, Some(130)), (Signal::KILL, None), (Signal::STOP, Some(1))] {
+        let runner = bed.begin_freezing(line, &[&via, "--budget=1h"]).await?;
+        let process = Process::read(runner.id().try_into()?).context("the runner has ended")?;
+        process.signal(signal);
+        let thawed = bed.is_thawed().await;
+        process.signal(Signal::CONT);
+        thawed?;
+        let said = runner.wait_with_output()?;
+        ensure!(said.status.code() == status && bed.verdict()?["outcome"] == "aborted", "{signal:?}: {said:?}");
+    }
+    Ok(())
+}

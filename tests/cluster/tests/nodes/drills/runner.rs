@@ -1,0 +1,58 @@
+//! The runner itself: bad input, the user's command, and its own death.
+
+use super::measured;
+use crate::support::{Bed, SOON};
+use anyhow::{Context, Error, ensure};
+use pgstead_cluster_tests::all_processes;
+
+#[tokio::test]
+async fn a_bad_drill_is_refused_before_any_other_runs() -> anyhow::Result<()> {
+    let bed = Bed::empty().await?;
+    let file = bed.drill_file("[[fault]]\ndo = 'kill-host'\non = ['leader', 'standby']")?;
+    let said = bed.drill("host-lost", &[&file], 2).await?;
+    ensure!(
+        said.stderr.contains("mine.toml: line 2: the cluster cannot survive") && !said.stderr.contains("starting"),
+        "{said:?}"
+    );
+    let said = bed.drill("host-lost --postgres-bin /nonexistent", &[], 1).await?;
+    ensure!(said.stdout.starts_with("ABORTED") && said.stdout.contains("/nonexistent/postgres"), "{said:?}");
+    bed.has_nothing_left().map_err(Error::msg)
+}
+
+#[tokio::test]
+async fn a_command_gets_the_connection_strings_and_must_outlast_the_warm_up() -> anyhow::Result<()> {
+    let bed = Bed::empty().await?;
+    let one = |warm_up| {
+        bed.drill_file(&format!(
+            "hosts = ['a']\ncluster.members = 1\nload.warm_up = '{warm_up}'\n[[fault]]\ndo = 'kill-postmaster'"
+        ))
+    };
+    let setup = "env -i PATH=\"$PATH\" psql -Xc 'create table mine (n int)' \"$DATABASE_URL\"";
+    let command = "until psql -Xc 'insert into mine select 1 from pg_sleep(0.2)'; do :; done";
+    let said =
+        bed.drill(&one("1s")?, &["--setup", setup, "--command", command, "--repeat", "--output=json"], 0).await?;
+    let printed: serde_json::Value = serde_json::from_str(&said.stdout)?;
+    ensure!(
+        measured(&printed["drills"][0], "command_failures") == Some(0) && said.stderr.contains("INSERT 0 1"),
+        "{said:?}"
+    );
+    let said = bed.drill(&one("10m")?, &["--command", "true"], 1).await?;
+    ensure!(said.stdout.contains("ended before the first fault"), "{said:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_killed_runner_leaves_no_node_no_file_and_no_command() -> anyhow::Result<()> {
+    let bed = Bed::empty().await?;
+    let marker = bed.folder().join("mine.toml").display().to_string();
+    let mut runner = bed.begin_freezing("--command", &[&format!("setsid tail -f {marker} & wait")]).await?;
+    let command =
+        all_processes().into_iter().find(|process| process.program == "tail" && process.words.contains(&marker));
+    runner.kill()?;
+    runner.wait()?;
+    let command = command.context("the command did not run")?;
+    let gone = async || if command.is_alive() { Err("the command runs".to_string()) } else { bed.has_nothing_left() };
+    bed.wait_for("nothing is left", SOON, gone).await?;
+    ensure!(bed.verdict()?["outcome"] == "aborted", "{}", bed.verdict()?);
+    Ok(())
+}
