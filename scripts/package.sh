@@ -1,0 +1,48 @@
+#!/usr/bin/env bash
+# Builds target/package/pgstead_VERSION_ARCH.deb from PGSTEAD_BIN or from a release build, and prints its path. It needs no root.
+set -euo pipefail
+binary=$("$(dirname "$0")/binary.sh")
+cd "$(dirname "$0")/.."
+umask 022
+
+version=$("$binary" --version | cut -d ' ' -f 2 | tr - '~')
+architecture=$(dpkg --print-architecture)
+package=target/package/pgstead_${version}_$architecture.deb
+# The same binary and commit give the same package.
+export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
+
+stage=$(mktemp -d)
+trap 'rm -rf "$stage"' EXIT
+root=$stage/debian/pgstead
+doc=usr/share/doc/pgstead
+mkdir -p "$root"/{DEBIAN,etc/pgstead,usr/bin,usr/share/man/man1} target/package
+put() { install -D -m 644 /dev/stdin "$root/$1"; }
+
+strip --remove-section=.comment -o "$root/usr/bin/pgstead" "$binary"
+sed 's|/usr/local/bin/|/usr/bin/|' packaging/systemd/pgstead.service | put lib/systemd/system/pgstead.service
+"$binary" completions bash | put usr/share/bash-completion/completions/pgstead
+"$binary" completions zsh | put usr/share/zsh/vendor-completions/_pgstead
+"$binary" completions fish | put usr/share/fish/vendor_completions.d/pgstead.fish
+"$binary" manual "$root/usr/share/man/man1" >/dev/null
+gzip -9n "$root"/usr/share/man/man1/*.1
+
+{
+    echo "pgstead is licensed under Apache-2.0 (/usr/share/common-licenses/Apache-2.0)"
+    printf 'or under the following license, at your option.\n\n'
+    cat LICENSE-MIT
+} | put "$doc/copyright"
+printf 'pgstead (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' "$version" \
+    "$(sed -n 's/^Maintainer: //p' packaging/debian/control)" "$(date -uRd "@$SOURCE_DATE_EPOCH")" | gzip -9n | put "$doc/changelog.gz"
+cp -r --parents README.md ARCHITECTURE.md CHANGELOG.md docs packaging/prometheus "$root/$doc/"
+
+# dpkg-shlibdeps expects the layout of a source package.
+touch "$stage/debian/control"
+libraries=$(cd "$stage" && dpkg-shlibdeps -O "$root/usr/bin/pgstead")
+sed -e "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@LIBRARIES@/${libraries#shlibs:Depends=}/" \
+    -e "s/@SIZE@/$(du -sk --apparent-size "$root" | cut -f 1)/" packaging/debian/control | put DEBIAN/control
+install packaging/debian/{postinst,prerm,postrm} "$root/DEBIAN/"
+(cd "$root" && find lib usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) | put DEBIAN/md5sums
+chmod -R u=rwX,go=rX "$root"
+
+dpkg-deb --root-owner-group --build "$root" "$package" >/dev/null
+echo "$package"
