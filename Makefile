@@ -73,6 +73,27 @@ upgrade: ## Upgrade a deployment of commit FROM to this build, host by host, whi
 	@scripts/setup.sh build postgres
 	@FROM=$(FROM) scripts/upgrade.sh $(LOCKED)
 
+# These four use a release build, or the binary that PGSTEAD_BIN names.
+.PHONY: package
+package: ## Build the Debian package into target/package
+	@scripts/setup.sh package
+	@scripts/package.sh
+
+.PHONY: try-package
+try-package: ## Install, drill, upgrade and remove the package on three clean Debian 12 containers with systemd, as root
+	@scripts/setup.sh package docker
+	@scripts/with-docker.sh scripts/try-package.sh
+
+.PHONY: docker
+docker: ## Build the image without a registry, start docker/compose.yaml and drill it, as root
+	@scripts/setup.sh docker
+	@scripts/with-docker.sh scripts/try-docker.sh
+
+.PHONY: try-ci
+try-ci: ## Run the steps of the GitHub action, the GitLab template and ci/drill.sh in clean containers, as root
+	@scripts/setup.sh docker
+	@scripts/with-docker.sh scripts/try-ci.sh
+
 BODIES ?=
 .PHONY: vm
 vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=name for some, BODIES=all for more)
