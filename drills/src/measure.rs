@@ -10,6 +10,7 @@ use std::time::Duration;
 #[serde(rename_all = "snake_case")]
 pub enum Measure {
     WriteGap,
+    ClientGap,
     RowsLost,
     Anomalies,
     Errors,
@@ -20,8 +21,9 @@ pub enum Measure {
 }
 
 impl Measure {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::WriteGap,
+        Self::ClientGap,
         Self::RowsLost,
         Self::Anomalies,
         Self::Errors,
@@ -35,6 +37,7 @@ impl Measure {
     const fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::WriteGap => ("write_gap", "Longest write gap"),
+            Self::ClientGap => ("client_gap", "Longest gap of a single client"),
             Self::RowsLost => ("rows_lost", "Acknowledged rows lost"),
             Self::Anomalies => ("anomalies", "Anomalies in the history"),
             Self::Errors => ("errors", "Errors seen by clients"),
@@ -100,7 +103,9 @@ impl Limit {
             format!("{key:?} is not measured; expected one of {}", Measure::ALL.map(Measure::key).join(", "))
         })?;
         let most = match measure {
-            Measure::WriteGap | Measure::Recovery | Measure::Restore => parse_duration(value)?.into(),
+            Measure::WriteGap | Measure::ClientGap | Measure::Recovery | Measure::Restore => {
+                parse_duration(value)?.into()
+            }
             _ => {
                 Amount::Count(value.parse().map_err(|_| format!("{key} is {value:?}; expected a whole number from 0"))?)
             }

@@ -6,7 +6,7 @@ pub mod cgroup;
 mod files;
 pub mod guard;
 pub mod instance;
-pub mod proc;
+pub use pgstead_proc as proc;
 mod run;
 mod sys;
 mod user;

@@ -7,7 +7,7 @@ use crate::drill::file;
 use crate::drill::library::{self, LIBRARY};
 use crate::drill::parts::{Action, Drill, Origin};
 use crate::measure::Measure;
-use crate::stage::deployment::{Deployment, Scene, spread, unwell};
+use crate::stage::deployment::{Deployment, spread, unwell};
 use crate::stage::real::{self, Real, needs_confirmation};
 use crate::stage::throwaway;
 use pgstead_cli::{Exit, Failure, Screen};
@@ -88,6 +88,9 @@ pub async fn on_real_cluster(
     (deployment, real): &mut (Deployment, Real),
     screen: &mut Screen<'_>,
 ) -> Result<Vec<Admitted>, Failure> {
+    // A wrong name or profile is told at once.
+    deployment.scene().await?;
+    deployment.let_controller_settle().await;
     let scene = deployment.scene().await?;
     if let Some(why) = unwell(&scene.cluster, &scene.nodes) {
         let name = &scene.cluster.name;
@@ -97,8 +100,15 @@ pub async fn on_real_cluster(
         ));
     }
     let (mut all, mut names) = (Vec::new(), BTreeSet::new());
+    let spread = spread(&scene.cluster, &scene.nodes);
     for drill in drills {
-        let unsupported = unconfirmed(&drill, deployment, real, &scene).await.map(|more| names.extend(more)).err();
+        let unsupported =
+            real::unsupported(&drill, &spread).or_else(|| Some(check_faults(&drill, &spread).err()?.to_string()));
+        for fault in drill.faults.iter().filter(|_| unsupported.is_none()) {
+            let refuse = |why| Failure::new(Exit::Refused, format!("{}: {}", drill.name, fault.origin.refuses(why)));
+            let hit = aim(fault, &spread).map_err(refuse)?;
+            names.extend(real.unconfirmed(deployment, &scene, fault, &hit).await.map_err(refuse)?);
+        }
         all.push(admitted(drill, unsupported, args)?);
     }
     for name in &names {
@@ -116,20 +126,4 @@ pub async fn on_real_cluster(
     }
     real.confirmed.extend(names);
     Ok(all)
-}
-
-async fn unconfirmed(
-    drill: &Drill,
-    deployment: &Deployment,
-    real: &Real,
-    scene: &Scene,
-) -> Result<BTreeSet<String>, String> {
-    let (spread, mut names) = (spread(&scene.cluster, &scene.nodes), BTreeSet::new());
-    real::unsupported(drill, &spread).map_or(Ok(()), Err)?;
-    check_faults(drill, &spread).map_err(|mistake| mistake.to_string())?;
-    for fault in &drill.faults {
-        let more = real.unconfirmed(deployment, scene, fault, &aim(fault, &spread)?).await;
-        names.extend(more.map_err(|why| fault.origin.refuses(why).to_string())?);
-    }
-    Ok(names)
 }

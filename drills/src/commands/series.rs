@@ -25,8 +25,11 @@ pub fn run(args: &RunArgs, global: &GlobalArgs, screen: &mut Screen<'_>) -> Resu
                 drills.into_iter().map(|drill| admit::on_this_machine(drill, args)).collect::<Result<Vec<_>, _>>()?;
             return in_turn(&all, args, None, screen).await;
         };
-        let profile = Profile::load(&Profile::path(global.profile.as_deref())?)?;
-        let mut real = (Deployment::new(profile, cluster)?, Real::new(&args.real).map_err(Failure::usage)?);
+        let profile = Profile::path(global.profile.as_deref())?;
+        let mut real = (
+            Deployment::new(Profile::load(&profile)?, cluster)?,
+            Real::new(&args.real, profile).map_err(Failure::usage)?,
+        );
         let all = admit::on_real_cluster(drills, args, &mut real, screen).await?;
         in_turn(&all, args, Some(&real), screen).await
     })

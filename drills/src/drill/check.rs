@@ -24,10 +24,10 @@ pub fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
         let why = match (measure, most) {
             (_, Amount::Ms(0)) => "everything takes some time".to_string(),
             (_, Amount::Ms(_)) if most > EXPECTED_MAX.into() => "a drill waits for an hour at most".to_string(),
-            (Measure::WriteGap, _) if is_silent && most <= SILENCE_MIN.into() => {
+            (Measure::WriteGap | Measure::ClientGap, _) if is_silent && most <= SILENCE_MIN.into() => {
                 format!("a silent leader is suspected after {SILENCE_MIN:?} at the earliest")
             }
-            (Measure::WriteGap, _) if most <= between_writes.into() => {
+            (Measure::WriteGap | Measure::ClientGap, _) if most <= between_writes.into() => {
                 format!("a client writes only every {between_writes:?}")
             }
             (Measure::LeaderChanges, _) if most < changes.into() => format!("the faults cause at least {changes}"),

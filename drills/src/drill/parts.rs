@@ -1,6 +1,7 @@
 //! What a drill consists of: hosts, a cluster, a load, faults and expectations.
 
 use crate::measure::{Amount, Measure};
+use pgstead_types::lease::LEASE_MS_DEFAULT;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::survival::Place;
 use serde::{Deserialize, Serialize};
@@ -183,8 +184,11 @@ impl Drill {
     }
 
     pub fn shorten(&mut self) {
+        let lease_ms = self.timing_ms.get(&Timing::LeaseMs).map_or(LEASE_MS_DEFAULT, |ms| u64::from(*ms));
         for fault in &mut self.faults {
-            fault.lasts = fault.lasts.min(Duration::from_secs(1));
+            // A leader notices a lost quorum only when its lease ends.
+            let felt_ms = if fault.on.contains(&Aim::Quorum) { lease_ms * 3 / 2 } else { 1000 };
+            fault.lasts = fault.lasts.min(Duration::from_millis(felt_ms));
             fault.times = fault.times.min(2);
         }
     }

@@ -5,13 +5,15 @@ use super::lifeline::Lifeline;
 use super::order::{ANSWER_TIME, HELD, Order, READY, SILENCE_MAX};
 use super::processes::{LocalNode, Stopped};
 use super::slow_disk::SlowDisk;
+use crate::command;
 use crate::drill::parts::Action;
 use crate::wait::until;
 use anyhow::{Context, anyhow, bail, ensure};
-use pgstead_replication::proc::Stat;
+use pgstead_proc::Stat;
 use rustix::process::Signal;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
+use std::process::{ChildStdin, Stdio};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -30,10 +32,11 @@ pub fn inject(node: &LocalNode) -> anyhow::Result<()> {
             Action::KillPostmaster => hold(runner, node.postmaster(order.member)?.signal(Signal::KILL)?, nothing).await,
             Action::KillDaemon => hold(runner, keep_down(node, LocalNode::daemons).await?, nothing).await,
             Action::KillHost => hold(runner, keep_down(node, LocalNode::everything).await?, nothing).await,
-            Action::FreezeHost => hold(runner, Stopped::all(|| node.everything())?, nothing).await,
+            Action::FreezeHost => hold(runner, freeze(node)?, nothing).await,
             Action::SlowDisk => {
                 let delay = Duration::from_millis(order.delay_ms);
-                hold(runner, SlowDisk::begin(node.postmaster(order.member)?, delay).await?, nothing).await
+                let slow = SlowDisk::begin(node.postmaster(order.member)?, delay).await?;
+                hold(runner, &slow, || slow.is_in_force()).await
             }
             Action::CutOff | Action::CutInbound | Action::CutOutbound => {
                 let cut = Cut(Rules::checked(&order)?);
@@ -68,6 +71,18 @@ async fn hold<T>(runner: &mut Lifeline, _fault: T, renew: impl Fn() -> anyhow::R
         renew()?;
     }
     Ok(())
+}
+
+/// A second process is told of each one before it is stopped, and lets them go on if this one is killed.
+fn freeze(node: &LocalNode) -> anyhow::Result<(Stopped, ChildStdin)> {
+    let mut keeper = command::of(&[&command::own_binary()?, "drill", "keep", "stopped"]);
+    let mut keeper = keeper.stdin(Stdio::piped()).spawn()?.stdin.expect("it is piped");
+    let stopped = Stopped::all(|| {
+        let all = node.everything()?;
+        all.iter().try_for_each(|process| writeln!(keeper, "{}", serde_json::to_string(&process.id())?))?;
+        Ok(all)
+    });
+    Ok((stopped?, keeper))
 }
 
 /// Kills, and takes the daemon's lock. The service manager keeps starting the daemon, which succeeds once the lock is dropped.

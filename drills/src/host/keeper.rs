@@ -8,8 +8,9 @@ use crate::command;
 use crate::wait::until;
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use pgstead_replication::proc::{self, Stat};
+use pgstead_proc::{self as proc, ProcessId, Stat};
 use rustix::process::{Signal, WaitOptions, getpid, set_child_subreaper};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,6 +32,8 @@ pub enum Kept {
     Directory { within: PathBuf },
     /// Reads a join token, or an empty line for the first node, and keeps the daemon running
     Node { directory: PathBuf, config: String },
+    /// Reads processes, one on each line, and lets them go on in the end
+    Stopped,
     /// Runs a shell command, and ends with its exit status
     Command { text: String },
 }
@@ -57,6 +60,13 @@ pub fn keep(kept: &Kept) -> anyhow::Result<u8> {
             end(|_| true, Signal::KILL, KILL_TIME).await;
             drop(others);
             ran.map(|()| 0)
+        }
+        Kept::Stopped => {
+            let mut stopped = BTreeSet::<ProcessId>::new();
+            while let Some(line) = runner.next().await {
+                stopped.extend(serde_json::from_str::<ProcessId>(&line));
+            }
+            Ok(u8::from(stopped.iter().filter(|process| process.signal(Signal::CONT).is_err()).count() > 0))
         }
         Kept::Command { text } => {
             let ran = run(runner, &mut command::of(&["sh", "-c", text])).await;
@@ -112,7 +122,7 @@ fn descendants(chosen: fn(i32) -> bool) -> io::Result<Vec<Stat>> {
 
 /// Signals each chosen descendant once, until none is left or the time is over.
 async fn end(chosen: fn(i32) -> bool, how: Signal, patience: Duration) {
-    let mut told = std::collections::BTreeSet::new();
+    let mut told = BTreeSet::new();
     let gone = until(patience, async || {
         let left = descendants(chosen).map_err(|error| error.to_string())?;
         for process in left.iter().map(Stat::id).filter(|process| told.insert(*process)) {

@@ -1,7 +1,7 @@
 //! The processes of one node. They are found by the node's own files, so another node or Postgres on this machine is never hit.
 
 use anyhow::Context;
-use pgstead_replication::proc::{self, ProcessId, Stat};
+use pgstead_proc::{self as proc, ProcessId, Stat};
 use pgstead_types::{MemberId, NodeId};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
@@ -77,7 +77,7 @@ pub(super) struct Stopped(BTreeSet<ProcessId>);
 
 impl Stopped {
     /// Looks again until nobody is new: a process may fork before it is stopped.
-    pub fn all(find: impl Fn() -> io::Result<Vec<Stat>>) -> io::Result<Self> {
+    pub fn all(mut find: impl FnMut() -> io::Result<Vec<Stat>>) -> io::Result<Self> {
         let mut stopped = Self::default();
         loop {
             let known = stopped.0.len();

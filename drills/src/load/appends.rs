@@ -4,7 +4,7 @@ use super::client::{Target, TargetError};
 use super::history::{Append, History, Look, Outcome, Stamp};
 use anyhow::Context;
 use pgstead_types::Tick;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -51,6 +51,8 @@ struct Notes {
     paused: Duration,
     tried: usize,
     last_error: Option<String>,
+    /// Clients that are to connect anew, beginning with their own first host.
+    called_home: BTreeSet<usize>,
 }
 
 impl Notes {
@@ -110,6 +112,17 @@ impl Appends {
         self.with(|notes| notes.tried)
     }
 
+    /// Faults drive clients to the same gateway, and the next fault there would stop them all. This spreads them again.
+    pub async fn spread_again(&self, deadline: Duration) -> anyhow::Result<()> {
+        {
+            let mut notes = self.notes.lock().expect("nothing panics while it holds the notes");
+            notes.called_home = notes.last.keys().copied().collect();
+        }
+        let have_left = async || self.with(|notes| notes.called_home.is_empty()).then_some(()).ok_or(String::new());
+        crate::wait::until(deadline, have_left).await.ok().context("a client is stuck")?;
+        self.all_append_again(Tick::now(), deadline).await
+    }
+
     /// For how long nobody was acknowledged anything, all pauses together and the present one among them.
     pub fn paused(&self) -> Duration {
         self.with(|notes| notes.paused + notes.pause_until(Tick::now()))
@@ -164,7 +177,7 @@ struct One {
 
 impl One {
     async fn run(mut self, every: Duration) {
-        let mut session = None;
+        let (home, mut session) = (self.target.clone(), None);
         let mut pace = tokio::time::interval(every);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut turn = self.number as u64;
@@ -175,6 +188,9 @@ impl One {
             let first = NEXT_VALUE.load(Ordering::Relaxed) / VALUES_PER_KEYS * KEYS;
             let key = first as i32 + (turn.wrapping_mul(2 * self.number as u64 + 1) % KEYS.unsigned_abs()) as i32;
             self.note(|notes| notes.tried += 1);
+            if self.note(|notes| notes.called_home.remove(&self.number)) {
+                (self.target, session) = (home.clone(), None);
+            }
             let work = async {
                 // Shifted with each round through the keys, or a client would never read a list that it appends to.
                 if (turn + turn / KEYS.unsigned_abs()).is_multiple_of(READ_EVERY) {
@@ -186,20 +202,22 @@ impl One {
             let failed = match tokio::time::timeout(STATEMENT_TIMEOUT, work).await {
                 Ok(Ok(())) => None,
                 Ok(Err(error)) => Some(error.to_string()),
-                Err(_) => Some(TargetError::Timeout(STATEMENT_TIMEOUT).to_string()),
+                Err(_) => {
+                    // A frozen host accepts connections, so the driver would not get past it.
+                    self.target = self.target.beginning_with(1);
+                    Some(TargetError::Timeout(STATEMENT_TIMEOUT).to_string())
+                }
             };
             if let Some(why) = failed {
                 session = None;
-                // A frozen host accepts connections, so the driver would not get past it.
-                self.target = self.target.beginning_with(1);
                 self.note(|notes| notes.failed(why));
                 tokio::time::sleep(RETRY).await;
             }
         }
     }
 
-    fn note(&self, change: impl FnOnce(&mut Notes)) {
-        change(&mut self.notes.lock().expect("nothing panics while it holds the notes"));
+    fn note<T>(&self, change: impl FnOnce(&mut Notes) -> T) -> T {
+        change(&mut self.notes.lock().expect("nothing panics while it holds the notes"))
     }
 
     async fn open<'a>(&self, session: &'a mut Option<Session>) -> Result<&'a Session, TargetError> {

@@ -4,7 +4,7 @@ use super::site::{Site, Stage, say};
 use crate::command;
 use crate::stage::helper::Helper;
 use crate::stage::scratch::open_to_all;
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use std::cell::Cell;
 use std::process::{ExitStatus, Stdio};
 
@@ -21,6 +21,8 @@ pub struct Application<'a> {
 pub enum Faults {
     Ahead,
     Begun,
+    /// The cluster has reacted to the last one.
+    Felt,
     Over,
 }
 
@@ -49,11 +51,21 @@ impl<'a> Application<'a> {
             ("PGCONNECT_TIMEOUT", "10".into()),
             ("PGSTEAD_CLUSTER", site.deployment.cluster.clone()),
         ];
-        if let Stage::Throwaway(_) = site.stage {
-            let profile = site.scratch.path.join("profile.json");
-            site.deployment.profile.save(&profile)?;
-            std::os::unix::fs::chown(&profile, caller().map(|(user, _)| user), None)?;
-            environment.push(("PGSTEAD_PROFILE", profile.display().to_string()));
+        let profile = match site.stage {
+            Stage::Real(real) => std::path::absolute(&real.profile)?,
+            Stage::Throwaway(_) => {
+                let profile = site.scratch.path.join("profile.json");
+                site.deployment.profile.save(&profile)?;
+                std::os::unix::fs::chown(&profile, caller().map(|(user, _)| user), None)?;
+                profile
+            }
+        };
+        environment.push(("PGSTEAD_PROFILE", profile.display().to_string()));
+        if let Some((user, _)) = caller() {
+            // sudo has set these for root.
+            let entry = command::output(&["getent", "passwd", &user.to_string()])?;
+            let field = |place| entry.split(':').nth(place).unwrap_or_default().to_string();
+            environment.extend([("USER", field(0)), ("LOGNAME", field(0)), ("HOME", field(5))]);
         }
         Ok(Self { site, environment, failures: Cell::new(0) })
     }
@@ -93,13 +105,11 @@ impl<'a> Application<'a> {
                 say(self.site.drill, &format!("the command failed ({status})"));
             }
             match faults.get() {
-                Faults::Ahead | Faults::Begun if args.repeat => {}
-                Faults::Ahead => {
-                    return Err(anyhow!(
-                        "the command ended before the first fault, so it proves nothing; add --repeat"
-                    ));
+                Faults::Ahead | Faults::Begun | Faults::Felt if args.repeat => {}
+                Faults::Ahead | Faults::Begun if status.success() => {
+                    bail!("the command ended before the last fault, so it proves too little; add --repeat");
                 }
-                Faults::Begun | Faults::Over => return Ok(()),
+                _ => return Ok(()),
             }
         }
     }

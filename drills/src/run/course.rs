@@ -17,9 +17,12 @@ use anyhow::{Error, ensure};
 use pgstead_api::view::{ClusterView, MemberView, Phase, Role};
 use pgstead_types::{Lsn, Tick, WallTime};
 use std::cell::Cell;
+use std::time::Duration;
 
 /// WAL is sent every few seconds. Beyond this, a sending has failed.
 const WAL_LATE_MS: u64 = 5000;
+/// The load goes on after the last fault, so that the timeline ends with the cluster at rest.
+const COOL_DOWN: Duration = Duration::from_secs(1);
 
 pub struct Course<'a> {
     pub site: &'a Site<'a>,
@@ -35,9 +38,16 @@ impl Course<'_> {
     pub async fn run(&self, held: &mut Held, log: &mut Log) -> anyhow::Result<()> {
         self.load.all_append_again(self.begun, STEP_TIME).await?;
         tokio::time::sleep(self.site.drill.warm_up).await;
-        for fault in self.site.drill.faults.iter().flat_map(|fault| std::iter::repeat_n(fault, fault.times)) {
-            self.go_through(fault, held, log).await?;
+        let mut all =
+            self.site.drill.faults.iter().flat_map(|fault| std::iter::repeat_n(fault, fault.times)).peekable();
+        while let Some(fault) = all.next() {
+            let then = if all.peek().is_some() { Faults::Begun } else { Faults::Felt };
+            self.go_through(fault, then, held, log).await?;
+            if then == Faults::Begun && fault.action.takes_host() {
+                self.load.spread_again(STEP_TIME).await?;
+            }
         }
+        tokio::time::sleep(COOL_DOWN).await;
         self.faults.set(Faults::Over);
         Ok(())
     }
@@ -46,7 +56,8 @@ impl Course<'_> {
         millis(Tick::now().since(self.begun))
     }
 
-    async fn go_through(&self, fault: &Fault, held: &mut Held, log: &mut Log) -> anyhow::Result<()> {
+    /// `then` is how far the faults are once the cluster has reacted to this one.
+    async fn go_through(&self, fault: &Fault, then: Faults, held: &mut Held, log: &mut Log) -> anyhow::Result<()> {
         let Site { drill, deployment, .. } = *self.site;
         let (scene, hit) = self.prepare(fault, held).await?;
         self.faults.set(Faults::Begun);
@@ -59,7 +70,7 @@ impl Course<'_> {
         });
         say(drill, &span.to_string());
         let disks = || hit.iter().map(|node| self.site.throwaway()?.disk(node));
-        let hold = async || self.hold(fault, &scene.cluster, &hit).await;
+        let hold = async || self.hold(fault, &scene.cluster, &hit, then).await;
         match fault.action {
             Action::Switchover => deployment.switch_over(None).await?,
             Action::Restart => {
@@ -91,6 +102,7 @@ impl Course<'_> {
         if fault.action == Action::KillPostmaster {
             hold().await?;
         }
+        self.faults.set(then);
         self.recover(fault, &hit).await?;
         let recovered_ms = *span.recovered_ms.insert(self.now_ms());
         say(drill, &format!("all members are back {} after its end", Amount::Ms(recovered_ms - until_ms)));
@@ -99,6 +111,7 @@ impl Course<'_> {
 
     async fn prepare(&self, fault: &Fault, held: &mut Held) -> anyhow::Result<(Scene, Hit)> {
         let deployment = self.site.deployment;
+        deployment.let_controller_settle().await;
         let (scene, hit) = self.guarded(fault).await?;
         self.watch.ask_through(deployment.api_beside(&scene.nodes, &hit)?);
         if fault.action.hits_hosts() && !fault.action.is_throwaway_only() {
@@ -131,16 +144,16 @@ impl Course<'_> {
     }
 
     /// A fault that ended before the cluster had got over it would let a cluster pass that cannot fail over.
-    async fn hold(&self, fault: &Fault, before: &ClusterView, hit: &Hit) -> anyhow::Result<()> {
-        let (end, patience) = (Tick::now() + fault.lasts, self.site.drill.patience(Measure::WriteGap));
+    async fn hold(&self, fault: &Fault, before: &ClusterView, hit: &Hit, then: Faults) -> anyhow::Result<()> {
+        let (since, patience) = (Tick::now(), self.site.drill.patience(Measure::WriteGap));
         let reacts = async || match &self.watch.seen.borrow().last {
-            Some(now) if has_reacted(fault, before, now, hit) => Ok(()),
-            Some(now) => Err(now.why.clone()),
-            None if fault.on.contains(&Aim::Quorum) => Ok(()),
+            Some((asked, now)) if *asked > since && has_reacted(fault, before, now, hit) => Ok(()),
+            Some((_, now)) => Err(now.why.clone()),
             None => Err("no node answers".to_string()),
         };
         wait_for("the cluster reacts to the fault", patience, reacts).await?;
-        tokio::time::sleep(end.since(Tick::now())).await;
+        self.faults.set(then);
+        tokio::time::sleep((since + fault.lasts).since(Tick::now())).await;
         let since = Tick::now();
         wait_for("clients write again", patience, async || self.load.appends_since(since)).await
     }

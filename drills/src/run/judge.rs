@@ -38,7 +38,10 @@ struct Damage {
 
 impl Evidence {
     pub fn judge(self, drill: &Drill) -> Verdict {
-        let (gap_from_ms, gap_until_ms) = self.longest_gap();
+        let (gap_from_ms, gap_until_ms) = self.longest_gap(None);
+        let clients: BTreeSet<usize> = self.history.appends.iter().map(|append| append.client).collect();
+        let client_gap =
+            clients.into_iter().map(|client| self.longest_gap(Some(client))).map(|(from, until)| until - from).max();
         let damage = self.lists.as_ref().map(|lists| self.damage(lists));
         let timelines: BTreeSet<u32> = self.history.acknowledged().map(|(_, _, stamp, _)| stamp.timeline).collect();
         let recoveries: Option<Vec<u64>> =
@@ -46,6 +49,7 @@ impl Evidence {
         let expectation = |measure| {
             let measured = match measure {
                 Measure::WriteGap => Some(Amount::Ms(gap_until_ms - gap_from_ms)),
+                Measure::ClientGap => client_gap.map(Amount::Ms),
                 Measure::RowsLost => damage.as_ref().map(|damage| damage.lost.len().into()),
                 Measure::Anomalies => damage.as_ref().map(|damage| damage.anomalies.len().into()),
                 Measure::Errors => Some(self.history.errors.values().sum::<usize>().into()),
@@ -92,9 +96,11 @@ impl Evidence {
         millis(at.min(self.ended).since(self.begun))
     }
 
-    /// From the first acknowledgement on. A gap that had not ended counts until the end.
-    fn longest_gap(&self) -> (u64, u64) {
-        let times = self.history.acknowledged().map(|(_, at, _, _)| at).chain([self.ended]);
+    /// Of one client or of all together, from the first acknowledgement on. A gap that had not ended counts until the end.
+    fn longest_gap(&self, client: Option<usize>) -> (u64, u64) {
+        let own =
+            self.history.acknowledged().filter(|(append, ..)| client.is_none_or(|client| append.client == client));
+        let times = own.map(|(_, at, _, _)| at).chain([self.ended]);
         let mut times: Vec<u64> = times.map(|at| self.offset_ms(at)).collect();
         times.sort_unstable();
         let gaps = times.windows(2).map(|pair| (pair[0], pair[1]));

@@ -23,6 +23,7 @@ const STATEMENTS_MAX: usize = 2_000_000;
 /// An error means that no fault was begun.
 pub async fn perform(site: &Site<'_>) -> anyhow::Result<Verdict> {
     let (api, cluster) = (&site.deployment.api, &site.deployment.cluster);
+    site.deployment.let_controller_settle().await;
     let application = Application::new(site).await?;
     site.interrupt.or(application.set_up()).await?;
     let target = site.target(cluster).await?;
@@ -52,8 +53,24 @@ async fn create_database(site: &Site<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Two drills could each take a host before either sees the other's fault. Each has its database by now, so at least one stops here.
+async fn check_alone(site: &Site<'_>) -> anyhow::Result<()> {
+    let api = &site.deployment.api;
+    let own = api.cluster(&site.deployment.cluster).await?.id;
+    for other in api.clusters().await?.into_iter().filter(|other| other.id != own) {
+        // No drill starts a fault on a cluster that cannot answer.
+        let (databases, name) = (api.databases(&other.name).await.unwrap_or_default(), other.name);
+        ensure!(
+            databases.iter().all(|database| database.name != DATABASE),
+            "another drill runs on {name}; wait for its end. If it was killed, run `pgstead database drop {name} {DATABASE}`"
+        );
+    }
+    Ok(())
+}
+
 async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Target) -> anyhow::Result<Verdict> {
     let Site { drill, deployment, .. } = *site;
+    site.interrupt.or(check_alone(site)).await?;
     site.interrupt.or(Appends::prepare(target)).await?;
     let cluster = deployment.api.cluster(&deployment.cluster).await?;
     let (watch, begun) = (Watch::new(Client::new(&deployment.profile)?), Tick::now());
@@ -68,6 +85,12 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
     };
     if let Err(why) = &outcome {
         say(drill, &format!("aborted, and every fault is taken back: {why:#}"));
+    }
+    if let (Stage::Real(_), Some(last)) = (site.stage, log.faults.last())
+        && last.action.is_planned()
+        && last.until_ms.is_none()
+    {
+        say(drill, &format!("a {} that has begun runs to its end; see `pgstead operation list`", last.action));
     }
     // Where no fault began, a node's refusal is in the outcome already.
     let taken_back = held.take_back().await.err().filter(|_| !log.faults.is_empty());

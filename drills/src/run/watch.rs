@@ -17,7 +17,8 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub struct Watched {
-    pub last: Option<ClusterView>,
+    /// The last answer, and when it was asked for.
+    pub last: Option<(Tick, ClusterView)>,
     /// By the member's name.
     pub lanes: BTreeMap<String, Lane>,
     /// Of the standby that is furthest behind.
@@ -42,16 +43,17 @@ impl Watch {
 
     pub async fn run(&self, cluster: &str, begun: Tick) -> Infallible {
         loop {
-            let api = self.api.borrow().clone();
+            let (api, asked) = (self.api.borrow().clone(), Tick::now());
             let view = tokio::time::timeout(ANSWER_TIME, api.cluster(cluster)).await.ok().and_then(Result::ok);
-            self.seen.borrow_mut().note(view, begun);
+            self.seen.borrow_mut().note(view.as_ref(), begun);
+            self.seen.borrow_mut().last = view.map(|view| (asked, view));
             tokio::time::sleep(EVERY).await;
         }
     }
 }
 
 impl Watched {
-    fn note(&mut self, view: Option<ClusterView>, begun: Tick) {
+    fn note(&mut self, view: Option<&ClusterView>, begun: Tick) {
         let now = Tick::now();
         let members = || view.iter().flat_map(|view| &view.members);
         for member in members() {
@@ -69,7 +71,6 @@ impl Watched {
         for finding in view.iter().flat_map(|view| &view.findings).filter(|found| found.severity >= Severity::Warning) {
             self.findings.entry(finding.code.clone()).or_insert_with(|| finding.message.clone());
         }
-        self.last = view;
     }
 }
 

@@ -9,10 +9,13 @@ use pgstead_api::view::{AcceptedView, ClusterView, Health, MemberView, NodeView,
 use pgstead_api::{Code, SwitchoverBody};
 use pgstead_types::survival::{Host, Part, Place, Spread};
 use pgstead_types::{Severity, WallTime};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// For a step that takes a second or two on an idle machine.
 pub const STEP_TIME: Duration = Duration::from_secs(120);
+/// A controller hands over at most every 5 s.
+const SETTLE_TIME: Duration = Duration::from_secs(15);
 
 /// `what` completes "waiting until".
 pub async fn wait_for<T>(
@@ -50,6 +53,21 @@ impl Deployment {
     pub async fn healthy_scene(&self) -> Result<Scene, String> {
         let scene = self.scene().await.map_err(|error| error.to_string())?;
         unwell(&scene.cluster, &scene.nodes).map_or(Ok(scene), Err)
+    }
+
+    /// The controller leaves a node that leads a cluster within seconds, and the next one has heard nobody at first. A drill that met
+    /// that moment would find a healthy cluster unwell, or measure another failover than the usual one. This only waits; guards follow.
+    pub async fn let_controller_settle(&self) {
+        let settled = until(SETTLE_TIME, async || {
+            let clusters = self.api.clusters().await.map_err(|error| error.to_string())?;
+            let leaders: BTreeSet<_> = clusters.into_iter().filter_map(|cluster| Some(cluster.leader?.id)).collect();
+            let nodes = self.healthy_scene().await?.nodes;
+            let leads = |node: &NodeView| node.members.iter().any(|one| leaders.contains(&one.member.id));
+            let stays = nodes.iter().any(|node| node.controller && !leads(node))
+                || nodes.iter().filter(|node| node.votes).all(leads);
+            stays.then_some(()).ok_or(String::new())
+        });
+        let _ = settled.await;
     }
 
     /// A client that does not ask the nodes that are hit: a frozen one would keep it waiting.

@@ -9,6 +9,7 @@ use pgstead_types::WallTime;
 use pgstead_types::survival::{LossEffect, Spread};
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 pub struct Real {
@@ -16,10 +17,12 @@ pub struct Real {
     pub confirmed: BTreeSet<String>,
     /// The write gap that is left for this drill and the later ones.
     pub budget: Cell<Duration>,
+    /// The file that leads to the deployment.
+    pub profile: PathBuf,
     via: Vec<String>,
 }
 
-/// Why the drill is not for this cluster, which survives its faults.
+/// Why the drill is not for this cluster.
 pub fn unsupported(drill: &Drill, spread: &Spread) -> Option<String> {
     drill.faults.iter().find_map(|fault| {
         let why = match fault.action {
@@ -37,11 +40,11 @@ const LOSES_COMMITS: &str =
     "the cluster is asynchronous, so the loss of its leader could lose real commits; drill a throwaway one";
 
 impl Real {
-    pub fn new(args: &RealArgs) -> Result<Self, String> {
+    pub fn new(args: &RealArgs, profile: PathBuf) -> Result<Self, String> {
         let via = shlex::split(&args.via).filter(|words| !words.is_empty());
         let via =
             via.ok_or("--via is empty or has an open quote; expected a command such as 'ssh root@{host} pgstead'")?;
-        Ok(Self { confirmed: args.confirm.iter().cloned().collect(), budget: Cell::new(args.budget), via })
+        Ok(Self { confirmed: args.confirm.iter().cloned().collect(), budget: Cell::new(args.budget), profile, via })
     }
 
     /// The command line of `drill inject` on a node. No shell reads it here.
@@ -65,7 +68,8 @@ impl Real {
         for cluster in &disturbed {
             let spread = spread(cluster, &scene.nodes);
             let why = match survived(&spread, hit) {
-                Ok(LossEffect::FailoverWithLoss) if fault.action.ends_leader() => Some(LOSES_COMMITS.to_string()),
+                // A lost daemon or a very slow disk can end in a failover too.
+                Ok(LossEffect::FailoverWithLoss) => Some(LOSES_COMMITS.to_string()),
                 Err(why) if fault.action.takes_host() => Some(why),
                 _ => unwell(cluster, &scene.nodes),
             };

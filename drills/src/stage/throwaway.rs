@@ -106,6 +106,7 @@ impl Throwaway {
             .any(|aim| matches!(aim, Aim::LeaderZone | Aim::LeaderRegion));
         let first = scene.cluster.members.iter().min_by_key(|member| &member.node.name);
         if let Some(first) = first.filter(|first| hits_area && first.role != Role::Leader) {
+            deployment.let_controller_settle().await;
             deployment.switch_over(Some(first.name.clone())).await?;
         }
         if drill.has(Action::needs_repository) {

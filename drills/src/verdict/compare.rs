@@ -2,6 +2,7 @@
 
 use super::record::{Outcome, Report, Verdict};
 use super::text::or_dash;
+use crate::drill::parts::Action;
 use crate::measure::{Amount, Measure};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -39,9 +40,18 @@ pub fn compare(old: &Report, new: &Report, tolerance_percent: u16) -> Result<Vec
         return Err("the reports have no drill in common; compare runs of the same drills");
     }
     let compared = |(name, pair): (&str, [Option<&Verdict>; 2])| {
+        // They depend on when the node next looks at its pools.
+        let fills_disk = pair
+            .iter()
+            .flatten()
+            .flat_map(|verdict| &verdict.timeline.faults)
+            .any(|fault| fault.action == Action::FillDisk);
+        let is_chance =
+            |measure| fills_disk && matches!(measure, Measure::WriteGap | Measure::ClientGap | Measure::Errors);
         let change = |measure| {
             let [old, new] = pair.map(|verdict| verdict?.measured(measure));
-            let regressed = old.zip(new).is_some_and(|(old, new)| new > allowed(measure, old, tolerance_percent));
+            let regressed = !is_chance(measure)
+                && old.zip(new).is_some_and(|(old, new)| new > allowed(measure, old, tolerance_percent));
             old.or(new).map(|_| Change { measure, old, new, regressed })
         };
         let [old, new] = pair.map(|verdict| Some(verdict?.outcome));

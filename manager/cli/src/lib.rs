@@ -57,6 +57,8 @@ fn enter(global: &GlobalArgs, work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -
             ))
         })?;
         let result = Screen::with_real(global.output, |screen| runtime.block_on(work(&client, screen)));
+        // Dropping it would wait for the lookup of a name that was given up long ago.
+        runtime.shutdown_background();
         // What was asked for is done. A profile that cannot be written serves as well as before.
         let _ = profile.learn(&path, client.named());
         result

@@ -105,8 +105,14 @@ impl<R: AsyncRuntime> Consensus<R> {
         }
         // A voter that is away, or lacks most of the log, would hold up every commit until it has it.
         let new: Vec<NodeId> = voters.difference(&now.voters).copied().collect();
-        if !self.wait_for_peers(&new, LAG_MAX, limit).await {
+        if !self.wait_for_peers(&new, new.len(), LAG_MAX, limit).await {
             return Err(refused("a learner has not caught up with the log in time; is it running and reachable?"));
+        }
+        // Nothing commits without a majority of the next voters, not even the way back.
+        let others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != self.inner.node).collect();
+        let least = voters.len() / 2 + usize::from(!voters.contains(&self.inner.node));
+        if !self.wait_for_peers(&others, least, LAG_MAX, limit).await {
+            return Err(refused("too few of the next voters answer to form a majority"));
         }
         self.change(ChangeMembers::ReplaceAllVoters(voters), limit).await
     }
@@ -143,7 +149,7 @@ impl<R: AsyncRuntime> Consensus<R> {
             return Err(refused(format!("node {to} is not a voter")));
         }
         // This leader takes no proposals until somebody leads, so it must be one that can.
-        if !self.wait_for_peers(&[to], 0, self.inner.timing.election_max).await {
+        if !self.wait_for_peers(&[to], 1, 0, self.inner.timing.election_max).await {
             return Err(refused(format!("node {to} does not answer, or has not caught up with the log")));
         }
         let asked = self.inner.raft.trigger().transfer_leader(to).await;
@@ -189,17 +195,15 @@ impl<R: AsyncRuntime> Consensus<R> {
         }
     }
 
-    /// Whether, within `limit`, all of `nodes` answer and lack at most `lag_max` entries. Also ends when this node no
+    /// Whether, within `limit`, `least` of `nodes` answer and lack at most `lag_max` entries. Also ends when this node no
     /// longer leads, which whatever comes next will say better.
-    async fn wait_for_peers(&self, nodes: &[NodeId], lag_max: u64, limit: Duration) -> bool {
+    async fn wait_for_peers(&self, nodes: &[NodeId], least: usize, lag_max: u64, limit: Duration) -> bool {
         let recent = self.inner.timing.election_max;
         let mut metrics = self.inner.raft.metrics();
         let ready = metrics.wait_until(|metrics| {
+            let is_ready = |peer: &Peer| peer.lag_entries <= lag_max && peer.heard_ago.is_some_and(|ago| ago <= recent);
             !metrics.state.is_leader()
-                || nodes.iter().all(|node| {
-                    let peer = peer(metrics, *node);
-                    peer.lag_entries <= lag_max && peer.heard_ago.is_some_and(|ago| ago <= recent)
-                })
+                || nodes.iter().map(|node| peer(metrics, *node)).filter(is_ready).count() >= least
         });
         matches!(R::timeout(limit, ready).await, Ok(Ok(_)))
     }

@@ -302,6 +302,19 @@ async fn a_learner_that_never_answers_gets_no_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_votes_are_not_left_to_nodes_that_are_down() {
+    let mut world = World::of_three().await;
+    let leader = world.node(1);
+    world.stop(3).await;
+    for n in (1..).take_while(|_| leader.peers()[&id(3)].heard_ago.is_some_and(|ago| ago <= CALM.election_max)) {
+        let _ = leader.propose(token(n), LIMIT).await.unwrap();
+    }
+    let refused = leader.change_voters(voters([1, 3]), Duration::from_secs(1)).await.unwrap_err();
+    assert!(refused.to_string().contains("majority"), "{refused}");
+    assert!(leader.propose(token(0), LIMIT).await.is_ok(), "entries still commit");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_called_where_it_was_last_said_to_be() {
     let mut world = World::of_three().await;
     world.stop(3).await;

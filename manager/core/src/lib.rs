@@ -19,7 +19,9 @@ pub use judged::lost_or_drained::{Emptied, emptied, is_being_copied, may_leave};
 pub use judged::slots::slots_just_made;
 pub use memory::Memory;
 pub use observed::{Connection, NodeSeen, Observed};
-pub use placement::{Facts, NodeFacts, Placed, PlacementError, Who, place, voters_to_survive, wanted_voters};
+pub use placement::{
+    Facts, NodeFacts, Placed, PlacementError, Who, is_spread_for, place, voters_to_survive, wanted_voters,
+};
 pub use plan::Plan;
 pub use quorum::{Missing, electable};
 pub use situations::forced::{CandidateSeen, ForcedCheck, check_forced};

@@ -15,7 +15,7 @@ pub use voters::{voters_to_survive, wanted_voters};
 pub use who::Who;
 
 use pgstead_types::placement::{Against, Judged, Judgement, Load};
-use pgstead_types::record::{NodeRecord, Record};
+use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, Record};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::survival::Survive;
 use pgstead_types::{MemberId, NodeId};
@@ -65,6 +65,20 @@ pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, who: Who<'_>) -
     let judgement = Judgement { wanted, major, weights: spec.placement_weights, nodes: chosen };
     let refused = (found < wanted).then(|| rules::why_refused(record, &judgement, who, found));
     Placed { judgement, refused }
+}
+
+/// Whether the cluster's members are far enough apart for a changed spec, or at least no worse off than under its present one.
+pub fn is_spread_for(record: &Record, facts: &Facts, cluster: &ClusterRecord, spec: &ClusterSpec) -> bool {
+    let suffice = |members: &mut dyn Iterator<Item = &MemberRecord>| {
+        let places: Vec<_> = members.filter_map(|member| record.place_of(member.node)).collect();
+        spec.shortfall(&places) <= cluster.spec.shortfall(&places)
+    };
+    let is_new = |member: &&MemberRecord| cluster.moves().any(|moving| moving.to == member.id);
+    suffice(&mut cluster.lasting_members())
+        // A move may be taken back.
+        && suffice(&mut cluster.members.values().filter(|member| !is_new(member)))
+        // A healthy member would wait to leave for a lost one, which is not replaced meanwhile.
+        && (spec.members >= cluster.spec.members || suffice(&mut cluster.lasting_members().filter(|member| facts.is_reachable(member.node))))
 }
 
 /// The version of Postgres with which most members find a node, the newest of those.

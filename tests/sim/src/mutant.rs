@@ -8,6 +8,8 @@ pub struct Mutant {
     pub name: String,
     pub title: String,
     pub rule: String,
+    /// The option of `sim` for the kind of run that meets the rule, if the usual kind does not.
+    pub courses: Option<String>,
     pub edits: Vec<Edit>,
 }
 
@@ -20,15 +22,23 @@ pub struct Edit {
 }
 
 impl Mutant {
-    /// Lines `title:`, `rule:`, then one or more of `file:`, `before:` with the text below it, `after:` likewise.
+    /// Lines `title:`, `rule:`, perhaps `courses:`, then one or more of `file:`, `before:` with the text below it, `after:` likewise.
     pub fn parse(name: &str, text: &str) -> Result<Self, String> {
-        let mut mutant = Self { name: name.to_string(), title: String::new(), rule: String::new(), edits: Vec::new() };
+        let mut mutant = Self {
+            name: name.to_string(),
+            title: String::new(),
+            rule: String::new(),
+            courses: None,
+            edits: Vec::new(),
+        };
         let mut into: Option<&str> = None;
         for line in text.lines() {
             if let Some(title) = line.strip_prefix("title:") {
                 mutant.title = title.trim().to_string();
             } else if let Some(rule) = line.strip_prefix("rule:") {
                 mutant.rule = rule.trim().to_string();
+            } else if let Some(courses) = line.strip_prefix("courses:") {
+                mutant.courses = Some(courses.trim().to_string());
             } else if let Some(file) = line.strip_prefix("file:") {
                 let file = file.trim().to_string();
                 mutant.edits.push(Edit { file, before: String::new(), after: String::new() });

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 mod choice;
 mod planned;
+mod survival;
 
 fn three() -> World {
     world().leader("a").standby("b", lag(0)).standby("c", lag(0))

@@ -56,7 +56,7 @@ pub(crate) fn leader_seen<'a>(
                 Presence::Silent { .. } => (EpochReason::NodeSilent, "is silent"),
                 _ => (EpochReason::NodeLost, "has closed its connections"),
             };
-            if heard.hearing > 0 {
+            if heard.hearing > 0 && !only_neighbours_hear(cluster, observed, policy, leader) {
                 let text = format!(
                     "the node of leader {name} {what}, but {} of its standbys hear its Postgres: no failover; look at its daemon",
                     heard.hearing
@@ -116,6 +116,13 @@ pub(crate) fn leader_seen<'a>(
             LeaderSeen::Unsure { until: next, finding: about(Finding::warning("leader_unresponsive", text)) }
         }
     }
+}
+
+/// Standbys beside the leader do not count. That they hear it is of no use while its whole set does not.
+fn only_neighbours_hear(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> bool {
+    let set = cluster.config().map(|config| &config.sync_set).filter(|set| set.needed > 0);
+    !observed.neighbours(cluster, leader).is_empty()
+        && set.is_some_and(|set| reach::deaf(cluster, observed, policy, leader, set).count() == set.members.len())
 }
 
 /// A leader that runs while its standbys, which are here, cannot reach it: another is elected before anything degrades.

@@ -62,7 +62,8 @@ pub fn may_leave(
 pub fn is_being_copied(cluster: &ClusterRecord, member: &MemberRecord) -> bool {
     let counts = |life| cluster.config().is_some_and(|config| config.sync_set.members.contains(&life));
     let new = cluster.moves().find(|moving| moving.member == member.id).and_then(|it| cluster.members.get(&it.to));
-    new.is_some_and(|new| !counts(new.current()))
+    // One beside the leader never counts.
+    new.is_some_and(|new| !counts(new.current())) && !cluster.is_leaving(member.id)
 }
 
 /// For how long nothing was heard of a node; `None` while it is heard.

@@ -54,3 +54,12 @@ pub(crate) fn finding(cluster: &ClusterRecord, observed: &Observed) -> Option<Fi
     };
     Some(finding.on_cluster(cluster.id))
 }
+
+/// A sentence to add where a cluster waits for standbys, and may have some that do not count.
+pub(crate) fn way_out(cluster: &ClusterRecord) -> String {
+    let (name, survive) = (&cluster.spec.name, cluster.spec.survive);
+    match survive.is_host() {
+        true => String::new(),
+        false => format!(". If only one {survive} is left, run `pgstead cluster update {name} --survive host`"),
+    }
+}

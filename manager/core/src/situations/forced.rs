@@ -4,7 +4,7 @@
 use super::trash;
 use crate::judged::lease::Leases;
 use crate::judged::promising::{Promises, here_with_data, missing_finding};
-use crate::judged::{health, lease, recovered};
+use crate::judged::{health, lease, recovered, survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -106,10 +106,8 @@ fn refusals(
         && recovered::waits_for(cluster, observed, policy, here).is_none()
         && !lacks_stopped
     {
-        refuse(
-            "unforced_possible",
-            "enough members are here for an election that loses nothing; let it happen, or use a switchover".into(),
-        );
+        let text = "enough members are here for an election that loses nothing; let it happen, or use a switchover";
+        refuse("unforced_possible", format!("{text}{}", survival::way_out(cluster)));
     }
     // A recovered record may not know that somebody has.
     if cluster.history.is_empty() && cluster.recovering().is_none() {
@@ -202,7 +200,7 @@ pub(crate) fn plan(
     };
     let best = promises.values().max_by_key(key);
     match best {
-        Some(best) if !awaited || observed.now >= until => Plan::change(choice(cluster, promises, *best)),
+        Some(best) if !awaited || observed.now >= until => Plan::change(choice(cluster, observed, promises, *best)),
         _ => {
             let missing = electable(&cluster.configs, &promises.keys().copied().collect()).err().flatten();
             let text = format!("epoch {} was forced: those who are here promise", cluster.epoch);
@@ -214,7 +212,7 @@ pub(crate) fn plan(
 }
 
 /// The best of those who promised leads. Every other life of data is retired: whoever comes back is made anew from it.
-fn choice(cluster: &ClusterRecord, promises: &Promises, chosen: PromiseAnswer) -> ClusterChange {
+fn choice(cluster: &ClusterRecord, observed: &Observed, promises: &Promises, chosen: PromiseAnswer) -> ClusterChange {
     let members: BTreeSet<Incarnation> = promises
         .values()
         .filter(|answer| answer.incarnation != chosen.incarnation)
@@ -226,6 +224,11 @@ fn choice(cluster: &ClusterRecord, promises: &Promises, chosen: PromiseAnswer) -
     let newest = promises.values().map(|answer| answer.position.timeline).fold(cluster.last_timeline, Timeline::max);
     // Nobody counts who has not promised; where nobody else has, the leader acknowledges alone.
     let needed = cluster.spec.needed().min(u8::try_from(members.len()).unwrap_or(u8::MAX));
+    // Its neighbours count only where the others are too few: they are better than nobody.
+    let neighbours = observed.neighbours(cluster, chosen.incarnation.member);
+    let outside: BTreeSet<Incarnation> =
+        members.iter().copied().filter(|life| !neighbours.contains(&life.member)).collect();
+    let members = if outside.len() >= usize::from(needed) { outside } else { members };
     ClusterChange::Choose {
         epoch: cluster.epoch,
         leader: chosen.incarnation,

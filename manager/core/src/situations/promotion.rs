@@ -4,7 +4,7 @@ use super::new_epoch::leave_set;
 use super::{change_leader, cut_off, new_epoch, sync_set};
 use crate::judged::leader_lost::{LeaderSeen, leader_seen};
 use crate::judged::rebuild::why_rebuild;
-use crate::judged::{health, lease, streaming};
+use crate::judged::{health, lease, streaming, survival};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -204,8 +204,10 @@ fn degrade(
 
 fn awaiting_confirmation(cluster: &ClusterRecord, config: &EpochConfig, flushed: usize, leader: MemberId) -> Plan {
     let text = format!(
-        "epoch {} has {flushed} of {} acknowledgements that it needs before clients are let in",
-        cluster.epoch, config.sync_set.needed
+        "epoch {} has {flushed} of {} acknowledgements that it needs before clients are let in{}",
+        cluster.epoch,
+        config.sync_set.needed,
+        survival::way_out(cluster)
     );
     Plan::wait(Finding::info("awaiting_confirmation", text).on_cluster(cluster.id).on_member(leader))
 }

@@ -1,7 +1,7 @@
 //! What this node's gateway must know, derived from the record: the published leader of each confirmed epoch.
 
 use pgstead_api::servers::authority;
-use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, NodeRecord, Record, Standing};
+use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, NodeRecord, Record};
 use pgstead_types::routes::{ClusterRoute, Endpoint, Routes};
 
 /// The structure's version; see `Routes`.
@@ -21,8 +21,6 @@ fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord) -> Cluster
     let leader = published(cluster).and_then(|member| endpoint(record, cluster, member));
     // Members of the sync set follow the leader closely; others may be catching up or being made.
     let config = cluster.config();
-    // They never count, and are the standbys nearest to the applications.
-    let neighbours = record.neighbours(cluster);
     let replicas = cluster
         .members
         .values()
@@ -31,7 +29,6 @@ fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord) -> Cluster
             // In an asynchronous cluster nobody is counted, and everyone but the leader may be read from.
             config.is_some_and(|config| match config.asynchronous {
                 true => config.leader.member != member.id,
-                false if neighbours.contains(&member.id) => member.standing == Standing::Settled,
                 false => config.sync_set.members.contains(&member.current()),
             })
         })

@@ -3,7 +3,7 @@
 use super::context::{NODES_AGAIN, NodeBackend};
 use super::moving::new_members;
 use pgstead_api::backend::{PlacementAsked, PlacementExplained, PresentJudged, Rejected};
-use pgstead_core::{Facts, Placed, Who, place};
+use pgstead_core::{Facts, Placed, Who, is_spread_for, place};
 use pgstead_types::placement::Judged;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::spec::ClusterSpec;
@@ -44,14 +44,12 @@ impl NodeBackend {
 
     /// Refuses a change of the spec for which the present members are too close to each other.
     pub(crate) fn check_spread(&self, cluster: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
-        let record = self.consensus.record();
-        let places: Vec<_> = cluster.lasting_members().filter_map(|member| record.place_of(member.node)).collect();
-        if spec.shortfall(&places) <= cluster.spec.shortfall(&places) {
+        if spec.survive.is_host() || is_spread_for(&self.consensus.record(), &self.facts()?, cluster, spec) {
             return Ok(());
         }
         let why = format!(
-            "{}, and those of {} are too close to each other; move one with `pgstead member move`, or ask for more \
-             --members",
+            "{}, and those of {} are too close to each other, unreachable or still moving; move one with \
+             `pgstead member move` and wait for that, or ask for more --members",
             spec.spread_in_words(),
             spec.name
         );

@@ -1,6 +1,6 @@
 //! What the loss of some hosts would do to a cluster. A forecast for people and for the guards of drills; no election rests on it.
 
-use super::{Place, Survive};
+use super::place::{Place, Survive};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

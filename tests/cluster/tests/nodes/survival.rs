@@ -1,7 +1,7 @@
 //! A running cluster is told to survive its leader's zone, and then loses it.
 
 use crate::support::{Bed, LATER, LONG_LEASE};
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use pgstead_api::view::{ClusterView, Health};
 use pgstead_cluster_tests::{Setup, check};
 use pgstead_types::Tick;
@@ -37,11 +37,12 @@ async fn a_cluster_that_is_told_to_survive_its_zone_fails_over_without_it() -> a
         !bed.member_on("app", 4).await?.in_sync_set && zone_of_n1(&after) == Some(LossEffect::Failover),
         "{after:?}"
     );
-    let shown = bed.pgstead(&["cluster", "show", "app"]).await?.output()?;
-    shown
-        .lines()
-        .find(|line| line.starts_with("zone default/z1") && line.contains("no commit is lost"))
-        .context(shown.clone())?;
+    // A controller that has just taken over has no forecast yet.
+    let shows = async || {
+        let shown = bed.pgstead(&["cluster", "show", "app"]).await.map_err(|error| error.to_string())?.stdout;
+        shown.contains("zone default/z1  automatic failover; no commit is lost").then_some(()).ok_or(shown)
+    };
+    bed.wait_for("the forecast is shown", LATER, shows).await?;
 
     for node in [4, 1] {
         bed.kill_node(node)?;

@@ -115,6 +115,7 @@ fn apply_and_run(mutant: &Mutant, copy: &Path, target: &Path, seeds: u64) -> Res
     }
     let ran = program(&target.join("release/sim").to_string_lossy())
         .args(["--until-failed", "--seeds", &seeds.to_string()])
+        .args(&mutant.courses)
         .stderr(Stdio::null())
         .output()
         .map_err(|why| format!("sim: {why}"))?;

@@ -47,3 +47,27 @@ fn no_region_keeps_most_voters_once_a_cluster_is_to_survive_it() {
     all.add("us/a");
     assert_eq!(wanted_voters(&all.record), [1, 3, 5, 6, 7].map(id).into());
 }
+
+#[test]
+fn a_changed_spec_counts_neither_on_a_move_nor_on_a_lost_member() {
+    let mut all = nodes(&["a", "a", "b", "c"]);
+    let cluster = all.cluster(surviving(Survive::Host, 4), &[1, 2, 3, 4]);
+    let mut cluster = all.record.clusters[&cluster].clone();
+    let fits = |cluster: &ClusterRecord, reachable| {
+        is_spread_for(
+            &all.record,
+            &Facts::default().with_all((1..=reachable).map(id)),
+            cluster,
+            &surviving(Survive::Zone, 3),
+        )
+    };
+    assert!(fits(&cluster, 4) && !fits(&cluster, 3));
+    let members: Vec<MemberId> = cluster.members.keys().copied().collect();
+    cluster.spec.members = 3;
+    cluster.moving = Some(pgstead_types::record::Moving {
+        operation: OperationId::from_u128(1),
+        member: members[1],
+        to: members[3],
+    });
+    assert!(!fits(&cluster, 4));
+}

@@ -21,13 +21,16 @@ fn misses(bed: &Bed, measures: &[&str]) -> anyhow::Result<()> {
 async fn a_timeout_of_twenty_seconds_fails_the_drill_and_the_application() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
     // A new controller does not wait that long for a node that it never heard, so its election is as slow.
+    // The leader is then replaced for being cut from its standbys, which takes more than the 5 s that `host-frozen` allows.
     let file = bed.drill_file(
         "[timing]\nsuspicion_ms = 20000\nraft_election_ms_min = 20000\nraft_election_ms_max = 21000\n\
-         [[fault]]\ndo = 'freeze-host'\n[expect]\nwrite_gap = '6s'\nerrors = 0\nrecovery = '1ms'",
+         [[fault]]\ndo = 'freeze-host'\n[expect]\nwrite_gap = '5s'\nclient_gap = '5s'\nerrors = 0\nrecovery = '1ms'",
     )?;
-    bed.drill(&file, &["--repeat", "--command", "timeout 12 psql -XAtc 'select pg_sleep(1)'"], 1).await?;
-    ensure!(measured(&bed.verdict()?, "write_gap") > Some(15_000), "{}", bed.verdict()?);
-    misses(&bed, &["write_gap", "errors", "recovery", "command_failures"])
+    // An application that counts on one server.
+    let server = "psql -XAtc 'select inet_server_addr() from pg_sleep(0.5)'";
+    let (setup, command) = (format!("{server} >$TMPDIR/first"), format!("{server} | cmp $TMPDIR/first"));
+    bed.drill(&file, &["--setup", &setup, "--command", &command, "--repeat"], 1).await?;
+    misses(&bed, &["write_gap", "client_gap", "errors", "recovery", "command_failures"])
 }
 
 /// The leader that is cut off acknowledges commits that no standby has.
@@ -46,10 +49,9 @@ async fn commits_that_wait_for_no_standby_are_found_lost() -> anyhow::Result<()>
 async fn a_needless_change_of_leader_and_a_slow_restore_fail_and_are_a_regression() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
     let file = bed.drill_file("[[fault]]\ndo = 'restore'\n[expect]\nleader_changes = 0\nrestore = '1ms'")?;
-    // The drill's clients write before it, and under the new leader.
+    // It waits for the restored copy to be deleted, and in the end for the drill's clients to write under the new leader.
     let command = "rows() { psql -XAtc 'select sum(cardinality(list)) from lists' pgstead_drill; }; \
-                   until [ -n \"$(rows)\" ]; do :; done; \
-                   until \"$PGSTEAD_BIN\" cluster list | grep -q ^restored; do :; done; \
+                   until \"$PGSTEAD_BIN\" operation list | grep -q 'delete.*succeeded'; do :; done; \
                    \"$PGSTEAD_BIN\" cluster restart \"$PGSTEAD_CLUSTER\"; \
                    before=$(rows); while [ \"$(rows)\" = \"$before\" ]; do :; done";
     bed.drill(&file, &["--command", command], 1).await?;

@@ -4,7 +4,7 @@ use super::{ANY_SPEED, measured};
 use crate::support::{Bed, LATER, LONG_LEASE, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::view::Health;
-use pgstead_cluster_tests::{Process, Setup};
+use pgstead_cluster_tests::{Process, Setup, all_processes};
 use pgstead_types::WallTime;
 use pgstead_types::spec::ClusterSpec;
 use rustix::process::Signal;
@@ -60,6 +60,9 @@ async fn a_real_cluster_is_drilled_only_with_leave_and_while_it_is_well() -> any
 
     bed.create_cluster(&ClusterSpec::named("shop")).await?;
     bed.refuses_drill("host-lost", "add --confirm shop").await?;
+    bed.pgstead(&["database", "create", "shop", "pgstead_drill"]).await?.output()?;
+    let said = bed.drill("rolling-restart --cluster=app", &[], 1).await?;
+    ensure!(said.stdout.contains("another drill runs on shop"), "{said:?}");
     bed.pgstead(&["cluster", "update", "shop", "--sync-replicas", "2"]).await?.output()?;
     bed.refuses_drill("host-lost --confirm=shop", "would hit cluster shop: the cluster cannot survive").await?;
 
@@ -87,5 +90,11 @@ async fn a_fault_ends_with_the_budget_and_with_a_runner_that_is_interrupted_kill
         let said = runner.wait_with_output()?;
         ensure!(said.status.code() == status && bed.verdict()?["outcome"] == "aborted", "{signal:?}: {said:?}");
     }
+    let runner = bed.begin_freezing(line, &[&via, "--budget=1h"]).await?;
+    let is_holder = |one: &Process| one.parent.unsigned_abs() == runner.id() && one.words.contains(&"inject".into());
+    all_processes().into_iter().find(is_holder).context("nobody holds the fault")?.signal(Signal::KILL);
+    bed.is_thawed().await?;
+    let said = runner.wait_with_output()?;
+    ensure!(said.status.code() == Some(1) && bed.verdict()?["outcome"] == "aborted", "{said:?}");
     Ok(())
 }

@@ -20,7 +20,7 @@ async fn a_bad_drill_is_refused_before_any_other_runs() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_command_gets_the_connection_strings_and_must_outlast_the_warm_up() -> anyhow::Result<()> {
+async fn a_command_gets_the_connection_strings_and_must_outlast_the_faults() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
     let one = |warm_up| {
         bed.drill_file(&format!(
@@ -37,7 +37,7 @@ async fn a_command_gets_the_connection_strings_and_must_outlast_the_warm_up() ->
         "{said:?}"
     );
     let said = bed.drill(&one("10m")?, &["--command", "true"], 1).await?;
-    ensure!(said.stdout.contains("ended before the first fault"), "{said:?}");
+    ensure!(said.stdout.contains("ended before the last fault"), "{said:?}");
     Ok(())
 }
 

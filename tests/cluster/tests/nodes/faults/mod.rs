@@ -19,7 +19,7 @@ use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Whether the long form is asked for (`make drill`).
+/// Whether the long form is asked for (`make faults`).
 fn is_drill() -> bool {
     std::env::var_os("PGSTEAD_DRILL").is_some()
 }

@@ -1,0 +1,50 @@
+//! Decisions about a cluster that survives the loss of a zone.
+
+use crate::observed::testing::{END, World, at, lag, node, set, world};
+use pgstead_types::record::{ClusterChange, EpochReason};
+use pgstead_types::survival::{Place, Survive};
+
+/// `a` leads beside `b`. `c` and `d` share a zone, and `e` has the third.
+fn five() -> World {
+    let mut world = ["b", "c", "d", "e"].iter().fold(world().leader("a"), |world, name| world.standby(name, lag(0)));
+    for (name, zone) in [("a", "1"), ("b", "1"), ("c", "2"), ("d", "2"), ("e", "3")] {
+        world.observed.places.insert(node(name), Place { region: "r".into(), zone: zone.into() });
+    }
+    let outside = set(&["c", "d", "e"], 1);
+    world.record.spec.survive = Survive::Zone;
+    world.record.configs[0].sync_set = outside.clone();
+    world.with_primary(|primary| primary.sync_set = Some(outside))
+}
+
+#[test]
+fn a_neighbour_that_has_caught_up_stays_outside_of_the_set() {
+    let plan = five().decide();
+    assert_eq!((plan.change, plan.findings), (None, vec![]));
+}
+
+#[test]
+fn a_neighbour_that_hears_the_leader_does_not_hold_up_the_failover() {
+    let nearly = || five().gone("a").deaf("c").deaf("d");
+    assert_eq!(nearly().decide().change, None, "e still acknowledges");
+    let change = nearly().deaf("e").decide().change;
+    assert!(matches!(change, Some(ClusterChange::BeginEpoch { reason: EpochReason::NodeLost, .. })), "{change:?}");
+}
+
+#[test]
+fn a_forced_leader_counts_its_neighbour_only_for_want_of_others() {
+    let forced =
+        || five().gone("a").gone("e").electing_forced("c").promised("c", 2, at(2, END)).promised("d", 2, at(2, END));
+    for (mut world, expected) in [(forced().promised("b", 2, at(2, END)), "b"), (forced().gone("b"), "d")] {
+        world.decide_and_apply().unwrap();
+        assert_eq!(world.record.config().unwrap().sync_set, set(&[expected], 1));
+    }
+}
+
+#[test]
+fn hosts_that_were_given_one_zone_are_an_error_and_commits_go_on() {
+    let mut world = five();
+    world.observed.places.values_mut().for_each(|place| place.zone = "1".into());
+    world.decide_and_apply().unwrap();
+    assert_eq!(world.record.config().unwrap().sync_set, set(&["b", "c", "d", "e"], 1));
+    assert_eq!(world.findings(), ["members_too_close"]);
+}
