@@ -43,23 +43,14 @@ if [ "${PGSTEAD_SUDO-}" = true ] && [ "$EUID" -ne 0 ]; then
     exec sudo --non-interactive --preserve-env env "PATH=$PATH:/usr/sbin:/sbin" "PGSTEAD_BIN=$binary" "$0" "$@"
 fi
 
-copy=
 if [ "$EUID" -ne 0 ]; then
     "$checkout/scripts/setup.sh" postgres >&2
 else
     "$checkout/scripts/setup.sh" postgres faults >&2
-    # Guards run as the user postgres, who often cannot enter a runner's home directory.
-    if ! setpriv --reuid postgres --regid postgres --clear-groups test -x "$binary"; then
-        copy=$(mktemp -d /var/tmp/pgstead-bin.XXXXXX)
-        trap 'rm -rf "$copy"' EXIT
-        chmod 755 "$copy"
-        install "$binary" "$copy/pgstead"
-        binary=$copy/pgstead
-    fi
 fi
 
 drill=("$binary" drill run --report "$report" "$@")
-[ -n "$copy$baseline" ] || exec "${drill[@]}"
+[ -n "$baseline" ] || exec "${drill[@]}"
 
 # There is work left after the drill. A cancelled job must still reach the runner, which then takes its faults back.
 "${drill[@]}" <&0 &

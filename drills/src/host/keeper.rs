@@ -52,6 +52,8 @@ pub fn keep(kept: &Kept) -> anyhow::Result<u8> {
             Ok(0)
         }
         Kept::Node { directory, config } => {
+            // As under systemd. A stricter one would keep Postgres' user out of the pool.
+            rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
             let _in_use = share(directory)?;
             let ran = run_node(runner, config).await;
             // Postgres removes its shared memory if it may end by itself, and nobody must start it again meanwhile.

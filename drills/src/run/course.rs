@@ -194,6 +194,7 @@ fn has_reacted(fault: &Fault, before: &ClusterView, now: &ClusterView, hit: &Hit
         action if action.ends_leader() && leader_is_hit(before) => has_new_leader && !leader_is_hit(now),
         _ if fault.on.contains(&Aim::Quorum) => now.findings.iter().any(|finding| finding.code == "no_quorum"),
         action if action.takes_host() => !now.members.iter().filter(is_hit).any(MemberView::is_well),
+        Action::FillDisk => now.findings.iter().any(|finding| finding.code == "pool_full"),
         _ => true,
     }
 }

@@ -51,7 +51,12 @@ impl Bed {
             ("TMPDIR", self.folder()),
         ];
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ci/drill.sh");
-        let words = [script].into_iter().chain(line.split(' ')).chain(more.iter().copied()).map(String::from);
+        // Hardened runners have this umask.
+        let words = ["sh", "-c", "umask 077; exec \"$0\" \"$@\"", script]
+            .into_iter()
+            .chain(line.split(' '))
+            .chain(more.iter().copied())
+            .map(String::from);
         paths.iter().map(|(name, path)| format!("{name}={}", path.display())).chain(words).collect()
     }
 

@@ -56,3 +56,15 @@ async fn a_killed_runner_leaves_no_node_no_file_and_no_command() -> anyhow::Resu
     ensure!(bed.verdict()?["outcome"] == "aborted", "{}", bed.verdict()?);
     Ok(())
 }
+
+#[tokio::test]
+async fn completions_and_manual_pages_know_the_drills() -> anyhow::Result<()> {
+    let bed = Bed::empty().await?;
+    for shell in ["bash", "zsh", "fish"] {
+        ensure!(bed.pgstead(&["completions", shell]).await?.output()?.contains("skip-unsupported"), "{shell}");
+    }
+    bed.pgstead(&["manual", &bed.folder().display().to_string()]).await?.output()?;
+    ensure!(std::fs::read_to_string(bed.folder().join("pgstead-drill-run.1"))?.contains("DATABASE_URL"));
+    ensure!(!bed.folder().join("pgstead-drill-inject.1").exists(), "an internal command has a page");
+    Ok(())
+}
