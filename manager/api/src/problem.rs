@@ -92,6 +92,8 @@ impl Problem {
         let list = match what {
             "member" => "GET /v1/members",
             "node" => "GET /v1/nodes",
+            "snapshot" => "GET /v1/snapshots",
+            "volume" | "orphaned volume" => "GET /v1/volumes",
             "repository" => "GET /v1/repositories",
             "operation" => "GET /v1/operations; operations are kept for a while after they have ended",
             _ => "GET /v1/clusters",

@@ -56,6 +56,7 @@ impl Backend for NodeBackend {
     }
 
     async fn observed(&self) -> Option<Observations> {
+        self.await_first_reports().await;
         let view = self.controller.view()?;
         let now = Tick::now();
         let mut observations = Observations { at: WallTime::now(), ..Observations::default() };

@@ -51,6 +51,13 @@ impl Look {
             raft: backend.raft(),
         }
     }
+    /// For things that only the nodes' reports name. Without those, nobody knows that one is not there.
+    fn not_reported(&self, what: &str, asked: &str) -> Problem {
+        match self.observed {
+            Some(_) => Problem::not_found(what, asked),
+            None => Problem::no_controller("the controller is changing"),
+        }
+    }
     fn world(&self) -> World<'_> {
         World {
             record: &self.record,

@@ -72,7 +72,7 @@ pub(super) fn find(look: &Look, asked: &str) -> Result<(NodeId, SnapshotSeen), P
     let mut seen = storage.flat_map(|(node, seen)| seen.snapshots.iter().map(|snapshot| (*node, snapshot)));
     let id = asked.parse::<SnapshotId>().ok();
     let found = seen.find(|(_, snapshot)| Some(snapshot.id) == id).map(|(node, snapshot)| (node, snapshot.clone()));
-    found.ok_or_else(|| Problem::not_found("snapshot", asked))
+    found.ok_or_else(|| look.not_reported("snapshot", asked))
 }
 
 /// Takes a crash-consistent snapshot of one member's volume.
@@ -150,7 +150,7 @@ fn orphan(look: &Look, cluster: &ClusterRecord, asked: VolumeId) -> Result<Snaps
             );
             Err(Problem::new(Code::Conflict, text))
         }
-        None => Err(Problem::not_found("orphaned volume", &asked.to_string())),
+        None => Err(look.not_reported("orphaned volume", &asked.to_string())),
     }
 }
 

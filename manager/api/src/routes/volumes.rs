@@ -53,7 +53,7 @@ fn all(look: &Look) -> BTreeMap<VolumeId, VolumeView> {
 async fn remove(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
     let look = Look::take(&*app).await;
     let found = asked.parse().ok().and_then(|id: VolumeId| all(&look).remove(&id));
-    let volume = found.ok_or_else(|| Problem::not_found("volume", &asked))?;
+    let volume = found.ok_or_else(|| look.not_reported("volume", &asked))?;
     if volume.path.is_none() {
         let member = volume.member.map_or_else(String::new, |member| member.name);
         let text =

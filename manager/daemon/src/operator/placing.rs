@@ -3,11 +3,11 @@
 use super::context::{NODES_AGAIN, NodeBackend};
 use super::moving::new_members;
 use pgstead_api::backend::{PlacementAsked, PlacementExplained, PresentJudged, Rejected};
-use pgstead_core::{Facts, Placed, Who, is_spread_for, place};
+use pgstead_core::{Facts, Observed, Placed, Who, is_spread_for, place};
 use pgstead_types::placement::Judged;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{ClusterId, Tick};
+use pgstead_types::{ClusterId, NodeId, Tick};
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -31,6 +31,19 @@ impl NodeBackend {
             if !(may_come || self.begins(&record)) || Tick::now() >= until {
                 return;
             }
+            tokio::time::sleep(NODES_AGAIN).await;
+        }
+    }
+
+    /// Until the first reports have come, a new controller would call healthy members unwell, and snapshots unknown.
+    pub(crate) async fn await_first_reports(&self) {
+        let is_awaited = |observed: &Observed| {
+            let is_unheard = |node: &NodeId| !observed.nodes.contains_key(node) && !observed.ended.contains(node);
+            let record = self.consensus.record();
+            Tick::now().since(observed.elected) < self.policy.suspicion.min(NODES_PATIENCE)
+                && record.nodes.keys().any(is_unheard)
+        };
+        while self.controller.view().is_some_and(|view| is_awaited(&view.observed)) {
             tokio::time::sleep(NODES_AGAIN).await;
         }
     }

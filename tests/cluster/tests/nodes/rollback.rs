@@ -1,10 +1,11 @@
 //! Clusters that go back to a snapshot while clients write. Clients know one cluster before and after; whatever was acknowledged is in
 //! it, or in what is kept aside of it.
 
-use crate::support::{Bed, LATER, SOON, session};
+use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
 use anyhow::{bail, ensure};
 use pgstead_api::view::{ClusterView, Health};
-use pgstead_cluster_tests::{Target, Written};
+use pgstead_api::{Code, ForkCluster};
+use pgstead_cluster_tests::{Setup, Target, Written};
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeSet;
@@ -137,4 +138,41 @@ async fn a_rollback_is_taken_back_before_it_is_done() -> anyhow::Result<()> {
     };
     bed.wait_for("what was made for the rollback is gone", LATER, alone).await?;
     Ok(())
+}
+
+/// The controller moves away from a node that leads a cluster, and the next one has heard of no snapshot yet.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_stays_known_while_the_controller_moves() -> anyhow::Result<()> {
+    let config = format!("{LONG_LEASE}\nsuspicion_ms = 20000");
+    let bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
+    bed.create_cluster(&ClusterSpec::named("app")).await?;
+    // Refused for its name, once the snapshot is found.
+    let fork = ForkCluster { name: "app".into(), snapshot: Some(snapshot(&bed, "app").await?), ..Default::default() };
+    let client = bed.client()?;
+    let unknown = async {
+        loop {
+            match client.fork_cluster("app", &fork).await {
+                Err(error) if error.code() == Some(Code::NotFound) => return error,
+                _ => {}
+            }
+        }
+    };
+    let controller_but = async |old: usize| {
+        let nodes = client.nodes().await.map_err(|error| error.to_string())?;
+        let name = nodes.into_iter().find(|node| node.controller).map(|node| node.name);
+        let found = bed.nodes().iter().find(|node| Some(&node.name) == name.as_ref() && node.number != old);
+        found.map(|node| node.number).ok_or(format!("it is {name:?}"))
+    };
+    let moves = async {
+        for _ in 0..3 {
+            let leader = bed.leader_node("app").await?;
+            let controller = bed.wait_for("the controller moves", SOON, async || controller_but(leader).await).await?;
+            bed.lead_from(controller).await?;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        error = unknown => bail!("{error}"),
+        moved = moves => moved,
+    }
 }
