@@ -48,7 +48,7 @@ faults: ## Run the tests with real faults in their long form, as root: some half
 .PHONY: drill
 drill: ## Run the library of drills on this machine, as root, and print each write gap
 	@scripts/setup.sh build postgres faults
-	@scripts/drill.sh $(LOCKED)
+	@PGSTEAD_REPORT=target/drill ci/drill.sh --all
 
 MUTANTS ?=
 MUTANT_SEEDS ?= 10000
