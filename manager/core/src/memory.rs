@@ -103,6 +103,8 @@ pub struct Memory {
     pub(crate) well: BTreeMap<MemberId, SeenWell>,
     /// While there are more members than asked for: since when one that was to stay is away or not well.
     pub(crate) missed: BTreeMap<MemberId, Tick>,
+    /// Since when this controller has waited for the volumes of departed members.
+    pub(crate) departed: BTreeMap<MemberId, Tick>,
     /// Of the present leader's sync set.
     pub(crate) set: SetMemory,
     pub(crate) cascade: CascadeMemory,

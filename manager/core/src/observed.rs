@@ -144,6 +144,15 @@ impl Observed {
         if self.now.since(since) < policy.suspicion { Presence::Fresh } else { Presence::Silent { since: seen.heard } }
     }
 
+    /// Nothing says that the node's daemon has ended, and it has not been silent for long.
+    pub(crate) fn may_report_soon(&self, node: NodeId, policy: &Policy) -> bool {
+        let silent_since = match self.nodes.get(&node) {
+            Some(seen) => (seen.connection == Connection::Open).then_some(seen.heard),
+            None => (!self.ended.contains(&node)).then_some(self.elected),
+        };
+        silent_since.is_some_and(|since| self.now.since(since) < policy.report_patience.max(policy.suspicion))
+    }
+
     /// The last report of a member, whatever its age. Also of one that has left.
     pub(crate) fn last(&self, cluster: &ClusterRecord, member: MemberId) -> Option<&MemberReport> {
         let node = cluster.held(member)?.node;

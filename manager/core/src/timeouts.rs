@@ -17,6 +17,9 @@ pub struct Policy {
     pub disconnect_grace: Duration,
     /// How long a new controller waits for a node's first report before it treats the node as disconnected.
     pub first_report: Duration,
+    /// An operation that needs a node's word ends without it after this much silence. A busy host is silent for longer than
+    /// `suspicion` now and then. No failover waits for this.
+    pub report_patience: Duration,
     /// Once enough have promised, others of the set get so long to promise as well, so that the new set is larger.
     pub promise_patience: Duration,
     /// A switchover's target gets so long to promise before another may be chosen.
@@ -54,6 +57,9 @@ pub struct Policy {
     /// A standby that has not streamed for so long leaves the sync set while enough others stream. Shorter than a
     /// restart would only make it leave and come back.
     pub shrink_after: Duration,
+    /// An update or a move waits so long for the volume of a departed member to be removed. Longer than `shrink_after`, which a
+    /// new controller may need to trust the other copies. Other moves of the cluster wait meanwhile.
+    pub removal_patience: Duration,
     /// Where commits may go on with fewer standbys, they wait for so long before. Longer than `cut_patience`, so that a
     /// leader that its standbys cannot reach is replaced first.
     pub degrade_after: Duration,
@@ -75,6 +81,7 @@ impl Default for Policy {
             witness_silence: Duration::from_millis(2500),
             disconnect_grace: Duration::from_millis(30),
             first_report: Duration::from_millis(400),
+            report_patience: Duration::from_secs(10),
             promise_patience: Duration::from_millis(100),
             preferred_patience: Duration::from_secs(2),
             astray_patience: Duration::from_secs(60),
@@ -93,6 +100,7 @@ impl Default for Policy {
             brake: Duration::from_secs(30),
             lease: LeaseTimes::default(),
             shrink_after: Duration::from_secs(30),
+            removal_patience: Duration::from_secs(60),
             degrade_after: Duration::from_secs(8),
             commits_patience: Duration::from_secs(10),
             cascade_after: Duration::from_secs(10),

@@ -29,7 +29,8 @@ pub fn next_move(record: &Record, observed: &Observed, policy: &Policy, machines
     };
     let member = cluster.members.values().filter(stays).find(is_due)?.id;
     let facts = Facts::seen(observed, policy, observed.now);
-    let is_free = |n: &usize| facts.is_reachable(node_id(*n)) && cluster.held(member_id(*n)).is_none();
+    let is_open = |n: usize| record.nodes.get(&node_id(n)).is_some_and(|node| node.service.is_open());
+    let is_free = |n: &usize| is_open(*n) && facts.is_reachable(node_id(*n)) && cluster.held(member_id(*n)).is_none();
     let to = (0..machines).find(is_free)?;
     let (operation, added) = (OperationId::from_u128((1 << 64) + u128::from(record.revision)), member_record(to));
     let change = match cluster.moving {

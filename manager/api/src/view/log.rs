@@ -104,6 +104,9 @@ fn describe_move(cluster: &ClusterRecord, operation: OperationId) -> String {
     let (new, old) = (member_name(cluster, moving.to), member_name(cluster, moving.member));
     match cluster.is_leaving(moving.member) {
         true => format!("{new} counts, and {old} is leaving"),
+        false if !cluster.members.contains_key(&moving.member) => {
+            format!("{new} counts, and the old volume is being removed")
+        }
         false => format!("waiting for {new} to count as a standby before {old} leaves"),
     }
 }

@@ -4,9 +4,9 @@ use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::Finding;
 use pgstead_types::record::{ClusterChange, ClusterRecord, Departed, MemberRecord};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
+use pgstead_types::{Finding, Tick};
 
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Plan {
     // A node that has not heard of the deletion may be about to make the volume, or at it.
@@ -43,6 +43,26 @@ pub(crate) fn departed(cluster: &ClusterRecord, observed: &Observed, policy: &Po
         }
     }
     plan
+}
+
+/// Until when an update or a move waits for volumes that are about to be removed. A node accepts no new member of the cluster while it
+/// has one, so a command that follows at once would be refused. A volume that needs a person, or an absent node, is not waited for.
+pub(crate) fn awaited_until(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &mut Memory,
+) -> Option<Tick> {
+    memory.departed.retain(|member, _| cluster.departed.contains_key(member));
+    let goes_soon = |departed: &&Departed| {
+        !departed.lost
+            && observed.may_report_soon(departed.member.node, policy)
+            && !observed.last(cluster, departed.member.id).is_some_and(|report| cluster.holds_given_up(report))
+    };
+    let until = |departed: &Departed| {
+        *memory.departed.entry(departed.member.id).or_insert(observed.now) + policy.removal_patience
+    };
+    cluster.departed.values().filter(goes_soon).map(until).filter(|until| observed.now < *until).max()
 }
 
 /// Whether it is back with data that only a person may remove.

@@ -1,7 +1,7 @@
 //! Postgres settings that have changed while a cluster runs: gone back on where a member does not start with them, settled once every
 //! member runs with them, and restarts that wait for the maintenance window.
 
-use crate::observed::Observed;
+use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, Unproven};
@@ -72,12 +72,15 @@ fn waiting(cluster: &ClusterRecord, reports: &[(&MemberRecord, Option<&SettingsS
 /// Every member that is here has read them. One that is down reads them when it starts.
 pub(crate) fn are_loaded(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> bool {
     let Some(unproven) = &cluster.unproven else { return true };
-    let mut reports = cluster.members.keys().filter_map(|member| observed.fresh(cluster, *member, policy));
     let runs = |report: &MemberReport| {
         let streams = |standby: &StandbySeen| standby.receiver.is_some_and(|receiver| receiver.streaming);
         report.as_primary().is_some() || report.as_standby().is_some_and(streams)
     };
-    reports.all(|report| {
+    cluster.members.values().all(|member| {
+        let Some(report) = observed.fresh(cluster, member.id, policy) else {
+            return observed.presence(member.node, policy) == Presence::Fresh
+                || !observed.may_report_soon(member.node, policy);
+        };
         let loaded = report.settings.as_ref().map_or_else(|| !runs(report), |settings| settings.loaded);
         report.revision >= unproven.revision && loaded
     })

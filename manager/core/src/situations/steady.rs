@@ -3,8 +3,8 @@
 
 use super::new_epoch::leave_set;
 use super::{
-    cascade, change_leader, commits, members, moving, new_epoch, objects, restart, schedule, settings, switchover,
-    sync_set,
+    cascade, change_leader, commits, deletion, members, moving, new_epoch, objects, restart, schedule, settings,
+    switchover, sync_set,
 };
 use crate::judged::leader_lost::{LeaderSeen, leader_seen};
 use crate::judged::rebuild::why_rebuild;
@@ -112,7 +112,10 @@ pub(crate) fn plan(
         plan.change = moved.change;
         return plan;
     }
+    let removal = deletion::awaited_until(cluster, observed, policy, memory);
+    plan = removal.into_iter().fold(plan, Plan::until);
     if let (Some(operation), Some(config)) = (cluster.updating, cluster.config())
+        && removal.is_none()
         && config.target.is_none()
         && !survival::counts_neighbours(cluster, observed)
         && members::are_as_asked(cluster, primary)
@@ -126,7 +129,7 @@ pub(crate) fn plan(
         plan.ended = Some((operation, made.err()));
         return plan;
     }
-    if let Some(operation) = moving::done(cluster) {
+    if let Some(operation) = moving::done(cluster).filter(|_| removal.is_none()) {
         plan.ended = Some((operation, None));
         return plan;
     }

@@ -88,30 +88,26 @@ async fn a_member_moves_and_a_move_can_be_taken_back() -> anyhow::Result<()> {
     bed.start_daemon(free)?;
     bed.wait_reachable(4).await?;
     bed.pgstead(&["member", "move", &moves.name, "--to", &name(&bed, free)?]).await?.output()?;
+    let (_, folder) = volume(&bed, &moves)?;
+    ensure!(!folder.exists(), "the move has ended, and {} is still there", folder.display());
     let after = members_are(&bed, 3).await?;
     let nodes: Vec<&str> = after.members.iter().map(|member| member.node.name.as_str()).collect();
     ensure!(nodes.contains(&name(&bed, free)?.as_str()) && !nodes.contains(&moves.node.name.as_str()), "{nodes:?}");
     writers.all_write_again(Tick::now(), SOON).await?;
 
     // Back to where it came from, and taken back before the new one has come to be.
-    let (_, folder) = volume(&bed, &moves)?;
-    let gone = async || if folder.exists() { Err(format!("{} is there", folder.display())) } else { Ok(()) };
-    bed.wait_for("its old volume is removed", LATER, gone).await?;
-    let client = bed.client()?;
-    let forgotten = async || {
-        let events = client.events(None, Some("app"), std::time::Duration::ZERO).await;
-        let events = events.map_err(|error| error.to_string())?.events;
-        match events.iter().any(|event| event.kind == "member_data_removed") {
-            true => Ok(()),
-            false => Err("the record still has it".to_string()),
-        }
-    };
-    bed.wait_for("the old member is forgotten", LATER, forgotten).await?;
     let moved = bed.member_on("app", free).await?;
     bed.kill_daemon(standbys[0])?;
     bed.start_daemon_with(standbys[0], &[("PGSTEAD_TEST_ABORT".to_string(), "before:clone".to_string())])?;
     bed.wait_reachable(4).await?;
     bed.pgstead(&["member", "move", &moved.name, "--to", &moves.node.name, "--no-wait"]).await?.output()?;
+    // A request that meets the end of that daemon has an unknown outcome.
+    let client = bed.client()?;
+    let has_ended = async || match client.node(&moves.node.name).await {
+        Ok(node) if !node.controller && node.observed.as_ref().is_some_and(|seen| !seen.reachable) => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    bed.wait_for("the new member's daemon has ended", SOON, has_ended).await?;
     bed.pgstead(&["member", "move", &moved.name, "--cancel"]).await?.output()?;
     let left = members_are(&bed, 3).await?;
     ensure!(left.members.iter().any(|member| member.id == moved.id), "{:?}", left.members);

@@ -218,3 +218,28 @@ fn a_cluster_is_gone_only_once_its_nodes_know_of_the_deletion() {
     let mut next = known.down("c", None).report("c", |report| report.volume_present = false);
     assert_eq!(next.decide().change, Some(ClusterChange::NoteRemoved { member: member("c") }));
 }
+
+#[test]
+fn a_change_of_settings_waits_for_a_node_that_is_only_late() {
+    let changed = || {
+        let world = three().recorded(|record| {
+            record.updating = Some(OPERATION);
+            record.unproven = Some(Unproven { before: Settings::new(), memory: None, revision: 0 });
+        });
+        let loaded =
+            SettingsSeen { loaded: true, waiting: ["shared_buffers".to_string()].into(), ..SettingsSeen::default() };
+        ["a", "b"]
+            .into_iter()
+            .fold(world, |world, name| world.report(name, |report| report.settings = Some(loaded.clone())))
+    };
+    let (policy, ended) = (changed().policy, Some((OPERATION, None)));
+    assert_eq!(changed().silent("c", policy.suspicion).decide().ended, None);
+    assert_eq!(changed().silent("c", policy.report_patience).decide().ended, ended);
+    assert_eq!(changed().gone("c").decide().ended, ended);
+
+    let mut unheard = changed();
+    unheard.observed.nodes.remove(&unheard.record.members[&member("c")].node);
+    unheard.observed.elected = unheard.observed.now;
+    assert_eq!(unheard.decide().ended, None);
+    assert_eq!(unheard.later(policy.report_patience).decide().ended, ended);
+}

@@ -285,6 +285,39 @@ fn the_operation_ends_when_every_new_member_streams() {
 }
 
 #[test]
+fn an_update_or_a_move_waits_for_a_volume_that_can_be_removed_but_not_for_ever() {
+    let shrinking: fn() -> World = || asked(3).recorded(|record| record.updating = Some(OPERATION));
+    for begun in [shrinking, moving] {
+        let left = || {
+            let mut world = leaving(counted(begun(), &["b", "d"]), "c");
+            assert_eq!(world.decide_and_apply().unwrap(), removes("c"));
+            world
+        };
+        let ends = |mut world: World| matches!(world.decide().ended, Some((_, None)));
+
+        let mut stuck = left();
+        let plan = stuck.decide();
+        assert_eq!(plan.ended, None);
+        let patience = stuck.policy.removal_patience;
+        assert!(plan.wake_at.is_some_and(|at| at <= stuck.observed.now + patience));
+        assert!(ends(stuck.later(patience)));
+
+        let revision = left().record.revision;
+        let mut removed =
+            left().down("c", None).report("c", |report| (report.volume_present, report.revision) = (false, revision));
+        assert_eq!(removed.decide_and_apply().unwrap(), Some(ClusterChange::NoteRemoved { member: member("c") }));
+        assert!(ends(removed));
+
+        let policy = left().policy;
+        assert!(!ends(left().silent("c", policy.suspicion)));
+        assert!(ends(left().silent("c", policy.report_patience)));
+        assert!(ends(left().gone("c")));
+        assert!(ends(left().report("c", |report| _ = report.kept.insert(1))));
+        assert!(ends(left().recorded(|record| record.departed.get_mut(&member("c")).unwrap().lost = true)));
+    }
+}
+
+#[test]
 fn nobody_leaves_a_leader_that_is_not_well() {
     for unwell in [corrupted, full] {
         let pair = || world().leader("a").standby("b", lag(0)).recorded(|record| record.spec.members = 1);
