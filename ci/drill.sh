@@ -37,8 +37,6 @@ else
 fi
 
 if [ "${PGSTEAD_SUDO-}" = true ] && [ "$EUID" -ne 0 ]; then
-    # This user owns the directory, and so can remove root's files from it.
-    mkdir -p -- "$report"
     # sudo replaces PATH, and the application's command needs it.
     exec sudo --non-interactive --preserve-env env "PATH=$PATH:/usr/sbin:/sbin" "PGSTEAD_BIN=$binary" "$0" "$@"
 fi
@@ -59,4 +57,6 @@ trap 'kill "$runner" || true; wait "$runner" || true; exit 130' INT TERM
 wait "$runner"
 trap - INT TERM
 
-[ -z "$baseline" ] || "$binary" drill compare "$baseline" "$report" | tee "$report/comparison.txt"
+# The next step may run as another user.
+umask 022
+"$binary" drill compare "$baseline" "$report" | tee "$report/comparison.txt"

@@ -14,6 +14,9 @@ if [ ! -S "$socket" ]; then
     exit 2
 fi
 
+# A run that does not start must not leave the last run's verdict.
+rm -f -- "$report"/{drill.json,junit.xml,summary.md,report.html}
+
 runner=$(docker create --network "${project}_default" --no-healthcheck --group-add "$(stat -Lc %g "$socket")" \
     --volume "$socket:/var/run/docker.sock" --volume "$(realpath "$(command -v docker)"):/usr/local/bin/docker:ro" \
     --volume "${project}_admin:/var/lib/pgstead-admin" --volume "$PWD:/drills:ro" --workdir /drills \
@@ -23,7 +26,7 @@ trap 'docker rm --force --volumes "$runner" >/dev/null' EXIT
 status=0
 docker start --attach "$runner" || status=$?
 # Only a run with a verdict has reports.
-if [ "$status" -le 1 ]; then
+if [ "$status" -le 1 ] || [ "$status" -eq 130 ]; then
     mkdir -p -- "$report"
     docker cp "$runner:/tmp/report/." "$(realpath -- "$report")"
 fi

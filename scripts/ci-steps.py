@@ -31,6 +31,8 @@ def github(given):
         return (values[name] == "") == (operator == "==")
 
     for step in action["runs"]["steps"]:
+        if step.get("uses", "").startswith("actions/cache/"):
+            continue
         conditions = step["if"].split(" && ") if "if" in step else []
         if not all(condition == "always()" or holds(condition) for condition in conditions):
             continue
@@ -42,7 +44,7 @@ def github(given):
             yield f"{guard}{join(['env', *env, *BASH, step['run']])} || status=$?"
         elif step["uses"].startswith("actions/upload-artifact@"):
             yield f'{guard}cp -rT {quote(expand(step["with"]["path"]))} "$ARTIFACTS"'
-        elif not step["uses"].startswith("actions/cache@"):
+        else:
             sys.exit(f"unknown action {step['uses']}")
 
 

@@ -38,9 +38,10 @@ runs:
         id=$("$GITHUB_ACTION_PATH/../build-id.sh")
         echo "id=$id" >>"$GITHUB_OUTPUT"
 
-    - name: Cache the build
+    - name: Restore the build
+      id: cache
       if: inputs.binary == ''
-      uses: actions/cache@v4
+      uses: actions/cache/restore@v4
       with:
         path: ${{ runner.temp }}/pgstead-cache
         key: pgstead-${{ steps.build.outputs.id }}
@@ -59,6 +60,14 @@ runs:
         PGSTEAD_SUDO: ${{ inputs.sudo }}
         PGSTEAD_CACHE: ${{ runner.temp }}/pgstead-cache
       run: exec "$GITHUB_ACTION_PATH/../job.sh"
+
+    # A step of its own, so that a failed drill keeps its build too.
+    - name: Save the build
+      if: always() && inputs.binary == '' && steps.cache.outputs.cache-hit != 'true'
+      uses: actions/cache/save@v4
+      with:
+        path: ${{ runner.temp }}/pgstead-cache
+        key: pgstead-${{ steps.build.outputs.id }}
 
     - name: Write the job summary
       if: always()

@@ -13,6 +13,7 @@ pub mod load;
 mod measure;
 mod run;
 mod stage;
+mod sudo;
 mod text_file;
 mod verdict;
 mod wait;

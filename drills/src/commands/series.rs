@@ -11,6 +11,7 @@ use crate::stage::scratch::Scratch;
 use crate::stage::throwaway::Throwaway;
 use crate::verdict::record::{FORMAT, Outcome, Report, Verdict};
 use crate::verdict::{files, text};
+use anyhow::Context;
 use pgstead_api::client::Profile;
 use pgstead_cli::{Exit, Failure, GlobalArgs, Output, Screen};
 use pgstead_types::WallTime;
@@ -113,11 +114,14 @@ async fn on_throwaway(drill: &Drill, args: &RunArgs, interrupt: &Interrupt) -> a
         perform(&Site { drill, stage, deployment, scratch, application: &args.application, interrupt }).await
     };
     let verdict = verdict.await;
-    if let Some(report) = &args.report
-        && !verdict.as_ref().is_ok_and(|verdict| verdict.outcome == Outcome::Passed)
-    {
-        let saved = nodes.save_logs(&report.join(format!("logs-{}", drill.name)));
-        warn(drill, anyhow::Context::context(saved, "cannot save the nodes' logs"));
+    if let Some(report) = &args.report {
+        let logs = files::logs(report, &drill.name);
+        if logs.exists() {
+            warn(drill, std::fs::remove_dir_all(&logs).context("cannot remove the logs of an earlier run"));
+        }
+        if !verdict.as_ref().is_ok_and(|verdict| verdict.outcome == Outcome::Passed) {
+            warn(drill, nodes.save_logs(&logs).context("cannot save the nodes' logs"));
+        }
     }
     warn(drill, nodes.end().await);
     verdict

@@ -3,6 +3,10 @@
 use super::parts::{Action, Aim, Fault};
 use pgstead_types::survival::{Host, LossEffect, Part, Spread, Survive};
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A member whose every flush takes longer counts as lost.
+const SERVING_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Names of nodes.
 pub type Hit = BTreeSet<String>;
@@ -27,7 +31,8 @@ pub fn aim(fault: &Fault, spread: &Spread) -> Result<Hit, String> {
         _ => {}
     }
     // A slow member still serves, and a killed Postgres is started again at once.
-    if fault.action == Action::SlowDisk || (fault.action == Action::KillPostmaster && hit.len() == 1) {
+    let is_slow = fault.action == Action::SlowDisk && fault.delay <= SERVING_DELAY_MAX;
+    if is_slow || (fault.action == Action::KillPostmaster && hit.len() == 1) {
         return Ok(hit);
     }
     survived(spread, &hit).map(|_| hit)

@@ -1,10 +1,11 @@
 //! Reads a drill from TOML. Every refusal names its line.
 
-use super::parts::{Action, Aim, CLUSTER, Drill, Fault, Mistake, Origin, Timing};
+use super::parts::{Action, Aim, CLUSTER, Drill, Fault, Mistake, Origin};
 use crate::measure::{Amount, Limit, Measure};
 use pgstead_api::parse_duration;
 use pgstead_types::spec::{ClusterSpec, check_name};
 use pgstead_types::survival::Place;
+use pgstead_types::timing::TimingConfig;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ struct File {
     description: String,
     hosts: Option<Spanned<Vec<String>>>,
     #[serde(default)]
-    timing: BTreeMap<Timing, u32>,
+    timing: BTreeMap<Spanned<String>, u32>,
     #[serde(default)]
     cluster: Keys,
     #[serde(default)]
@@ -79,7 +80,7 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
         name: name.to_string(),
         description: file.description,
         hosts: source.hosts(file.hosts, &spec)?,
-        timing_ms: file.timing,
+        timing: source.timing(&file.timing)?,
         spec,
         spec_origin,
         clients: source.number(file.load.clients, 1..=32)?.map_or(4, usize::from),
@@ -139,6 +140,16 @@ impl Source<'_> {
         Ok(spec)
     }
 
+    fn timing(&self, keys: &BTreeMap<Spanned<String>, u32>) -> Result<TimingConfig, Mistake> {
+        let (mut fields, mut timing) = (Map::new(), TimingConfig::default());
+        for (key, ms) in keys {
+            fields.insert(key.get_ref().clone(), (*ms).into());
+            timing = TimingConfig::deserialize(&fields).map_err(|error| self.of(key).refuses(error.to_string()))?;
+        }
+        let first = keys.keys().min_by_key(|key| key.span().start).map_or(Origin::Default, |key| self.of(key));
+        timing.check().map(|()| timing).map_err(|why| first.refuses(why))
+    }
+
     fn hosts(&self, named: Option<Spanned<Vec<String>>>, spec: &ClusterSpec) -> Result<Vec<Place>, Mistake> {
         let origin = named.as_ref().map_or(Origin::Default, |named| self.of(named));
         let one_each = || ('a'..).take(usize::from(spec.members.max(3))).map(String::from).collect();
@@ -172,6 +183,10 @@ impl Source<'_> {
                 return Err(self.of(value).refuses(format!("{action} takes no `{key}`; remove this key")));
             }
         }
+        let delay = self.time(table.delay.clone())?.unwrap_or(Duration::from_millis(200));
+        if let Some(value) = table.delay.filter(|_| delay < Duration::from_millis(1)) {
+            return Err(self.of(&value).refuses("that delay slows nothing; expected at least 1ms"));
+        }
         Ok(Fault {
             origin: self.of(&table.action),
             action,
@@ -182,7 +197,7 @@ impl Source<'_> {
             },
             lasts: self.time(table.lasts)?.unwrap_or_default(),
             times: self.number(table.times, 1..=100)?.map_or(1, usize::from),
-            delay: self.time(table.delay)?.unwrap_or(Duration::from_millis(200)),
+            delay,
         })
     }
 

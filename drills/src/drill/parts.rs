@@ -1,9 +1,9 @@
 //! What a drill consists of: hosts, a cluster, a load, faults and expectations.
 
 use crate::measure::{Amount, Measure};
-use pgstead_types::lease::LEASE_MS_DEFAULT;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::survival::Place;
+use pgstead_types::timing::TimingConfig;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -49,7 +49,7 @@ pub struct Drill {
     pub description: String,
     /// These three are for a throwaway cluster.
     pub hosts: Vec<Place>,
-    pub timing_ms: BTreeMap<Timing, u32>,
+    pub timing: TimingConfig,
     pub spec: ClusterSpec,
     pub spec_origin: Origin,
     pub clients: usize,
@@ -58,19 +58,6 @@ pub struct Drill {
     pub warm_up: Duration,
     pub faults: Vec<Fault>,
     pub limits: BTreeMap<Measure, (Amount, Origin)>,
-}
-
-/// The keys of `[timing]` in a node's configuration.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Timing {
-    HeartbeatMs,
-    ProbeMs,
-    RaftHeartbeatMs,
-    RaftElectionMsMin,
-    RaftElectionMsMax,
-    SuspicionMs,
-    LeaseMs,
 }
 
 #[derive(Clone, Debug)]
@@ -180,11 +167,12 @@ impl Drill {
             Some((Amount::Ms(ms), _)) => Duration::from_millis(*ms),
             _ => Duration::from_secs(240),
         };
-        expected + Duration::from_secs(60)
+        // Clients write during a recovery and a restore, so waiting longer for those harms nobody.
+        expected + Duration::from_secs(if matches!(measure, Measure::Recovery | Measure::Restore) { 300 } else { 60 })
     }
 
     pub fn shorten(&mut self) {
-        let lease_ms = self.timing_ms.get(&Timing::LeaseMs).map_or(LEASE_MS_DEFAULT, |ms| u64::from(*ms));
+        let lease_ms = self.timing.lease_ms;
         for fault in &mut self.faults {
             // A leader notices a lost quorum only when its lease ends.
             let felt_ms = if fault.on.contains(&Aim::Quorum) { lease_ms * 3 / 2 } else { 1000 };

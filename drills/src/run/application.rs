@@ -1,20 +1,32 @@
 //! The user's own commands, with the cluster's connection strings in their environment.
 
-use super::site::{Site, Stage, say};
+use super::site::{DATABASE, Site, Stage, say};
 use crate::command;
+use crate::load::Target;
 use crate::stage::helper::Helper;
 use crate::stage::scratch::open_to_all;
+use crate::sudo::caller;
 use anyhow::{Context, anyhow, bail, ensure};
 use std::cell::Cell;
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+use tokio::sync::watch;
 
 /// These would lead libpq to another server than the drilled one.
 const MISLEADING: [&str; 2] = ["PGHOSTADDR", "PGSERVICE"];
+
+/// Between two looks for the command's sessions, which may be short.
+const SESSION_POLL: Duration = Duration::from_millis(10);
+/// Sessions of neither the built-in load nor the daemons. Postgres shows these columns to every role.
+const HAS_SESSION: &str = "select exists (select from pg_stat_activity \
+                           where datname <> $1 and usename <> 'postgres' and not starts_with(usename, 'pgstead_'))";
 
 pub struct Application<'a> {
     site: &'a Site<'a>,
     environment: Vec<(&'static str, String)>,
     pub failures: Cell<usize>,
+    /// Runs of the command that have ended.
+    runs: watch::Sender<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,12 +36,6 @@ pub enum Faults {
     /// The cluster has reacted to the last one.
     Felt,
     Over,
-}
-
-/// The user and group who called sudo. Root is needed for faults, not for their commands.
-fn caller() -> Option<(u32, u32)> {
-    let id = |name| std::env::var(name).ok()?.parse().ok();
-    id("SUDO_UID").zip(id("SUDO_GID")).filter(|_| rustix::process::geteuid().is_root())
 }
 
 impl<'a> Application<'a> {
@@ -67,7 +73,7 @@ impl<'a> Application<'a> {
             let field = |place| entry.split(':').nth(place).unwrap_or_default().to_string();
             environment.extend([("USER", field(0)), ("LOGNAME", field(0)), ("HOME", field(5))]);
         }
-        Ok(Self { site, environment, failures: Cell::new(0) })
+        Ok(Self { site, environment, failures: Cell::new(0), runs: watch::Sender::new(0) })
     }
 
     async fn run(&self, text: &str) -> anyhow::Result<ExitStatus> {
@@ -94,11 +100,51 @@ impl<'a> Application<'a> {
         Ok(())
     }
 
+    /// A command that compiles or boots first would meet no fault. `--command-timeout` limits the wait.
+    pub async fn has_begun(&self, target: &Target) {
+        if self.site.application.command.is_none() {
+            return;
+        }
+        say(self.site.drill, "waiting for the command to connect");
+        let connects = async || -> anyhow::Result<()> {
+            let client = target.connect().await?;
+            while !client.query_one(HAS_SESSION, &[&DATABASE]).await?.get::<_, bool>(0) {
+                tokio::time::sleep(SESSION_POLL).await;
+            }
+            Ok(())
+        };
+        let connected = async {
+            while connects().await.is_err() {
+                tokio::time::sleep(crate::wait::POLL).await;
+            }
+        };
+        tokio::select! {
+            () = connected => {}
+            () = self.has_run(1) => {}
+        }
+    }
+
+    /// Waits for the end of the present run, unless that has further faults to meet.
+    pub async fn gets_through(&self, faults: Faults) {
+        let args = self.site.application;
+        if args.command.is_some() && (args.repeat || faults == Faults::Felt) {
+            say(self.site.drill, "the fault stays until this run of the command ends");
+            let present = if args.repeat { *self.runs.borrow() + 1 } else { 1 };
+            self.has_run(present).await;
+        }
+    }
+
+    async fn has_run(&self, times: usize) {
+        // It fails only without a sender.
+        let _ = self.runs.subscribe().wait_for(|runs| *runs >= times).await;
+    }
+
     pub async fn run_during(&self, faults: &Cell<Faults>) -> anyhow::Result<()> {
         let args = self.site.application;
         let Some(text) = &args.command else { return Ok(()) };
         loop {
             let status = self.run(text).await?;
+            self.runs.send_modify(|runs| *runs += 1);
             if !status.success() {
                 self.failures.set(self.failures.get() + 1);
                 ensure!(faults.get() != Faults::Ahead, "the command failed before the first fault ({status})");

@@ -1,6 +1,7 @@
 //! The faults, one after the other. Each begins on a healthy cluster, is held until the cluster has reacted to it, and is taken back.
 
-use super::application::Faults;
+use super::application::{Application, Faults};
+use super::bystanders::Bystanders;
 use super::held::Held;
 use super::log::Log;
 use super::restore::restore_to_now;
@@ -28,6 +29,7 @@ pub struct Course<'a> {
     pub site: &'a Site<'a>,
     pub target: &'a Target,
     pub load: &'a Appends,
+    pub application: &'a Application<'a>,
     pub watch: &'a Watch,
     pub faults: &'a Cell<Faults>,
     pub begun: Tick,
@@ -37,6 +39,7 @@ impl Course<'_> {
     /// May be dropped at any point. The caller then takes back what is `held`.
     pub async fn run(&self, held: &mut Held, log: &mut Log) -> anyhow::Result<()> {
         self.load.all_append_again(self.begun, STEP_TIME).await?;
+        self.application.has_begun(self.target).await;
         tokio::time::sleep(self.site.drill.warm_up).await;
         let mut all =
             self.site.drill.faults.iter().flat_map(|fault| std::iter::repeat_n(fault, fault.times)).peekable();
@@ -60,6 +63,7 @@ impl Course<'_> {
     async fn go_through(&self, fault: &Fault, then: Faults, held: &mut Held, log: &mut Log) -> anyhow::Result<()> {
         let Site { drill, deployment, .. } = *self.site;
         let (scene, hit) = self.prepare(fault, held).await?;
+        let bystanders = Bystanders::of(self.site, &scene, fault, &hit)?;
         self.faults.set(Faults::Begun);
         let span = log.faults.push_mut(FaultSpan {
             action: fault.action,
@@ -69,7 +73,6 @@ impl Course<'_> {
             recovered_ms: None,
         });
         say(drill, &span.to_string());
-        let disks = || hit.iter().map(|node| self.site.throwaway()?.disk(node));
         let hold = async || self.hold(fault, &scene.cluster, &hit, then).await;
         match fault.action {
             Action::Switchover => deployment.switch_over(None).await?,
@@ -81,12 +84,10 @@ impl Course<'_> {
             Action::LoseRepository => {
                 self.site.throwaway()?.swap_repository()?;
                 hold().await?;
-                self.site.throwaway()?.swap_repository()?;
             }
             Action::FillDisk => {
-                disks().try_for_each(|disk| disk?.fill())?;
+                hit.iter().try_for_each(|node| self.site.throwaway()?.disk(node)?.fill())?;
                 hold().await?;
-                disks().try_for_each(|disk| disk?.free())?;
             }
             Action::KillPostmaster => held.begin().await?,
             _ => {
@@ -94,11 +95,12 @@ impl Course<'_> {
                 tokio::select! {
                     over = hold() => over?,
                     lost = held.keep() => return Err(lost),
+                    harmed = bystanders.watch() => return Err(harmed),
                 }
             }
         }
         let until_ms = *span.until_ms.insert(self.now_ms());
-        held.take_back().await?;
+        held.take_back(self.site).await?;
         if fault.action == Action::KillPostmaster {
             hold().await?;
         }
@@ -153,6 +155,13 @@ impl Course<'_> {
         };
         wait_for("the cluster reacts to the fault", patience, reacts).await?;
         self.faults.set(then);
+        // A session on a silent host goes on when the host is back. A real host is not kept away for an application that hangs.
+        if fault.action.is_silent() && matches!(self.site.stage, Stage::Throwaway(_)) {
+            self.application.gets_through(then).await;
+        }
+        if self.site.drill.limits.contains_key(&Measure::ClientGap) {
+            self.load.all_append_again(Tick::now(), self.site.drill.patience(Measure::ClientGap)).await?;
+        }
         tokio::time::sleep((since + fault.lasts).since(Tick::now())).await;
         let since = Tick::now();
         wait_for("clients write again", patience, async || self.load.appends_since(since)).await

@@ -1,6 +1,6 @@
 //! Faults on nodes, as the runner holds them: one `drill inject` for each node.
 
-use super::site::Site;
+use super::site::{Site, Stage};
 use crate::command;
 use crate::drill::aim::Hit;
 use crate::drill::parts::Fault;
@@ -67,7 +67,10 @@ impl Held {
         }
     }
 
-    pub async fn take_back(&mut self) -> anyhow::Result<()> {
+    pub async fn take_back(&mut self, site: &Site<'_>) -> anyhow::Result<()> {
+        if let Stage::Throwaway(nodes) = site.stage {
+            nodes.mend()?;
+        }
         let ended = join_all(self.0.values_mut().map(Helper::end)).await;
         let nodes = std::mem::take(&mut self.0).into_keys();
         nodes

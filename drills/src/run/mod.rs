@@ -1,6 +1,7 @@
 //! One drill from its first write to its verdict. `perform` gives the order; `course` goes through the faults; `judge` measures.
 
 mod application;
+mod bystanders;
 mod course;
 mod held;
 mod judge;

@@ -19,12 +19,19 @@ use std::cell::Cell;
 
 /// The history is kept in memory, at about 300 bytes for each.
 const STATEMENTS_MAX: usize = 2_000_000;
+const BUSY: &str = "another drill seems to run on this cluster; wait for its end";
 
 /// An error means that no fault was begun.
 pub async fn perform(site: &Site<'_>) -> anyhow::Result<Verdict> {
     let (api, cluster) = (&site.deployment.api, &site.deployment.cluster);
     site.deployment.let_controller_settle().await;
     let application = Application::new(site).await?;
+    if let Stage::Real(_) = site.stage {
+        // Before the setup command changes real data. A killed runner leaves the database behind, and Postgres refuses to drop it
+        // while another drill's clients are connected.
+        api.drop_database(cluster, DATABASE, false).await.context(BUSY)?;
+        site.interrupt.or(check_alone(site)).await?;
+    }
     site.interrupt.or(application.set_up()).await?;
     let target = site.target(cluster).await?;
     create_database(site).await?;
@@ -40,20 +47,15 @@ pub async fn perform(site: &Site<'_>) -> anyhow::Result<Verdict> {
 
 async fn create_database(site: &Site<'_>) -> anyhow::Result<()> {
     let (api, cluster) = (&site.deployment.api, &site.deployment.cluster);
-    let busy = "another drill seems to run on this cluster; wait for its end";
-    if let Stage::Real(_) = site.stage {
-        // A killed runner leaves it behind. Postgres refuses this while another drill's clients are connected.
-        api.drop_database(cluster, DATABASE, false).await.context(busy)?;
-    }
     let database = CreateDatabase { name: DATABASE.into(), owner: None, extensions: Default::default() };
     ensure!(
         api.create_database(cluster, &database).await.context("the load's database cannot be created")?.changed,
-        busy
+        BUSY
     );
     Ok(())
 }
 
-/// Two drills could each take a host before either sees the other's fault. Each has its database by now, so at least one stops here.
+/// Two drills could each take a host before either sees the other's fault. Once each has its database, at least one stops here.
 async fn check_alone(site: &Site<'_>) -> anyhow::Result<()> {
     let api = &site.deployment.api;
     let own = api.cluster(&site.deployment.cluster).await?.id;
@@ -76,7 +78,7 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
     let (watch, begun) = (Watch::new(Client::new(&deployment.profile)?), Tick::now());
     let load = Appends::start_at((0..drill.clients).map(|number| target.beginning_with(number)), drill.per_second);
     let (mut held, mut log, faults) = (Held::default(), Log::default(), Cell::new(Faults::Ahead));
-    let course = Course { site, target, load: &load, watch: &watch, faults: &faults, begun };
+    let course = Course { site, target, application, load: &load, watch: &watch, faults: &faults, begun };
     let both = futures::future::try_join(course.run(&mut held, &mut log), application.run_during(&faults));
     let outcome = tokio::select! {
         outcome = site.interrupt.or(both) => outcome.map(drop),
@@ -93,7 +95,7 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
         say(drill, &format!("a {} that has begun runs to its end; see `pgstead operation list`", last.action));
     }
     // Where no fault began, a node's refusal is in the outcome already.
-    let taken_back = held.take_back().await.err().filter(|_| !log.faults.is_empty());
+    let taken_back = held.take_back(site).await.err().filter(|_| !log.faults.is_empty());
     let ended = Tick::now();
     if let Stage::Real(real) = site.stage {
         real.budget.set(real.budget.get().saturating_sub(load.paused()));

@@ -10,12 +10,16 @@ use crate::stage::throwaway::Throwaway;
 use anyhow::{anyhow, bail};
 use pgstead_api::view::{ConnectionView, NodeView};
 use pgstead_cli::{Exit, one_line};
+use pgstead_types::Tick;
 use std::io::Write;
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 /// The built-in load has a database of its own, so that it meets neither the application's tables nor its publications.
 pub const DATABASE: &str = "pgstead_drill";
+/// Signals within this time count as one: a script passes on a Ctrl-C that has reached the runner already.
+const ECHO: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
 pub enum Stage<'a> {
@@ -65,12 +69,14 @@ impl Interrupt {
         let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         let (sender, receiver) = watch::channel(false);
         tokio::spawn(async move {
+            let mut first = None;
             loop {
                 tokio::select! {
                     _ = interrupt.recv() => {}
                     _ = terminate.recv() => {}
                 }
-                if sender.send_replace(true) {
+                sender.send_replace(true);
+                if Tick::now().since(*first.get_or_insert_with(Tick::now)) > ECHO {
                     std::process::exit(Exit::Interrupted as i32);
                 }
             }

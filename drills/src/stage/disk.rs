@@ -47,7 +47,10 @@ impl Disk {
         }
     }
 
-    pub fn free(&self) -> anyhow::Result<()> {
+    pub fn ensure_free(&self) -> anyhow::Result<()> {
+        if !fs::exists(self.filler())? {
+            return Ok(());
+        }
         fs::remove_file(self.filler())?;
         self.mount("remount", SIZE)
     }

@@ -5,8 +5,8 @@ use crate::args::RealArgs;
 use crate::drill::aim::{Hit, survived};
 use crate::drill::parts::{Drill, Fault};
 use pgstead_api::view::{ClusterView, Health, NodeView};
-use pgstead_types::WallTime;
 use pgstead_types::survival::{LossEffect, Spread};
+use pgstead_types::{ClusterId, WallTime};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -88,13 +88,16 @@ impl Real {
 }
 
 /// The other clusters with a member on these hosts; all of them, if the quorum goes too.
-async fn bystanders(deployment: &Deployment, scene: &Scene, hit: &Hit) -> Result<Vec<ClusterView>, String> {
+pub fn also_hit(scene: &Scene, hit: &Hit) -> BTreeSet<ClusterId> {
     let (lost, left): (Vec<_>, Vec<_>) =
         scene.nodes.iter().filter(|node| node.votes).partition(|node| hit.contains(&node.name));
     let nodes = scene.nodes.iter().filter(|node| hit.contains(&node.name) || left.len() <= lost.len());
-    let ids: BTreeSet<_> = nodes.flat_map(|node| &node.members).map(|member| member.cluster.id).collect();
+    nodes.flat_map(|node| &node.members).map(|member| member.cluster.id).filter(|id| *id != scene.cluster.id).collect()
+}
+
+async fn bystanders(deployment: &Deployment, scene: &Scene, hit: &Hit) -> Result<Vec<ClusterView>, String> {
     let mut all = Vec::new();
-    for id in ids.into_iter().filter(|id| *id != scene.cluster.id) {
+    for id in also_hit(scene, hit) {
         all.push(deployment.api.cluster(&id.to_string()).await.map_err(|error| error.to_string())?);
     }
     all.retain(|cluster| !matches!(cluster.health, Health::Deleted | Health::Deleting));

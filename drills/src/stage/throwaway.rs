@@ -5,17 +5,17 @@ use super::disk::Disk;
 use super::helper::Helper;
 use super::network::{CLUSTER_PORTS, NODE_PORT, Network};
 use super::scratch::{Scratch, open_to_all};
-use crate::command;
 use crate::drill::parts::{Action, Aim, CLUSTER, Drill};
 use crate::host::keeper::JOINED;
 use crate::host::order::READY;
-use anyhow::{Context, anyhow};
+use crate::{command, sudo};
+use anyhow::{Context, anyhow, bail};
 use futures::future::join_all;
 use pgstead_api::backups::AddRepository;
 use pgstead_api::client::Profile;
 use pgstead_api::view::Role;
 use pgstead_types::memory::MemorySize;
-use pgstead_types::{Bytes, Secret, WallTime};
+use pgstead_types::{Bytes, Secret, Severity, WallTime};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -81,7 +81,12 @@ impl Throwaway {
             if ready == drill.hosts.len() && pending.next().is_none() { Ok(()) } else { Err(format!("{ready} answer")) }
         });
         joined.await?;
-        self.create_cluster(drill, &deployment).await.context("the cluster cannot be created")?;
+        if let Err(error) = self.create_cluster(drill, &deployment).await {
+            let findings = api.cluster(CLUSTER).await.map(|cluster| cluster.findings).unwrap_or_default();
+            let causes = findings.into_iter().filter(|finding| finding.severity != Severity::Info);
+            let causes: String = causes.map(|finding| format!("; {}", finding.message)).collect();
+            bail!("the cluster cannot be created: {error:#}{causes}");
+        }
         Ok(deployment)
     }
 
@@ -134,7 +139,7 @@ impl Throwaway {
             "host": self.network.address(number), "port": NODE_PORT,
             "ports": { "first": CLUSTER_PORTS.start(), "last": CLUSTER_PORTS.end() },
             "data_dir": self.file(&name, "d"), "pool": [{ "name": "default", "driver": "dir", "path": disk }],
-            "timing": drill.timing_ms,
+            "timing": drill.timing,
         });
         if let Some(bin) = postgres_bin {
             keys["postgres_bin"] = json!([std::path::absolute(bin)?.display().to_string()]);
@@ -190,9 +195,15 @@ impl Throwaway {
         renameat_with(CWD, self.repository(), CWD, other, RenameFlags::EXCHANGE).context("cannot move the repository")
     }
 
+    /// Takes back the faults that no node holds: full disks and a lost repository.
+    pub fn mend(&self) -> anyhow::Result<()> {
+        self.disks.values().try_for_each(Disk::ensure_free)?;
+        if self.repository().is_file() { self.swap_repository() } else { Ok(()) }
+    }
+
     /// Copies the logs of the daemons, gateways and Postgres.
     pub fn save_logs(&self, into: &Path) -> std::io::Result<()> {
-        fs::create_dir_all(into)?;
+        sudo::ensure_directory(into)?;
         for node in self.keepers.keys() {
             let own = [("daemon", "daemon.log"), ("gateway", "d/gateway/gateway.log")];
             let own = own.map(|(name, file)| (name.to_string(), PathBuf::from(self.file(node, file))));
@@ -201,7 +212,9 @@ impl Throwaway {
                 members.map(|run| (format!("postgres-{}", run.file_name().display()), run.path().join("postgres.log")));
             for (name, log) in own.into_iter().chain(members).filter(|(_, log)| log.exists()) {
                 // Not with its mode: the next step of a pipeline runs as another user.
-                std::io::copy(&mut File::open(log)?, &mut File::create(into.join(format!("{node}-{name}.log")))?)?;
+                let copy = into.join(format!("{node}-{name}.log"));
+                std::io::copy(&mut File::open(log)?, &mut File::create(&copy)?)?;
+                sudo::hand_over(&copy);
             }
         }
         Ok(())

@@ -2,11 +2,11 @@
 
 use super::record::{FORMAT, Report};
 use super::{html, junit, markdown};
-use crate::text_file;
+use crate::{sudo, text_file};
 use pgstead_types::Bytes;
 use serde::Deserialize;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const JSON: &str = "drill.json";
 /// A drill takes up to 50 kB.
@@ -23,13 +23,19 @@ pub fn write(report: &Report, directory: &Path) -> Result<(), String> {
     ];
     let written = files.iter().try_for_each(|(name, text)| {
         let partial = directory.join(format!(".{name}.new"));
-        fs::create_dir_all(directory)?;
+        sudo::ensure_directory(directory)?;
         fs::write(&partial, text)?;
+        sudo::hand_over(&partial);
         fs::rename(partial, directory.join(name))
     });
     written.map_err(|error| {
         format!("cannot write the report into {}: {error}; give another --report", directory.display())
     })
+}
+
+/// Where the nodes' logs of a drill go.
+pub fn logs(directory: &Path, drill: &str) -> PathBuf {
+    directory.join(format!("logs-{drill}"))
 }
 
 pub fn read(path: &Path) -> Result<Report, String> {

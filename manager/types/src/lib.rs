@@ -29,6 +29,7 @@ pub mod step;
 pub mod storage;
 pub mod survival;
 pub mod time;
+pub mod timing;
 pub mod trouble;
 pub mod window;
 

@@ -2,15 +2,14 @@
 
 use pgstead_lvm::BadName;
 use pgstead_types::Bytes;
-use pgstead_types::lease::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, SILENCE_MS_DEFAULT};
 use pgstead_types::spec::check_name;
 use pgstead_types::storage::CLASS_DEFAULT;
+use pgstead_types::timing::TimingConfig;
 use pgstead_volumes::{DirConfig, FileSystemKind, LvmConfig};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// More pools than that on one host are a slip.
 const POOLS_MAX: usize = 32;
@@ -189,37 +188,6 @@ impl Default for PortRange {
     }
 }
 
-/// Times in milliseconds. The defaults are for nodes within a region.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct TimingConfig {
-    /// A node that has nothing new to say reports so often.
-    pub heartbeat_ms: u64,
-    /// How often a member's Postgres is looked at when nothing hints at a change.
-    pub probe_ms: u64,
-    pub raft_heartbeat_ms: u64,
-    pub raft_election_ms_min: u64,
-    pub raft_election_ms_max: u64,
-    /// Silence of a node for so long makes it suspect; 1600 or three heartbeats where nothing is said.
-    pub suspicion_ms: Option<u64>,
-    /// How long primaries may run without a controller's word. Read by `pgstead init` and recorded for the deployment.
-    pub lease_ms: u64,
-}
-
-impl Default for TimingConfig {
-    fn default() -> Self {
-        Self {
-            heartbeat_ms: 500,
-            probe_ms: 1000,
-            raft_heartbeat_ms: 150,
-            raft_election_ms_min: 600,
-            raft_election_ms_max: 900,
-            suspicion_ms: None,
-            lease_ms: LEASE_MS_DEFAULT,
-        }
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct GatewayConfig {
@@ -365,39 +333,6 @@ impl NodeConfig {
             )),
             _ => Ok(()),
         }
-    }
-}
-
-impl TimingConfig {
-    pub fn suspicion_ms(&self) -> u64 {
-        self.suspicion_ms.unwrap_or_else(|| (3 * self.heartbeat_ms).max(SILENCE_MS_DEFAULT))
-    }
-    fn check(&self) -> Result<(), String> {
-        if !(50..=10_000).contains(&self.heartbeat_ms) || !(50..=10_000).contains(&self.probe_ms) {
-            return Err("timing: heartbeat_ms and probe_ms must be between 50 and 10000".to_string());
-        }
-        if self.suspicion_ms() < 1000 || self.suspicion_ms() < 3 * self.heartbeat_ms {
-            return Err("timing: suspicion_ms must be at least 1000 and three heartbeats".to_string());
-        }
-        if !(LEASE_MS_MIN..=LEASE_MS_MAX).contains(&self.lease_ms) || self.lease_ms < 4 * self.heartbeat_ms {
-            return Err(format!(
-                "timing: lease_ms must be between {LEASE_MS_MIN} and {LEASE_MS_MAX} and at least four heartbeats"
-            ));
-        }
-        let elections = self.raft_election_ms_min..self.raft_election_ms_max;
-        if elections.is_empty() || self.raft_election_ms_min < 3 * self.raft_heartbeat_ms {
-            return Err(
-                "timing: raft_election_ms_min must be at least three raft_heartbeat_ms and below raft_election_ms_max"
-                    .to_string(),
-            );
-        }
-        Ok(())
-    }
-    pub fn heartbeat(&self) -> Duration {
-        Duration::from_millis(self.heartbeat_ms)
-    }
-    pub fn probe(&self) -> Duration {
-        Duration::from_millis(self.probe_ms)
     }
 }
 

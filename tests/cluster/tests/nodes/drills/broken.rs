@@ -27,10 +27,31 @@ async fn a_timeout_of_twenty_seconds_fails_the_drill_and_the_application() -> an
          [[fault]]\ndo = 'freeze-host'\n[expect]\nwrite_gap = '5s'\nclient_gap = '5s'\nerrors = 0\nrecovery = '1ms'",
     )?;
     // An application that counts on one server.
-    let server = "psql -XAtc 'select inet_server_addr() from pg_sleep(0.5)'";
+    let server = "timeout 30 psql -XAtc 'select inet_server_addr() from pg_sleep(0.5)'";
     let (setup, command) = (format!("{server} >$TMPDIR/first"), format!("{server} | cmp $TMPDIR/first"));
     bed.drill(&file, &["--setup", &setup, "--command", &command, "--repeat"], 1).await?;
     misses(&bed, &["write_gap", "client_gap", "errors", "recovery", "command_failures"])
+}
+
+/// Its gateway is the first host's, which is alone in the leader's zone.
+#[tokio::test]
+async fn an_application_cannot_pass_by_starting_late_or_by_waiting_for_a_frozen_host() -> anyhow::Result<()> {
+    let bed = Bed::empty().await?;
+    let file = bed.drill_file("[[fault]]\ndo = 'freeze-host'\non = 'leader-zone'")?;
+    // It starts once the built-in load has written for longer than the warm-up, and ends well whenever its session ends.
+    let command = "until [ \"$(psql -XAtc 'select sum(cardinality(list)) > 1500 from lists, pg_sleep(0.2)' pgstead_drill)\" = t ]; do :; done; \
+                   echo connecting; timeout 25 psql -Xc 'select pg_sleep(600)'; [ $? != 124 ]";
+    let said = bed.drill(&file, &["--command", command], 1).await?;
+    let (before, _) = said.stderr.split_once("freeze-host").unwrap_or_default();
+    ensure!(before.contains("connecting"), "{said:?}");
+    misses(&bed, &["command_failures"])
+}
+
+#[tokio::test]
+async fn a_client_cannot_pass_by_waiting_for_a_frozen_host() -> anyhow::Result<()> {
+    let bed = Bed::empty().await?;
+    bed.drill(&bed.drill_file("[[fault]]\ndo = 'freeze-host'\n[expect]\nclient_gap = '7s'")?, &[], 1).await?;
+    misses(&bed, &["client_gap"])
 }
 
 /// The leader that is cut off acknowledges commits that no standby has.
@@ -51,7 +72,7 @@ async fn a_needless_change_of_leader_and_a_slow_restore_fail_and_are_a_regressio
     let file = bed.drill_file("[[fault]]\ndo = 'restore'\n[expect]\nleader_changes = 0\nrestore = '1ms'")?;
     // It waits for the restored copy to be deleted, and in the end for the drill's clients to write under the new leader.
     let command = "rows() { psql -XAtc 'select sum(cardinality(list)) from lists' pgstead_drill; }; \
-                   until \"$PGSTEAD_BIN\" operation list | grep -q 'delete.*succeeded'; do :; done; \
+                   until \"$PGSTEAD_BIN\" operation list | grep -q 'delete.*succeeded'; do psql -Xqc 'select pg_sleep(0.2)'; done; \
                    \"$PGSTEAD_BIN\" cluster restart \"$PGSTEAD_CLUSTER\"; \
                    before=$(rows); while [ \"$(rows)\" = \"$before\" ]; do :; done";
     bed.drill(&file, &["--command", command], 1).await?;

@@ -68,8 +68,9 @@ impl Bed {
     }
 
     /// Returns when some process is frozen by the drill.
-    async fn begin_freezing(&self, line: &str, more: &[&str]) -> anyhow::Result<Child> {
-        let line = format!("{} {line}", self.drill_file("[[fault]]\ndo = 'freeze-host'\nfor = '10m'")?);
+    async fn begin_freezing(&self, on: &str, line: &str, more: &[&str]) -> anyhow::Result<Child> {
+        let line =
+            format!("{} {line}", self.drill_file(&format!("[[fault]]\ndo = 'freeze-host'\non = '{on}'\nfor = '10m'"))?);
         let words = self.drill_words(&line, more);
         let runner = spawn_piped(Path::new("env"), &words.iter().map(String::as_str).collect::<Vec<_>>())?;
         self.wait_for("a node is frozen", LATER, async || self.has_frozen().then_some(()).ok_or(String::new())).await?;

@@ -61,8 +61,8 @@ async fn a_real_cluster_is_drilled_only_with_leave_and_while_it_is_well() -> any
     bed.create_cluster(&ClusterSpec::named("shop")).await?;
     bed.refuses_drill("host-lost", "add --confirm shop").await?;
     bed.pgstead(&["database", "create", "shop", "pgstead_drill"]).await?.output()?;
-    let said = bed.drill("rolling-restart --cluster=app", &[], 1).await?;
-    ensure!(said.stdout.contains("another drill runs on shop"), "{said:?}");
+    let said = bed.drill("rolling-restart --cluster=app", &["--setup", "echo migrated"], 1).await?;
+    ensure!(said.stdout.contains("another drill runs on shop") && !said.stderr.contains("migrated"), "{said:?}");
     bed.pgstead(&["cluster", "update", "shop", "--sync-replicas", "2"]).await?.output()?;
     bed.refuses_drill("host-lost --confirm=shop", "would hit cluster shop: the cluster cannot survive").await?;
 
@@ -81,20 +81,45 @@ async fn a_fault_ends_with_the_budget_and_with_a_runner_that_is_interrupted_kill
     ensure!(!bed.has_frozen(), "the runner ended before its fault");
     bed.is_thawed().await?;
     for (signal, status) in [(Signal::INT, Some(130)), (Signal::KILL, None), (Signal::STOP, Some(1))] {
-        let runner = bed.begin_freezing(line, &[&via, "--budget=1h"]).await?;
+        let runner = bed.begin_freezing("leader", line, &[&via, "--budget=1h"]).await?;
         let process = Process::read(runner.id().try_into()?).context("the runner has ended")?;
         process.signal(signal);
+        if signal == Signal::INT {
+            // As a script does that has got the same Ctrl-C.
+            process.signal(Signal::TERM);
+        }
         let thawed = bed.is_thawed().await;
         process.signal(Signal::CONT);
         thawed?;
         let said = runner.wait_with_output()?;
         ensure!(said.status.code() == status && bed.verdict()?["outcome"] == "aborted", "{signal:?}: {said:?}");
+        ensure!(signal == Signal::KILL || measured(&bed.verdict()?, "rows_lost") == Some(0), "{signal:?}: {said:?}");
     }
-    let runner = bed.begin_freezing(line, &[&via, "--budget=1h"]).await?;
+    let runner = bed.begin_freezing("leader", line, &[&via, "--budget=1h"]).await?;
     let is_holder = |one: &Process| one.parent.unsigned_abs() == runner.id() && one.words.contains(&"inject".into());
     all_processes().into_iter().find(is_holder).context("nobody holds the fault")?.signal(Signal::KILL);
     bed.is_thawed().await?;
     let said = runner.wait_with_output()?;
     ensure!(said.status.code() == Some(1) && bed.verdict()?["outcome"] == "aborted", "{said:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_fault_ends_when_another_cluster_of_its_host_stays_without_writes() -> anyhow::Result<()> {
+    let bed = Bed::patient().await?;
+    bed.create_cluster(&ClusterSpec::named("shop")).await?;
+    let mut postmasters = Vec::new();
+    for node in 1..=3 {
+        postmasters.push(bed.postmaster("shop", node).await?.pid);
+    }
+    let line = "--cluster=app --confirm=app,shop --budget=15s";
+    let runner = bed.begin_freezing("standby", line, &[&bed.via("{node}")]).await?;
+    for process in
+        all_processes().iter().filter(|one| postmasters.contains(&one.pid) || postmasters.contains(&one.parent))
+    {
+        process.signal(Signal::STOP);
+    }
+    let said = runner.wait_with_output()?;
+    ensure!(String::from_utf8_lossy(&said.stdout).contains("cluster shop has taken no writes"), "{said:?}");
     Ok(())
 }

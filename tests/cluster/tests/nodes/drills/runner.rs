@@ -1,9 +1,11 @@
 //! The runner itself: bad input, the user's command, and its own death.
 
-use super::measured;
+use super::{has_root, measured};
 use crate::support::{Bed, SOON};
 use anyhow::{Context, Error, ensure};
-use pgstead_cluster_tests::all_processes;
+use pgstead_cluster_tests::{all_processes, run};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 #[tokio::test]
 async fn a_bad_drill_is_refused_before_any_other_runs() -> anyhow::Result<()> {
@@ -45,7 +47,8 @@ async fn a_command_gets_the_connection_strings_and_must_outlast_the_faults() -> 
 async fn a_killed_runner_leaves_no_node_no_file_and_no_command() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
     let marker = bed.folder().join("mine.toml").display().to_string();
-    let mut runner = bed.begin_freezing("--command", &[&format!("setsid tail -f {marker} & wait")]).await?;
+    let command = format!("setsid tail -f {marker} | (read -r line; psql -Xc 'select pg_sleep(600)'; cat)");
+    let mut runner = bed.begin_freezing("leader", "--command", &[&command]).await?;
     let command =
         all_processes().into_iter().find(|process| process.program == "tail" && process.words.contains(&marker));
     runner.kill()?;
@@ -54,6 +57,25 @@ async fn a_killed_runner_leaves_no_node_no_file_and_no_command() -> anyhow::Resu
     let gone = async || if command.is_alive() { Err("the command runs".to_string()) } else { bed.has_nothing_left() };
     bed.wait_for("nothing is left", SOON, gone).await?;
     ensure!(bed.verdict()?["outcome"] == "aborted", "{}", bed.verdict()?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn reports_belong_to_the_caller_of_sudo_and_have_no_logs_of_an_earlier_run() -> anyhow::Result<()> {
+    if !has_root()? {
+        return Ok(());
+    }
+    let bed = Bed::empty().await?;
+    let report = bed.folder().join("report");
+    std::fs::create_dir_all(report.join("logs-host-lost/earlier"))?;
+    let words = bed.drill_words("host-lost --postgres-bin /nonexistent", &[]);
+    let words: Vec<&str> =
+        ["SUDO_UID=4242", "SUDO_GID=4242"].into_iter().chain(words.iter().map(String::as_str)).collect();
+    let said = run(Path::new("env"), &words, &[]).await?;
+    for name in ["junit.xml", "logs-host-lost", "logs-host-lost/n1-daemon.log"] {
+        ensure!(report.join(name).metadata()?.uid() == 4242, "{name}: {said:?}");
+    }
+    ensure!(report.metadata()?.uid() == 0 && !report.join("logs-host-lost/earlier").exists());
     Ok(())
 }
 
