@@ -243,6 +243,7 @@ async fn a_volume_that_no_member_has_is_removed_by_typing_its_nodes_name() {
     assert_eq!(all.run(&line).await.exit(), Exit::Usage, "nobody can be asked");
     all.run(&format!("{line} --yes")).await.result.unwrap();
     assert_eq!(all.run(&line).await.exit(), Exit::Refused);
+    assert_eq!(all.run(&format!("{line} --yes")).await.exit(), Exit::Refused);
 }
 
 #[tokio::test]
@@ -491,4 +492,32 @@ async fn no_repository_is_asked_for_before_its_recovery_key_is_typed_back() {
     assert!(deployment.run(add).await.result.unwrap_err().message.contains("new-key"));
     let another = deployment.run("repository new-key").await.out;
     assert!(deployment.type_in(add, Some(&another)).await.result.unwrap_err().message.contains("not the key"));
+}
+
+#[tokio::test]
+async fn nothing_is_called_absent_while_no_node_is_observed() {
+    let all = deployment().await;
+    all.fake.state().observed = None;
+    let remove = format!("volume remove {} --yes", pgstead_api::fake::orphan().id);
+    for said in <[Said; 2]>::from(tokio::join!(all.run("snapshot list"), all.run(&remove))) {
+        assert!(format!("{:?}", said.result).contains("controller"), "{:?}", said.result);
+    }
+}
+
+#[tokio::test]
+async fn an_update_from_a_file_is_refused_only_if_the_spec_has_changed_meanwhile() {
+    let meeting = async |change: fn(ClusterSpec) -> ClusterChange| {
+        let all = deployment().await;
+        all.fake.state().meanwhile = Some(change(all.fake.record().clusters[&APP].spec.clone()));
+        all.type_in("cluster update app --file - --no-wait", Some("durability = 'available'")).await
+    };
+    let electing = |_| ClusterChange::BeginEpoch { epoch: Epoch(2), reason: EpochReason::NodeLost, preferred: None };
+    meeting(electing).await.result.unwrap();
+    let changed = meeting(|spec| ClusterChange::UpdateSpec {
+        operation: OperationId::from_u128(77),
+        spec: Box::new(ClusterSpec { sync_replicas: Some(2), ..spec }),
+        consumer_password: None,
+    })
+    .await;
+    assert!(format!("{:?}", changed.result).contains("changed meanwhile"), "{:?}", changed.result);
 }

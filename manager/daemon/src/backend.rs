@@ -326,7 +326,9 @@ impl Backend for NodeBackend {
             fork: false,
             orphan,
         };
-        self.ask_snapshot(node, asked).await
+        let taken = self.ask_snapshot(node, asked).await?;
+        self.await_snapshot(node, taken.id).await;
+        Ok(taken)
     }
 
     async fn remove_snapshot(&self, node: NodeId, snapshot: SnapshotId) -> Result<(), Rejected> {

@@ -51,10 +51,14 @@ pub struct TakeSnapshot {
 /// All snapshots that nodes have reported.
 #[utoipa::path(get, path = "/v1/snapshots", tag = "volumes", operation_id = "listSnapshots", params(PageParams), responses(
     (status = 200, body = Page<SnapshotView>),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Result<Json<Page<SnapshotView>>, Problem> {
     let look = Look::take(&*app).await;
+    if look.observed.is_none() {
+        return Err(Problem::no_controller("only the controller knows the snapshots"));
+    }
     let all = all(&look);
     cut(&page, all.iter().map(|(id, found)| (*id, found)), |(_, view)| view.clone()).map(Json)
 }

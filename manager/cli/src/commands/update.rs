@@ -5,10 +5,14 @@ use crate::args::{RestartAsked, UpdateArgs};
 use crate::exit::Failure;
 use crate::screen::Screen;
 use crate::spec_file;
-use pgstead_api::client::Client;
-use pgstead_api::{DifferenceView, SpecChange};
+use pgstead_api::client::{Client, ClientError};
+use pgstead_api::view::{AcceptedView, ClusterView};
+use pgstead_api::{Code, DifferenceView, SpecChange};
 use pgstead_types::size::VolumeSize;
 use pgstead_types::spec::ClusterSpec;
+
+/// More than the controller takes steps in a row.
+const TRIES_MAX: usize = 10;
 
 pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let cluster = client.cluster(&args.name).await?;
@@ -77,13 +81,36 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         writeln!(screen.err, "{}: {} -> {}", cluster.name, says(&cluster.spec), says(&wanted))?;
     }
     // What is not named is sent as it was seen.
-    let revision = (change.io_limits.is_some() || args.file.is_some()).then_some(cluster.revision);
-    let accepted = client.update_cluster(&id, &change, revision).await?;
+    let accepted = match change.io_limits.is_some() || args.file.is_some() {
+        true => update_unchanged(client, &cluster, &change).await?,
+        false => client.update_cluster(&id, &change, None).await?,
+    };
     let done = match changes_settings {
         true => format!("{} runs with these settings{}", cluster.name, until_restart(&cluster.name, &waits)),
         false => format!("{} is as asked: {}", cluster.name, says(&wanted)),
     };
     finish(client, &accepted, args.wait, screen, &done).await
+}
+
+/// Sends the change only while the spec is the one that was `seen`. The controller's own steps change the revision too.
+async fn update_unchanged(
+    client: &Client,
+    seen: &ClusterView,
+    change: &SpecChange,
+) -> Result<AcceptedView, ClientError> {
+    let (id, mut revision) = (seen.id.to_string(), seen.revision);
+    for _ in 1..TRIES_MAX {
+        let stale = match client.update_cluster(&id, change, Some(revision)).await {
+            Err(error) if error.code() == Some(Code::RevisionChanged) => error,
+            answer => return answer,
+        };
+        let now = client.cluster(&id).await?;
+        if now.spec != seen.spec {
+            return Err(stale);
+        }
+        revision = now.revision;
+    }
+    client.update_cluster(&id, change, Some(revision)).await
 }
 
 /// What the options say, and what the file says where they say nothing.

@@ -96,30 +96,23 @@ impl Controller {
             let due = self.wake.iter().filter(|(cluster, _)| !self.proposing.contains(*cluster)).map(|(_, at)| *at);
             let next = due.min().map_or(TICK, |at| at.since(now)).min(TICK);
             let asked = now + next;
+            let (mut reports, mut just_closed) = (Vec::new(), None);
             tokio::select! {
                 biased;
                 () = crate::stop::stopped(&mut stop) => return,
                 changed = leadership.changed() => if changed.is_err() { return },
-                Some(closed) = closed.recv() => {
-                    // What that connection brought before it closed comes first.
-                    while let Ok(arrived) = arrivals.try_recv() {
-                        self.on_report(arrived);
-                    }
-                    self.on_closed(closed);
-                }
+                Some(closed) = closed.recv() => just_closed = Some(closed),
                 Some(cluster) = finished.recv() => {
                     self.proposing.remove(&cluster);
                     self.dirty.insert(cluster);
                 }
                 changed = record.changed() => if changed.is_err() { return },
-                Some(arrived) = arrivals.recv() => self.on_report(arrived),
+                Some(arrived) = arrivals.recv() => reports.push(arrived),
                 Some(round) = rounds.recv() => self.on_round(round, leading),
                 () = tokio::time::sleep(next) => {}
             }
             // Whatever else is waiting belongs to the same look at the world.
-            while let Ok(arrived) = arrivals.try_recv() {
-                self.on_report(arrived);
-            }
+            reports.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
             let leadership = self.consensus.leadership();
             let term = leadership.am_leader.then_some(leadership.term);
             let now = Tick::now();
@@ -132,6 +125,12 @@ impl Controller {
                 self.observed.since = now;
             }
             leading = term;
+            // After `begin`, which forgets every report: a node names its snapshots and software only in its first one of a term.
+            reports.into_iter().for_each(|arrived| self.on_report(arrived));
+            // After the reports that this connection brought.
+            if let Some(closed) = just_closed {
+                self.on_closed(closed);
+            }
             if let Some(term) = leading {
                 self.look(now);
                 self.granting.begin(&self.consensus, term);

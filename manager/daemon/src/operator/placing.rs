@@ -7,12 +7,14 @@ use pgstead_core::{Facts, Observed, Placed, Who, is_spread_for, place};
 use pgstead_types::placement::Judged;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{ClusterId, NodeId, Tick};
+use pgstead_types::{ClusterId, NodeId, SnapshotId, Tick};
 use std::cmp::Reverse;
 use std::time::Duration;
 
 /// For nodes of the record to be heard, where too few are for what is asked.
 const NODES_PATIENCE: Duration = Duration::from_secs(5);
+/// For a report that is on its way already.
+const REPORT_AGAIN: Duration = Duration::from_millis(5);
 
 impl NodeBackend {
     /// Of the nodes, as this controller has heard them. To go by knowing nothing would be to say that no node is reachable.
@@ -45,6 +47,18 @@ impl NodeBackend {
         };
         while self.controller.view().is_some_and(|view| is_awaited(&view.observed)) {
             tokio::time::sleep(NODES_AGAIN).await;
+        }
+    }
+
+    /// Requests find a snapshot by its node's report, which follows the node's answer.
+    pub(crate) async fn await_snapshot(&self, node: NodeId, snapshot: SnapshotId) {
+        let until = Tick::now() + NODES_PATIENCE;
+        let is_listed = |observed: &Observed| {
+            let storage = observed.nodes.get(&node).and_then(|seen| seen.report.storage.as_ref());
+            storage.is_some_and(|storage| storage.snapshots.iter().any(|listed| listed.id == snapshot))
+        };
+        while Tick::now() < until && self.controller.view().is_some_and(|view| !is_listed(&view.observed)) {
+            tokio::time::sleep(REPORT_AGAIN).await;
         }
     }
 

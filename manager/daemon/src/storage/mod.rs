@@ -75,6 +75,15 @@ pub struct Seen {
 }
 
 impl Seen {
+    /// `begun` is the count of looks when this one began. It may have missed a snapshot that was taken or removed since.
+    fn note_look(&mut self, begun: u64, mut found: StorageSeen) {
+        if let Some(newer) = self.storage.take().filter(|_| self.look != begun) {
+            (found.snapshots, found.orphans) = (newer.snapshots, newer.orphans);
+        }
+        self.look += 1;
+        (self.storage, self.failed) = (Some(found), None);
+    }
+
     /// What is told of the pool, which is `unseen` where no look has found anything yet.
     fn storage_or(&self, unseen: PoolSeen) -> Option<StorageSeen> {
         let Some(why) = &self.failed else { return self.storage.clone() };
@@ -196,6 +205,18 @@ mod tests {
             let told = Seen { storage, ..all.clone() }.storage_or(pool(PoolState::Fine)).expect("there was a look");
             assert_eq!(told.pool, unwell);
         }
+    }
+
+    #[test]
+    fn a_look_does_not_undo_what_was_changed_while_it_ran() {
+        let orphans = orphans(&Record::default(), NodeId::from_u128(1), &inventory());
+        let before = StorageSeen { pool: pool(PoolState::Fine), others: Vec::new(), orphans, snapshots: Vec::new() };
+        let removed = StorageSeen { orphans: Vec::new(), ..before.clone() };
+        let mut seen = Seen { look: 2, storage: Some(removed.clone()), ..Seen::default() };
+        seen.note_look(1, before.clone());
+        assert_eq!(seen.storage, Some(removed));
+        seen.note_look(seen.look, before.clone());
+        assert_eq!(seen.storage, Some(before));
     }
 
     #[test]

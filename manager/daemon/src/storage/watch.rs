@@ -95,6 +95,7 @@ impl Storage {
         loop {
             // What it takes meanwhile, the look may not see.
             let takes = taking.as_ref().is_some_and(|taking| !taking.is_finished());
+            let begun = self.held().look;
             let found = match self.look_once(&mut candidates).await {
                 Ok((storage, contents)) => {
                     self.tend_keys_when_due(&mut tending_keys);
@@ -107,9 +108,8 @@ impl Storage {
                     self.back_up_when_due(contents, &mut backing_up);
                     {
                         let mut seen = self.held();
-                        seen.look += 1;
                         seen.fullness.note(&storage.pool.state, Tick::now());
-                        (seen.storage, seen.failed) = (Some(storage), None);
+                        seen.note_look(begun, storage);
                         if due.is_empty() {
                             seen.not_taken.clear();
                         }

@@ -146,9 +146,10 @@ async fn a_snapshot_stays_known_while_the_controller_moves() -> anyhow::Result<(
     let config = format!("{LONG_LEASE}\nsuspicion_ms = 20000");
     let bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
-    // Refused for its name, once the snapshot is found.
-    let fork = ForkCluster { name: "app".into(), snapshot: Some(snapshot(&bed, "app").await?), ..Default::default() };
     let client = bed.client()?;
+    let taken = client.take_snapshot("app", &Default::default()).await?;
+    // Refused for its name, once the snapshot is found.
+    let fork = ForkCluster { name: "app".into(), snapshot: Some(taken.id.to_string()), ..Default::default() };
     let unknown = async {
         loop {
             match client.fork_cluster("app", &fork).await {
