@@ -51,9 +51,16 @@ impl Site<'_> {
 
     /// The load's database in a cluster, through the gateways.
     pub async fn target(&self, cluster: &str) -> anyhow::Result<Target> {
-        let view = ConnectionView { database: DATABASE.into(), ..self.deployment.api.connection(cluster).await? };
+        let view = for_the_load(self.deployment.api.connection(cluster).await?);
         Ok(Target::of(&view, &view.read_write)?)
     }
+}
+
+/// Each new cluster names its gateways in another order. That order decides how many silent ones a client meets in a row, so the gaps
+/// of two runs could not be compared.
+fn for_the_load(mut view: ConnectionView) -> ConnectionView {
+    view.read_write.hosts.sort();
+    ConnectionView { database: DATABASE.into(), ..view }
 }
 
 /// Progress goes to standard error, and is no reason to stop if nobody reads it.
@@ -95,5 +102,23 @@ impl Interrupt {
             _ = signals.wait_for(|has_come| *has_come) => Err(anyhow!("it was interrupted")),
             done = work => done,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_load_meets_the_gateways_in_the_same_order_in_every_run() {
+        let met = |hosts: [&str; 3]| {
+            let all = json!({ "url": "", "hosts": hosts, "port": 6400 });
+            let view = json!({
+                "database": "app", "user": "app", "password": "", "ca_pem": "", "read_write": all, "read_only": all, "direct": all,
+            });
+            for_the_load(serde_json::from_value(view).unwrap()).read_write.hosts
+        };
+        assert_eq!(met(["n2", "n3", "n1"]), met(["n1", "n3", "n2"]));
     }
 }
