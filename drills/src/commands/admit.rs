@@ -2,7 +2,7 @@
 
 use crate::args::RunArgs;
 use crate::drill::aim::aim;
-use crate::drill::check::{check_expectations, check_faults, check_throwaway};
+use crate::drill::check::{check_drill, check_faults, check_throwaway};
 use crate::drill::file;
 use crate::drill::library::{self, LIBRARY};
 use crate::drill::parts::{Action, Drill, Origin};
@@ -57,7 +57,7 @@ pub fn drills(args: &RunArgs) -> Result<Vec<Drill>, Failure> {
         if args.short {
             drill.shorten();
         }
-        check_expectations(&drill).map_err(|mistake| refusal(asked, mistake))?;
+        check_drill(&drill).map_err(|mistake| refusal(asked, mistake))?;
         if args.real.cluster.is_none() {
             check_throwaway(&drill).map_err(|mistake| refusal(asked, mistake))?;
         }

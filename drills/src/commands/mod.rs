@@ -4,7 +4,7 @@ mod admit;
 mod series;
 
 use crate::args::Commands;
-use crate::drill::check::{check_expectations, check_throwaway};
+use crate::drill::check::{check_drill, check_throwaway};
 use crate::drill::library::LIBRARY;
 use crate::drill::parts::Action;
 use crate::host::keeper::keep;
@@ -42,7 +42,7 @@ struct Listed {
 
 fn listed(asked: &str) -> Result<Listed, Failure> {
     let (drill, text) = read(asked)?;
-    check_expectations(&drill).and_then(|()| check_throwaway(&drill)).map_err(|mistake| refusal(asked, mistake))?;
+    check_drill(&drill).and_then(|()| check_throwaway(&drill)).map_err(|mistake| refusal(asked, mistake))?;
     let (needs_root, throwaway_only) = (drill.has(Action::needs_root), drill.has(Action::is_throwaway_only));
     Ok(Listed { name: drill.name, description: drill.description, needs_root, throwaway_only, text })
 }

@@ -54,9 +54,10 @@ fn find<'a>(aim: Aim, spread: &'a Spread, taken: &Hit) -> Result<Vec<&'a Host>, 
     let standby = |area: Survive| {
         let mut all = playing(Part::Counts).chain(playing(Part::Follows));
         let found = all.find(|host| !taken.contains(&host.name) && !area.joins(&host.place, &leader.place));
-        found
-            .map(|host| (host, area))
-            .ok_or_else(|| format!("the cluster has too few standbys outside of the leader's {area}"))
+        found.map(|host| (host, area)).ok_or_else(|| match area {
+            Survive::Host => "the cluster has too few standbys for this fault; give it more members".to_string(),
+            _ => format!("the cluster has too few standbys outside of the leader's {area}; give it members elsewhere"),
+        })
     };
     let (first, area) = match aim {
         Aim::Leader => (leader, Survive::Host),

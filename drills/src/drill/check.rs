@@ -14,8 +14,31 @@ use std::time::Duration;
 const SILENCE_MIN: Duration = Duration::from_secs(1);
 /// It bounds how long a fault is held, too.
 const EXPECTED_MAX: Duration = Duration::from_secs(3600);
+/// The history is kept in memory, at about 300 bytes for each.
+pub const STATEMENTS_MAX: usize = 2_000_000;
 
-pub fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
+/// Whatever holds on any cluster.
+pub fn check_drill(drill: &Drill) -> Result<(), Mistake> {
+    check_length(drill).and_then(|()| check_expectations(drill))
+}
+
+/// Recoveries add to the time, so the runner watches the same limit.
+fn check_length(drill: &Drill) -> Result<(), Mistake> {
+    let per_second = drill.clients as u64 * u64::from(drill.per_second);
+    let (longest, mut time) = (Duration::from_secs(STATEMENTS_MAX as u64 / per_second), drill.warm_up);
+    for fault in &drill.faults {
+        time += std::iter::repeat_n(fault.lasts, fault.times).sum::<Duration>();
+        if time > longest {
+            return Err(fault.origin.refuses(format!(
+                "the drill takes at least {time:?}, and its load reaches the limit of {STATEMENTS_MAX} statements after {longest:?}; \
+                 shorten the faults, or lower clients or per_second"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
     let between_writes = Duration::from_secs(1) / drill.per_second;
     let is_silent = drill.faults.iter().any(|fault| fault.replaces_leader() && fault.action.is_silent());
     let changes = |fault: &&Fault| fault.replaces_leader() || fault.action.is_planned();
@@ -31,6 +54,9 @@ pub fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
                 format!("a client writes only every {between_writes:?}")
             }
             (Measure::LeaderChanges, _) if most < changes.into() => format!("the faults cause at least {changes}"),
+            (Measure::Errors, _) if most < changes.into() => {
+                format!("a change of leader ends the clients' sessions, and the faults cause at least {changes}")
+            }
             (Measure::Restore, _) if !drill.has(|action| action == Action::Restore) => {
                 "no fault is a restore".to_string()
             }

@@ -60,7 +60,10 @@ struct FaultTable {
 pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
     let source = Source(text);
     let file: File = toml::from_str(text).map_err(|error| {
-        error.span().map_or(Origin::Default, |span| source.line(span.start)).refuses(error.message())
+        let at = error.span().map(|span| span.start);
+        let is_single = at.and_then(|at| text.get(at..)).is_some_and(|rest| rest.starts_with("[fault]"));
+        let why = if is_single { "each fault needs double brackets; write [[fault]]" } else { error.message() };
+        at.map_or(Origin::Default, |at| source.line(at)).refuses(why)
     })?;
     if !(1..=FAULTS_MAX).contains(&file.fault.len()) {
         let why = format!("it has {} faults; expected 1 to {FAULTS_MAX} tables [[fault]]", file.fault.len());

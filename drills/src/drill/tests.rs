@@ -1,13 +1,13 @@
 //! Drill files that are read, and those that are refused.
 
-use super::check::{check_expectations, check_throwaway};
+use super::check::{check_drill, check_throwaway};
 use super::file::parse;
 use super::library::{LIBRARY, find};
 use super::parts::{Drill, Mistake, Origin};
 
 fn checked(text: &str) -> Result<Drill, Mistake> {
     let drill = parse("mine", text)?;
-    check_expectations(&drill).and(check_throwaway(&drill)).map(|()| drill)
+    check_drill(&drill).and(check_throwaway(&drill)).map(|()| drill)
 }
 
 #[test]
@@ -26,6 +26,7 @@ fn a_mistake_is_refused_with_its_line_and_reason() {
         ("colour = 1;F", 1, "unknown field `colour`"),
         ("F;length = '1s'", 3, "unknown field `length`"),
         ("[[fault]];do = 'burn'", 2, "kill-postmaster"),
+        ("description = 'one';[fault];do = 'restart'", 2, "write [[fault]]"),
         ("F;on = 'primary'", 3, "leader-zone"),
         ("F;on = []", 3, "targets"),
         ("F;for = 10", 3, "with a unit"),
@@ -49,6 +50,8 @@ fn a_mistake_is_refused_with_its_line_and_reason() {
         ("F;[expect];write_gap = '900ms'", 4, "silent leader"),
         ("[[fault]];do = 'restart';[expect];write_gap = '5ms'", 4, "writes only every 20ms"),
         ("F;times = 2;[expect];leader_changes = 1", 5, "at least 2"),
+        ("F;[expect];errors = 0", 4, "ends the clients' sessions"),
+        ("F;for = '10m';times = 16;F;for = '10m'", 6, "reaches the limit of 2000000 statements after 10000s"),
         ("F;[expect];restore = '1m'", 4, "no fault is a restore"),
         ("F;[cluster];durability = 'asynchronous'", 2, "rows_lost"),
         ("F;on = ['leader', 'standby']", 2, "may lack commits"),

@@ -7,6 +7,7 @@ use super::judge::Evidence;
 use super::log::Log;
 use super::site::{DATABASE, Site, Stage, say};
 use super::watch::Watch;
+use crate::drill::check::STATEMENTS_MAX;
 use crate::load::{Appends, Target};
 use crate::stage::deployment::{STEP_TIME, wait_for};
 use crate::verdict::record::Verdict;
@@ -17,8 +18,6 @@ use pgstead_api::client::Client;
 use pgstead_types::Tick;
 use std::cell::Cell;
 
-/// The history is kept in memory, at about 300 bytes for each.
-const STATEMENTS_MAX: usize = 2_000_000;
 const BUSY: &str = "another drill seems to run on this cluster; wait for its end";
 
 /// An error means that no fault was begun.

@@ -24,7 +24,7 @@ async fn a_timeout_of_twenty_seconds_fails_the_drill_and_the_application() -> an
     // The leader is then replaced for being cut from its standbys, which takes more than the 5 s that `host-frozen` allows.
     let file = bed.drill_file(
         "[timing]\nsuspicion_ms = 20000\nraft_election_ms_min = 20000\nraft_election_ms_max = 21000\n\
-         [[fault]]\ndo = 'freeze-host'\n[expect]\nwrite_gap = '5s'\nclient_gap = '5s'\nerrors = 0\nrecovery = '1ms'",
+         [[fault]]\ndo = 'freeze-host'\n[expect]\nwrite_gap = '5s'\nclient_gap = '5s'\nerrors = 1\nrecovery = '1ms'",
     )?;
     // An application that counts on one server.
     let server = "timeout 30 psql -XAtc 'select inet_server_addr() from pg_sleep(0.5)'";
