@@ -2,6 +2,7 @@
 
 use crate::host::keeper::Kept;
 use crate::measure::Limit;
+use crate::stage::losses::Loss;
 use clap::{Args, Subcommand};
 use pgstead_api::parse_duration;
 use std::path::PathBuf;
@@ -92,6 +93,9 @@ pub struct RealArgs {
     /// The names of the clusters that may be disturbed outside of their maintenance windows
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', requires = "cluster")]
     pub confirm: Vec<String>,
+    /// What a change of leader may take from these clusters. Otherwise a drill that would cause such a loss is refused
+    #[arg(long, value_name = "KIND,…", value_delimiter = ',', requires = "cluster")]
+    pub accept_loss: Vec<Loss>,
     /// Abort when the write gaps of all drills add up to this
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "30s", requires = "cluster")]
     pub budget: Duration,

@@ -108,6 +108,7 @@ pub async fn on_real_cluster(
             let refuse = |why| Failure::new(Exit::Refused, format!("{}: {}", drill.name, fault.origin.refuses(why)));
             let hit = aim(fault, &spread).map_err(refuse)?;
             names.extend(real.unconfirmed(deployment, &scene, fault, &hit).await.map_err(refuse)?);
+            real.check_losses(deployment, &scene, fault, &hit).await.map_err(refuse)?;
         }
         all.push(admitted(drill, unsupported, args)?);
     }

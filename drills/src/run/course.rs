@@ -24,6 +24,8 @@ use std::time::Duration;
 const WAL_LATE_MS: u64 = 5000;
 /// The load goes on after the last fault, so that the timeline ends with the cluster at rest.
 const COOL_DOWN: Duration = Duration::from_secs(1);
+/// Standbys copy logical slots every few seconds.
+const SLOTS_TIME: Duration = Duration::from_secs(20);
 
 pub struct Course<'a> {
     pub site: &'a Site<'a>,
@@ -116,6 +118,11 @@ impl Course<'_> {
         deployment.let_controller_settle().await;
         let (scene, hit) = self.guarded(fault).await?;
         self.watch.ask_through(deployment.api_beside(&scene.nodes, &hit)?);
+        if let Stage::Real(real) = self.site.stage {
+            // The setup command may have made such data. Copies of slots may still be incomplete after the fault before.
+            let loses_nothing = async || real.check_losses(deployment, &scene, fault, &hit).await;
+            wait_for("the next fault is safe", SLOTS_TIME, loses_nothing).await?;
+        }
         if fault.action.hits_hosts() && !fault.action.is_throwaway_only() {
             held.prepare(self.site, &scene, fault, &hit).await?;
         }

@@ -4,6 +4,7 @@
 pub mod deployment;
 mod disk;
 pub mod helper;
+pub mod losses;
 mod network;
 pub mod real;
 pub mod scratch;

@@ -29,4 +29,7 @@ pub struct SessionsSeen {
     /// About how many rows they have.
     #[serde(default)]
     pub unlogged_rows: u64,
+    /// The first few roles, databases and subscriptions whose commits do not wait for a standby's disk, each with its setting.
+    #[serde(default)]
+    pub async_commits: Vec<String>,
 }

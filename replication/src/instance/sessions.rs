@@ -5,6 +5,16 @@ use super::{Instance, InstanceError};
 use pgstead_types::sessions::{LONG_TRANSACTION_MS, PREPARED_NAMED_MAX, SessionsSeen};
 use pgstead_types::slots::SLOTS_SHOWN_MAX;
 
+/// Postgres stores the setting as it was written, and takes `true`, `yes` and `1` for `on`. The first ten are enough for a message.
+const ASYNC_COMMITS: &str = "SELECT who || ' (' || lower(value) || ')' FROM ( \
+    SELECT coalesce('role ' || quote_ident(rolname), 'every role') || coalesce(' in database ' || quote_ident(datname), '') AS who, \
+           split_part(setting, '=', 2) AS value \
+    FROM pg_db_role_setting CROSS JOIN unnest(setconfig) AS setting \
+    LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase \
+    WHERE lower(split_part(setting, '=', 1)) = 'synchronous_commit' \
+    UNION ALL SELECT 'subscription ' || quote_ident(subname), subsynccommit FROM pg_subscription WHERE subenabled) s \
+    WHERE lower(value) NOT IN ('on', 'true', 'yes', '1', 'remote_apply') ORDER BY 1 LIMIT 10";
+
 impl Instance {
     /// Asks the running primary. Our own sessions do not count.
     pub async fn sessions(&self) -> Result<SessionsSeen, InstanceError> {
@@ -19,6 +29,7 @@ impl Instance {
         let prepared =
             sql.values("list prepared transactions", "SELECT gid FROM pg_prepared_xacts ORDER BY prepared").await?;
         let slots = sql.values("list the logical slots", &logical_slots(self.config().major)).await?;
+        let async_commits = sql.values("list weaker settings of synchronous_commit", ASYNC_COMMITS).await?;
         let unlogged = self.unlogged(&sql).await?;
         Ok(SessionsSeen {
             sessions: numbers.next().unwrap_or(0),
@@ -29,6 +40,7 @@ impl Instance {
             logical_slots: slots.into_iter().flatten().collect(),
             unlogged_tables: unlogged.tables,
             unlogged_rows: unlogged.rows,
+            async_commits: async_commits.into_iter().flatten().collect(),
         })
     }
 }

@@ -19,6 +19,7 @@ mod own_sessions;
 mod places;
 mod promise;
 mod rejoin;
+mod sessions;
 mod slots;
 mod streaming;
 mod take_log;

@@ -200,6 +200,13 @@ fn said_of_sessions(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
         );
         findings.push(Finding::info("unlogged_tables", text));
     }
+    if !seen.async_commits.is_empty() {
+        let text = format!(
+            "synchronous_commit is weaker than `on` for {}: a switchover keeps their commits, but a failover can lose the last ones",
+            seen.async_commits.join(", ")
+        );
+        findings.push(Finding::info("async_commits", text));
+    }
     findings
 }
 

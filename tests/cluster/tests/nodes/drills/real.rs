@@ -1,7 +1,7 @@
 //! Drills with `--cluster`: the guards, and every way in which a fault is taken back.
 
 use super::{ANY_SPEED, measured};
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::Health;
 use pgstead_cluster_tests::{Process, Setup, all_processes};
@@ -70,6 +70,35 @@ async fn a_real_cluster_is_drilled_only_with_leave_and_while_it_is_well() -> any
     bed.kill_node(standby)?;
     bed.health("app", Health::Degraded).await?;
     bed.refuses_drill("postmaster-killed", "while it is unwell").await
+}
+
+#[tokio::test]
+async fn a_drill_takes_nothing_from_a_real_cluster_unless_that_loss_is_accepted() -> anyhow::Result<()> {
+    let bed = Bed::patient().await?;
+    let shop = ClusterSpec { replace_after: "20s".parse()?, ..ClusterSpec::named("shop") };
+    bed.create_cluster(&shop).await?;
+    bed.refuses_drill("host-lost --confirm=app,shop", "would be replaced after 20s").await?;
+    bed.pgstead(&["cluster", "update", "shop", "--replace-after", "off"]).await?.output()?;
+    bed.lead_from(bed.leader_node("shop").await?).await?;
+
+    let in_shop = session(&bed.read_write("shop").await?).await?;
+    in_shop.batch_execute("create unlogged table carts as select 1").await?;
+    bed.refuses_drill("host-lost --confirm=app,shop", "the leader of cluster shop: 1 unlogged tables").await?;
+
+    // It comes after the check at the start.
+    let setup = "psql -Xc 'create unlogged table cache as select 1' -c 'alter role app set synchronous_commit = off'";
+    let said = bed.drill("rolling-restart --cluster=app --confirm=app", &["--setup", setup], 1).await?;
+    ensure!(said.stdout.trim_end().ends_with("add --accept-loss unlogged-tables"), "{said:?}");
+    let cached = async || -> anyhow::Result<i64> {
+        Ok(session(&bed.read_write("app").await?).await?.query_one("select count(*) from cache", &[]).await?.get(0))
+    };
+    ensure!(cached().await? == 1);
+
+    let line = "--confirm=app --accept-loss=unlogged-tables";
+    bed.refuses_drill(&format!("postmaster-killed {line}"), "for role app (off)").await?;
+    bed.drill(&format!("rolling-restart --cluster=app --budget=5m {line} {ANY_SPEED}"), &[], 0).await?;
+    ensure!(cached().await? == 0, "the guard protects nothing");
+    Ok(())
 }
 
 #[tokio::test]

@@ -1,0 +1,47 @@
+//! What a change of leader would cost, as a real primary tells it.
+
+use crate::support::*;
+
+async fn tells_what_a_failover_loses(leader: &Member) {
+    assert_eq!(leader.instance.sessions().await.unwrap().async_commits, [""; 0]);
+    let admin = leader.admin().await;
+    let subscribe = |name, more| {
+        format!("CREATE SUBSCRIPTION {name} CONNECTION 'host=/nowhere' PUBLICATION pub WITH (connect = false{more})")
+    };
+    for text in [
+        "CREATE ROLE \"Bulk Load\"; ALTER ROLE \"Bulk Load\" SET Synchronous_Commit = 'LOCAL'",
+        "CREATE ROLE careful; ALTER ROLE careful SET synchronous_commit = 'Yes'; ALTER ROLE careful SET jit = off",
+        "ALTER ROLE careful IN DATABASE template1 SET synchronous_commit = remote_write",
+        "ALTER DATABASE postgres SET synchronous_commit = remote_apply",
+        "ALTER DATABASE template1 SET synchronous_commit = 0",
+        &subscribe("disabled", ""),
+        &subscribe("usual", ""),
+        &subscribe("safe", ", synchronous_commit = on"),
+        "ALTER SUBSCRIPTION usual ENABLE; ALTER SUBSCRIPTION safe ENABLE",
+        "CREATE UNLOGGED TABLE empty (id int); CREATE UNLOGGED TABLE cache AS SELECT 1",
+    ] {
+        admin.batch_execute(text).await.unwrap();
+    }
+    let seen = leader.instance.sessions().await.unwrap();
+    let expected = [
+        "every role in database template1 (0)",
+        "role \"Bulk Load\" (local)",
+        "role careful in database template1 (remote_write)",
+        "subscription usual (off)",
+    ];
+    assert_eq!(seen.async_commits, expected);
+    assert_eq!(seen.unlogged_tables, 1);
+}
+
+#[tokio::test]
+async fn weaker_commits_and_unlogged_rows_are_found() {
+    for is_newer in [false, true] {
+        let cluster = Cluster::new();
+        let leader = cluster.member(1).await;
+        if is_newer {
+            leader.take_newer_postgres();
+        }
+        cluster.begin(&leader, &[], 0).await;
+        tells_what_a_failover_loses(&leader).await;
+    }
+}
