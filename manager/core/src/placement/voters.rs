@@ -35,7 +35,8 @@ pub fn voters_to_survive(record: &Record, survive: Survive) -> BTreeSet<NodeId> 
         places.push(next.place());
     }
     // Three of five in one place would take the majority with them. One in each of three places does not.
-    if survive.sizes(&places) == [3, 1, 1] {
+    // While one cluster is to survive a region, another may be to survive a zone.
+    if [survive, survive.min(Survive::Zone)].iter().any(|area| area.sizes(&places) == [3, 1, 1]) {
         voters.truncate(3);
     }
     voters.into_iter().collect()

@@ -2,8 +2,9 @@
 //! Runs on the controller.
 
 use pgstead_consensus::{Consensus, MembershipError, RaftAddress, TokioRuntime};
-use pgstead_core::wanted_voters;
+use pgstead_core::{voters_to_survive, wanted_voters};
 use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::survival::Survive;
 use pgstead_types::{NodeId, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,6 +21,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(200);
 const MOVE_EVERY: Duration = Duration::from_secs(5);
 /// A voter that has answered within this is there.
 const HEARD_LATELY: Duration = Duration::from_secs(1);
+/// A learner that has been silent for so long is not waited for while voters are to be spread.
+const LEARNER_AWAY: Duration = Duration::from_secs(10);
 
 /// Nodes that should vote and do not.
 pub fn not_voting(record: &Record, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
@@ -45,7 +48,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
     let mut said = String::new();
     loop {
         // Before anything is adjusted to it: a node that joins meanwhile is seen at once.
-        let nodes = record.get().nodes.clone();
+        let (nodes, survives) = (record.get().nodes.clone(), record.get().survives());
         if consensus.leadership().am_leader {
             let adjusted = adjust(&consensus).await.map_err(|why| why.to_string());
             // Once for each reason: it is looked at again all the time.
@@ -64,7 +67,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
         let settled = not_voting(&record.get(), &consensus.membership().voters).is_empty();
         tokio::select! {
             () = crate::stop::stopped(&mut stop) => return,
-            changed = record.wait_until(|record| record.nodes != nodes) => if changed.is_err() { return },
+            changed = record.wait_until(|record| record.nodes != nodes || record.survives() != survives) => if changed.is_err() { return },
             () = tokio::time::sleep(if settled { LOOK_EVERY } else { LOOK_AGAIN }) => {}
         }
     }
@@ -99,15 +102,12 @@ async fn adjust(consensus: &Consensus<TokioRuntime>) -> Result<(), MembershipErr
         consensus.add_learner(node.id, address, CHANGE_TIMEOUT).await?;
     }
     let now = consensus.membership();
-    // A node that was admitted and has never answered may have given up joining; it would hold up every change.
     let heard = consensus.peers();
-    let mut there = (*record).clone();
-    there.nodes.retain(|node, _| {
-        *node == consensus.node()
-            || now.voters.contains(node)
-            || heard.get(node).is_some_and(|peer| peer.heard_ago.is_some())
-    });
-    let wanted = wanted_voters(&there);
+    let silence = |node| match node == consensus.node() || now.voters.contains(&node) {
+        true => Some(Duration::ZERO),
+        false => heard.get(&node)?.heard_ago,
+    };
+    let wanted = possible_voters(&record, record.survives(), silence);
     if (now.voters != wanted || now.changing) && !wanted.is_empty() {
         tracing::info!(voters = wanted.len(), "changing the voters");
         consensus.change_voters(wanted, CHANGE_TIMEOUT).await?;
@@ -116,6 +116,18 @@ async fn adjust(consensus: &Consensus<TokioRuntime>) -> Result<(), MembershipErr
         consensus.remove_learner(*gone, CHANGE_TIMEOUT).await?;
     }
     Ok(())
+}
+
+/// A learner that does not answer would hold up every change. One that never did may have given up joining. One that is away must not
+/// keep the majority in one zone.
+fn possible_voters(
+    record: &Record,
+    survive: Survive,
+    silence: impl Fn(NodeId) -> Option<Duration>,
+) -> BTreeSet<NodeId> {
+    let mut there = record.clone();
+    there.nodes.retain(|node, _| silence(*node).is_some_and(|ago| survive.is_host() || ago < LEARNER_AWAY));
+    voters_to_survive(&there, survive)
 }
 
 #[cfg(test)]
@@ -149,6 +161,20 @@ mod tests {
         for (nodes_there, voters) in [(1, 1), (2, 2), (3, 3), (4, 3), (5, 5), (9, 5)] {
             assert_eq!(wanted_voters(&nodes(nodes_there)).len(), voters, "{nodes_there} nodes");
         }
+    }
+
+    #[test]
+    fn a_learner_that_is_away_does_not_keep_the_voters_in_one_zone() {
+        let mut record = nodes(6);
+        for (node, zone) in record.nodes.values_mut().zip("aaabcc".chars()) {
+            node.zone = zone.into();
+        }
+        let voters = |last| {
+            let silence = |node| Some(if node == NodeId::from_u128(6) { last } else { Duration::ZERO });
+            possible_voters(&record, Survive::Zone, silence)
+        };
+        assert_eq!(voters(Duration::ZERO), [1, 2, 4, 5, 6].map(NodeId::from_u128).into());
+        assert_eq!(voters(LEARNER_AWAY), [1, 4, 5].map(NodeId::from_u128).into());
     }
 
     #[test]

@@ -49,6 +49,14 @@ fn no_region_keeps_most_voters_once_a_cluster_is_to_survive_it() {
 }
 
 #[test]
+fn a_cluster_that_asks_for_regions_in_vain_leaves_the_voters_spread_over_zones() {
+    let mut all = nodes(&["eu/a", "eu/a", "eu/a", "us/a", "us/b"]);
+    all.cluster(surviving(Survive::Zone, 3), &[1, 4, 5]);
+    all.cluster(ClusterSpec { name: "shop".into(), ..surviving(Survive::Region, 3) }, &[2, 4, 5]);
+    assert_eq!(wanted_voters(&all.record), [1, 4, 5].map(id).into());
+}
+
+#[test]
 fn a_changed_spec_counts_neither_on_a_move_nor_on_a_lost_member() {
     let mut all = nodes(&["a", "a", "b", "c"]);
     let cluster = all.cluster(surviving(Survive::Host, 4), &[1, 2, 3, 4]);
