@@ -107,7 +107,7 @@ pub async fn on_real_cluster(
         for fault in drill.faults.iter().filter(|_| unsupported.is_none()) {
             let refuse = |why| Failure::new(Exit::Refused, format!("{}: {}", drill.name, fault.origin.refuses(why)));
             let hit = aim(fault, &spread).map_err(refuse)?;
-            names.extend(real.unconfirmed(deployment, &scene, fault, &hit).await.map_err(refuse)?);
+            names.extend(real.terms(deployment, &scene, fault, &hit).await.map_err(refuse)?.unconfirmed);
             real.check_losses(deployment, &scene, fault, &hit).await.map_err(refuse)?;
         }
         all.push(admitted(drill, unsupported, args)?);

@@ -12,9 +12,9 @@ use crate::drill::parts::{Action, Aim, Fault};
 use crate::load::{Appends, Target};
 use crate::measure::{Amount, Measure, millis};
 use crate::stage::deployment::{STEP_TIME, Scene, is_reachable, spread, wait_for};
-use crate::stage::real::needs_confirmation;
+use crate::stage::real::{Terms, needs_confirmation};
 use crate::verdict::record::FaultSpan;
-use anyhow::{Error, ensure};
+use anyhow::{Error, bail, ensure};
 use pgstead_api::view::{ClusterView, MemberView, Phase, Role};
 use pgstead_types::{Lsn, Tick, WallTime};
 use std::cell::Cell;
@@ -24,8 +24,6 @@ use std::time::Duration;
 const WAL_LATE_MS: u64 = 5000;
 /// The load goes on after the last fault, so that the timeline ends with the cluster at rest.
 const COOL_DOWN: Duration = Duration::from_secs(1);
-/// Standbys copy logical slots every few seconds.
-const SLOTS_TIME: Duration = Duration::from_secs(20);
 
 pub struct Course<'a> {
     pub site: &'a Site<'a>,
@@ -64,7 +62,7 @@ impl Course<'_> {
     /// `then` is how far the faults are once the cluster has reacted to this one.
     async fn go_through(&self, fault: &Fault, then: Faults, held: &mut Held, log: &mut Log) -> anyhow::Result<()> {
         let Site { drill, deployment, .. } = *self.site;
-        let (scene, hit) = self.prepare(fault, held).await?;
+        let (scene, hit, terms) = self.prepare(fault, held).await?;
         let bystanders = Bystanders::of(self.site, &scene, fault, &hit)?;
         self.faults.set(Faults::Begun);
         let span = log.faults.push_mut(FaultSpan {
@@ -93,11 +91,14 @@ impl Course<'_> {
             }
             Action::KillPostmaster => held.begin().await?,
             _ => {
+                let most = terms.held_max.unwrap_or(Duration::MAX);
+                let too_long = tokio::time::sleep(most);
                 held.begin().await?;
                 tokio::select! {
                     over = hold() => over?,
                     lost = held.keep() => return Err(lost),
                     harmed = bystanders.watch() => return Err(harmed),
+                    () = too_long => bail!("the fault has lasted {most:?}, and a member would soon be replaced; raise replace_after"),
                 }
             }
         }
@@ -113,43 +114,42 @@ impl Course<'_> {
         Ok(())
     }
 
-    async fn prepare(&self, fault: &Fault, held: &mut Held) -> anyhow::Result<(Scene, Hit)> {
+    async fn prepare(&self, fault: &Fault, held: &mut Held) -> anyhow::Result<(Scene, Hit, Terms)> {
         let deployment = self.site.deployment;
         deployment.let_controller_settle().await;
-        let (scene, hit) = self.guarded(fault).await?;
+        let (scene, hit, terms) = self.guarded(fault).await?;
         self.watch.ask_through(deployment.api_beside(&scene.nodes, &hit)?);
         if let Stage::Real(real) = self.site.stage {
-            // The setup command may have made such data. Copies of slots may still be incomplete after the fault before.
-            let loses_nothing = async || real.check_losses(deployment, &scene, fault, &hit).await;
-            wait_for("the next fault is safe", SLOTS_TIME, loses_nothing).await?;
+            // Since the start, the setup command may have made such data, or another cluster's leader may have come here.
+            real.check_losses(deployment, &scene, fault, &hit).await.map_err(Error::msg)?;
         }
         if fault.action.hits_hosts() && !fault.action.is_throwaway_only() {
             held.prepare(self.site, &scene, fault, &hit).await?;
         }
         if let Stage::Throwaway(_) = self.site.stage {
-            return Ok((scene, hit));
+            return Ok((scene, hit, terms));
         }
         // Logging in to the nodes takes time, in which a real fault may have come.
-        let (scene, still) = self.guarded(fault).await?;
+        let (scene, still, terms) = self.guarded(fault).await?;
         ensure!(still == hit, "the cluster changed its leader just before the fault; run the drill again");
-        Ok((scene, hit))
+        Ok((scene, hit, terms))
     }
 
-    async fn guarded(&self, fault: &Fault) -> anyhow::Result<(Scene, Hit)> {
+    async fn guarded(&self, fault: &Fault) -> anyhow::Result<(Scene, Hit, Terms)> {
         let deployment = self.site.deployment;
         // Other clusters of the same hosts may still be recovering from the fault before.
         let allowed = wait_for("the next fault is safe", self.site.drill.patience(Measure::Recovery), async || {
             let scene = deployment.healthy_scene().await?;
             let hit = aim(fault, &spread(&scene.cluster, &scene.nodes))?;
-            let unconfirmed = match self.site.stage {
-                Stage::Real(real) => real.unconfirmed(deployment, &scene, fault, &hit).await?,
-                Stage::Throwaway(_) => Default::default(),
+            let terms = match self.site.stage {
+                Stage::Real(real) => real.terms(deployment, &scene, fault, &hit).await?,
+                Stage::Throwaway(_) => Terms::default(),
             };
-            Ok((scene, hit, unconfirmed))
+            Ok((scene, hit, terms))
         });
-        let (scene, hit, unconfirmed) = allowed.await?;
-        ensure!(unconfirmed.is_empty(), needs_confirmation(&unconfirmed));
-        Ok((scene, hit))
+        let (scene, hit, terms) = allowed.await?;
+        ensure!(terms.unconfirmed.is_empty(), needs_confirmation(&terms.unconfirmed));
+        Ok((scene, hit, terms))
     }
 
     /// A fault that ended before the cluster had got over it would let a cluster pass that cannot fail over.

@@ -1,8 +1,11 @@
 //! What a change of leader takes from a real cluster for good, although no acknowledged commit is lost. Pure.
 
+use crate::drill::aim::Hit;
+use crate::drill::parts::Action;
 use clap::ValueEnum;
 use pgstead_api::view::{ClusterView, FindingView};
 use pgstead_types::slots::SlotKind;
+use pgstead_types::survival::{Part, Spread};
 use std::collections::BTreeSet;
 
 /// From this version on, a consumer gets no change before the sync set has it.
@@ -25,13 +28,32 @@ pub enum Change {
     Failover,
 }
 
-/// Why the leader must not change. `check` has the findings of the cluster's switchover check.
+impl Change {
+    /// What the fault may lead to. A leader is also replaced when too few of its sync set hear it.
+    pub fn by(action: Action, spread: &Spread, hit: &Hit) -> Option<Self> {
+        let spared = |part| spread.hosts.iter().filter(|host| host.part == part && !hit.contains(&host.name)).count();
+        if action.is_planned() {
+            return Some(Self::Planned);
+        }
+        (spared(Part::Leader) == 0 || spared(Part::Counts) < spread.needed).then_some(Self::Failover)
+    }
+}
+
+/// Why the leader must not change.
+#[derive(PartialEq, Eq, Debug)]
+pub struct Refusal {
+    pub why: String,
+    /// Another look in a few seconds may find nothing.
+    pub may_pass: bool,
+}
+
+/// `check` has the findings of the cluster's switchover check.
 pub fn refusal(
     cluster: &ClusterView,
     check: &[FindingView],
     change: Change,
     accepted: &BTreeSet<Loss>,
-) -> Option<String> {
+) -> Option<Refusal> {
     let mut slots = cluster.slots.iter().flat_map(|all| &all.slots);
     let may_run_ahead = cluster.postgres_major < CONSUMERS_WAIT_FROM && cluster.members.len() > 1;
     let ahead = slots.find(|slot| may_run_ahead && slot.kind == SlotKind::Logical && !slot.lost);
@@ -44,41 +66,49 @@ fn judge<'a>(
     ahead: Option<&str>,
     change: Change,
     accepted: &BTreeSet<Loss>,
-) -> Option<String> {
+) -> Option<Refusal> {
     let mut found = Vec::new();
     for FindingView { code, message, .. } in findings {
-        let loss = match code.as_str() {
-            "sessions_unknown" => return Some(message.clone()),
-            "unlogged_tables" => Loss::UnloggedTables,
-            "slot_not_kept" | "slot_not_copied" | "slots_just_made" => Loss::Slots,
-            "async_commits" if change == Change::Failover => Loss::AsyncCommits,
+        let (loss, may_pass) = match code.as_str() {
+            "sessions_unknown" => return Some(Refusal { why: message.clone(), may_pass: true }),
+            "unlogged_tables" => (Loss::UnloggedTables, false),
+            "unlogged_unknown" => (Loss::UnloggedTables, true),
+            "slot_not_kept" => (Loss::Slots, false),
+            "slot_not_copied" | "slots_just_made" => (Loss::Slots, true),
+            "async_commits" if change == Change::Failover => (Loss::AsyncCommits, false),
             _ => continue,
         };
-        found.push((loss, message.clone()));
+        found.push((loss, may_pass, message.clone()));
     }
     found.extend(ahead.filter(|_| change == Change::Failover).map(|slot| {
         let why = format!(
             "before Postgres {CONSUMERS_WAIT_FROM}, the consumer of slot {slot} can read changes that a failover loses"
         );
-        (Loss::Slots, why)
+        (Loss::Slots, false, why)
     }));
-    // One reason of each kind is enough.
-    found.retain(|(loss, _)| !accepted.contains(loss));
-    found.sort_by_key(|(loss, _)| *loss);
-    found.dedup_by_key(|(loss, _)| *loss);
-    let (kinds, reasons): (Vec<Loss>, Vec<String>) = found.into_iter().unzip();
-    let names = kinds.iter().filter_map(Loss::to_possible_value).map(|value| value.get_name().to_string());
-    let names = names.collect::<Vec<_>>().join(",");
-    (!kinds.is_empty()).then(|| format!("{}. To drill anyway, add --accept-loss {names}", reasons.join(". ")))
+    // One reason of each kind is enough: a lasting one, if there is any.
+    found.retain(|(loss, ..)| !accepted.contains(loss));
+    found.sort();
+    found.dedup_by_key(|(loss, ..)| *loss);
+    let names: Vec<_> =
+        found.iter().filter_map(|(loss, ..)| Some(loss.to_possible_value()?.get_name().to_string())).collect();
+    let reasons: Vec<&str> = found.iter().map(|(.., why)| why.as_str()).collect();
+    (!found.is_empty()).then(|| Refusal {
+        why: format!("{}. To drill anyway, add --accept-loss {}", reasons.join(". "), names.join(",")),
+        may_pass: found.iter().all(|(_, may_pass, _)| *may_pass),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::Change::{Failover, Planned};
     use super::*;
+    use crate::drill::check::healthy_spread;
     use pgstead_types::Severity;
+    use pgstead_types::spec::ClusterSpec;
+    use pgstead_types::survival::{Host, Place};
 
-    fn refused(codes: &[&str], ahead: Option<&str>, change: Change, accepted: &[Loss]) -> Option<String> {
+    fn refused(codes: &[&str], ahead: Option<&str>, change: Change, accepted: &[Loss]) -> Option<Refusal> {
         let finding = |code: &&str| FindingView {
             severity: Severity::Info,
             code: code.to_string(),
@@ -93,16 +123,14 @@ mod tests {
 
     #[test]
     fn each_kind_of_loss_is_accepted_by_its_own_name() {
-        let codes = ["async_commits", "slot_not_kept", "no_spare", "unlogged_tables", "slot_not_copied"];
+        let codes = ["async_commits", "slot_not_copied", "no_spare", "unlogged_tables", "slot_not_kept"];
         assert_eq!(
-            refused(&codes, None, Failover, &[]).as_deref(),
-            Some(
-                "unlogged_tables. slot_not_kept. async_commits. To drill anyway, add --accept-loss unlogged-tables,slots,async-commits"
-            )
+            refused(&codes, None, Failover, &[]).unwrap().why,
+            "unlogged_tables. slot_not_kept. async_commits. To drill anyway, add --accept-loss unlogged-tables,slots,async-commits"
         );
         assert_eq!(
-            refused(&codes, None, Failover, &[Loss::UnloggedTables, Loss::AsyncCommits]).as_deref(),
-            Some("slot_not_kept. To drill anyway, add --accept-loss slots")
+            refused(&codes, None, Failover, &[Loss::UnloggedTables, Loss::AsyncCommits]),
+            Some(Refusal { why: "slot_not_kept. To drill anyway, add --accept-loss slots".into(), may_pass: false })
         );
         assert_eq!(refused(&codes, Some("warehouse"), Failover, Loss::value_variants()), None);
     }
@@ -110,11 +138,26 @@ mod tests {
     #[test]
     fn a_clean_stop_keeps_all_wal() {
         assert_eq!(refused(&["async_commits"], Some("warehouse"), Planned, &[]), None);
-        assert!(refused(&[], Some("warehouse"), Failover, &[]).is_some_and(|why| why.contains("slot warehouse")));
+        assert!(refused(&[], Some("warehouse"), Failover, &[]).unwrap().why.contains("slot warehouse"));
     }
 
     #[test]
-    fn a_leader_that_cannot_be_asked_is_not_hit() {
-        assert!(refused(&["sessions_unknown"], None, Planned, Loss::value_variants()).is_some());
+    fn what_is_not_known_yet_refuses_until_the_next_look() {
+        for code in ["sessions_unknown", "unlogged_unknown", "slot_not_copied", "slots_just_made"] {
+            assert!(refused(&[code], None, Planned, &[]).unwrap().may_pass, "{code}");
+        }
+    }
+
+    #[test]
+    fn a_fault_on_the_whole_sync_set_may_change_the_leader_too() {
+        let host = |(name, part): (&str, Part)| {
+            let place = Place { region: "r".into(), zone: name.into() };
+            Host { name: name.into(), place, votes: true, part, reachable: true, serves: true }
+        };
+        let hosts = [("a", Part::Leader), ("b", Part::Counts), ("c", Part::Counts)].map(host);
+        let spread = healthy_spread(&ClusterSpec::named("app"), hosts.into());
+        let by = |action, hit: &str| Change::by(action, &spread, &hit.chars().map(String::from).collect());
+        assert_eq!(["a", "b", "bc"].map(|hit| by(Action::SlowDisk, hit)), [Some(Failover), None, Some(Failover)]);
+        assert_eq!(by(Action::Restart, ""), Some(Planned));
     }
 }

@@ -1,12 +1,13 @@
 //! The guards of a drill on a real cluster. They are asked before the drill, and again before each fault.
 
 use super::deployment::{Deployment, Scene, spread, unwell};
-use super::losses::{self, Change, Loss};
+use super::losses::{self, Change, Loss, Refusal};
 use crate::args::RealArgs;
 use crate::drill::aim::{Hit, survived};
-use crate::drill::parts::{Drill, Fault};
-use pgstead_api::view::{ClusterView, Health, MemberView, NodeView, Role};
-use pgstead_types::survival::{LossEffect, Spread};
+use crate::drill::parts::{Action, Drill, Fault};
+use crate::wait::until;
+use pgstead_api::view::{ClusterView, Health, NodeView};
+use pgstead_types::survival::Spread;
 use pgstead_types::{ClusterId, WallTime};
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -15,6 +16,17 @@ use std::time::Duration;
 
 /// From the end of a fault until the controller hears the node again.
 const RETURN_TIME: Duration = Duration::from_secs(10);
+/// For copies of logical slots to be complete after the fault before, and for a busy leader to answer.
+const LOSSES_TIME: Duration = Duration::from_secs(30);
+
+/// What a fault that every cluster survives still has to keep to.
+#[derive(Default)]
+pub struct Terms {
+    /// The clusters that it would disturb without leave.
+    pub unconfirmed: BTreeSet<String>,
+    /// A longer fault would get a member replaced. That copies all data to another host, and no abort undoes it.
+    pub held_max: Option<Duration>,
+}
 
 pub struct Real {
     /// Clusters whose names were typed.
@@ -60,24 +72,26 @@ impl Real {
         via.chain(["drill", "inject"].map(String::from)).collect()
     }
 
-    /// The clusters that the fault would disturb without leave. An error if another cluster would not survive it.
-    pub async fn unconfirmed(
+    /// An error if some cluster would not survive the fault.
+    pub async fn terms(
         &self,
         deployment: &Deployment,
         scene: &Scene,
         fault: &Fault,
         hit: &Hit,
-    ) -> Result<BTreeSet<String>, String> {
+    ) -> Result<Terms, String> {
         let disturbed = disturbed(deployment, scene, fault, hit).await?;
+        let held_max = |cluster: &ClusterView| {
+            let is_away = fault.action.takes_host() && cluster.members.iter().any(|one| hit.contains(&one.node.name));
+            Some(cluster.spec.replace_after.0.filter(|_| is_away)?.saturating_sub(RETURN_TIME))
+        };
         for cluster in &disturbed {
-            let spread = spread(cluster, &scene.nodes);
-            let why = match survived(&spread, hit) {
-                // A lost daemon or a very slow disk can end in a failover too.
-                Ok(LossEffect::FailoverWithLoss) => Some(LOSES_COMMITS.to_string()),
-                Err(why) if fault.action.takes_host() => Some(why),
-                _ => unwell(cluster, &scene.nodes).or_else(|| would_be_replaced(cluster, fault, hit)),
-            };
-            if let Some(why) = why {
+            let replaced = held_max(cluster).filter(|most| *most <= fault.lasts).map(|_| {
+                let after = cluster.spec.replace_after;
+                format!("its member would be replaced after {after}; shorten the fault's `for`, or raise replace_after")
+            });
+            let harm = harm(fault.action, &spread(cluster, &scene.nodes), hit);
+            if let Some(why) = harm.or_else(|| unwell(cluster, &scene.nodes)).or(replaced) {
                 return Err(format!("{} would hit cluster {}: {why}", fault.action, cluster.name));
             }
         }
@@ -86,11 +100,14 @@ impl Real {
             let window = cluster.spec.window().ok().flatten().map(|window| window.next(now));
             window.is_some_and(|(from, until)| from <= now && now.plus(fault.lasts) < until)
         };
-        let outside = disturbed.into_iter().filter(|cluster| !is_in_window(cluster)).map(|cluster| cluster.name);
-        Ok(outside.filter(|name| !self.confirmed.contains(name)).collect())
+        let outside = disturbed.iter().filter(|cluster| !is_in_window(cluster)).map(|cluster| &cluster.name);
+        Ok(Terms {
+            unconfirmed: outside.filter(|name| !self.confirmed.contains(*name)).cloned().collect(),
+            held_max: disturbed.iter().filter_map(held_max).min(),
+        })
     }
 
-    /// An error if the fault would take something from a cluster that no abort brings back. This asks every leader that would change,
+    /// An error if the fault would take something from a cluster that no abort brings back. This asks every leader that may change,
     /// which takes time.
     pub async fn check_losses(
         &self,
@@ -99,31 +116,32 @@ impl Real {
         fault: &Fault,
         hit: &Hit,
     ) -> Result<(), String> {
-        let change = if fault.action.is_planned() { Change::Planned } else { Change::Failover };
-        let is_lost = |member: &MemberView| member.role == Role::Leader && hit.contains(&member.node.name);
         for cluster in disturbed(deployment, scene, fault, hit).await? {
-            if change == Change::Failover && !cluster.members.iter().any(is_lost) {
-                continue;
-            }
-            let check = deployment.api.check_switchover(&cluster.id.to_string(), None, false).await;
-            let check = check.map_err(|error| error.to_string())?;
-            if let Some(why) = losses::refusal(&cluster, &check.findings, change, &self.accepted) {
-                return Err(format!("{} would hit the leader of cluster {}: {why}", fault.action, cluster.name));
+            let Some(change) = Change::by(fault.action, &spread(&cluster, &scene.nodes), hit) else { continue };
+            let (api, id) = (&deployment.api, cluster.id.to_string());
+            let lasting = until(LOSSES_TIME, async || {
+                let check = api.check_switchover(&id, None, false).await.map_err(|error| error.to_string())?;
+                let now = api.cluster(&id).await.map_err(|error| error.to_string())?;
+                match losses::refusal(&now, &check.findings, change, &self.accepted) {
+                    Some(Refusal { why, may_pass: true }) => Err(why),
+                    refusal => Ok(refusal.map(|refusal| refusal.why)),
+                }
+            });
+            if let Some(why) = lasting.await.unwrap_or_else(|(_, why)| Some(why)) {
+                return Err(format!("{} can change the leader of cluster {}: {why}", fault.action, cluster.name));
             }
         }
         Ok(())
     }
 }
 
-/// A replacement copies all data to another host, and the end of the fault does not undo it.
-fn would_be_replaced(cluster: &ClusterView, fault: &Fault, hit: &Hit) -> Option<String> {
-    let after = cluster.spec.replace_after;
-    let is_too_long = fault.action.takes_host() && after.0.is_some_and(|after| after <= fault.lasts + RETURN_TIME);
-    let member = cluster.members.iter().find(|member| is_too_long && hit.contains(&member.node.name))?;
-    Some(format!(
-        "{} would be replaced after {after}; shorten the fault's `for`, or raise the cluster's replace_after",
-        member.name
-    ))
+/// Why a cluster would not get over the fault whole.
+fn harm(action: Action, spread: &Spread, hit: &Hit) -> Option<String> {
+    // A lost daemon or a slow disk can end in a failover too.
+    if spread.asynchronous && Change::by(action, spread, hit) == Some(Change::Failover) {
+        return Some(LOSES_COMMITS.to_string());
+    }
+    survived(spread, hit).err().filter(|_| action.takes_host())
 }
 
 /// The other clusters with a member on these hosts; all of them, if the quorum goes too.
@@ -154,4 +172,26 @@ pub fn needs_confirmation(names: &BTreeSet<String>) -> String {
     format!(
         "the drill would disturb {names} outside of a maintenance window; wait for the window, or add --confirm {names}"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::drill::check::healthy_spread;
+    use pgstead_types::spec::{ClusterSpec, Durability};
+    use pgstead_types::survival::{Host, Part, Place};
+
+    /// With two voters the forecast is that writes stop. But the daemon outlives a slow disk, so a failover can happen.
+    #[test]
+    fn an_asynchronous_leader_is_not_hit_whatever_the_forecast() {
+        let host = |(name, part): (&str, Part)| {
+            let place = Place { region: "r".into(), zone: name.into() };
+            Host { name: name.into(), place, votes: true, part, reachable: true, serves: true }
+        };
+        let spec = ClusterSpec { members: 2, durability: Durability::Asynchronous, ..ClusterSpec::named("app") };
+        let spread = healthy_spread(&spec, [("a", Part::Leader), ("b", Part::Follows)].map(host).into());
+        assert_eq!(harm(Action::SlowDisk, &spread, &["a".into()].into()).as_deref(), Some(LOSES_COMMITS));
+        assert_eq!(harm(Action::SlowDisk, &spread, &["b".into()].into()), None);
+        assert_eq!(harm(Action::Switchover, &spread, &Hit::new()), None);
+    }
 }

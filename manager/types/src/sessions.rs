@@ -29,6 +29,9 @@ pub struct SessionsSeen {
     /// About how many rows they have.
     #[serde(default)]
     pub unlogged_rows: u64,
+    /// Databases whose unlogged tables could not be counted.
+    #[serde(default)]
+    pub unchecked_databases: u64,
     /// The first few roles, databases and subscriptions whose commits do not wait for a standby's disk, each with its setting.
     #[serde(default)]
     pub async_commits: Vec<String>,

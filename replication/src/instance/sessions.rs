@@ -40,6 +40,7 @@ impl Instance {
             logical_slots: slots.into_iter().flatten().collect(),
             unlogged_tables: unlogged.tables,
             unlogged_rows: unlogged.rows,
+            unchecked_databases: unlogged.unchecked,
             async_commits: async_commits.into_iter().flatten().collect(),
         })
     }

@@ -42,7 +42,7 @@ impl Instance {
             .flatten()
             .map(|name| locale_key(&name))
             .collect();
-        let answers =
+        let (answers, _) =
             sql.of_databases(&self.config(), "list the extensions", IN_DATABASE, DATABASES_MAX, TIME_MAX).await?;
         for found in answers.iter().filter_map(|answer| serde_json::from_str::<InDatabase>(answer).ok()) {
             used.extensions.extend(found.extensions);

@@ -147,7 +147,7 @@ impl Sql {
     }
 
     /// The first value of a query in each of at most `most` databases, on a connection of its own. One that does not answer is passed
-    /// over, and after `within` what was found by then is the answer.
+    /// over, and after `within` what was found by then is the answer. Also returns how many databases gave no value.
     pub async fn of_databases(
         &self,
         config: &InstanceConfig,
@@ -155,10 +155,10 @@ impl Sql {
         text: &str,
         most: usize,
         within: Duration,
-    ) -> Result<Vec<String>, InstanceError> {
+    ) -> Result<(Vec<String>, usize), InstanceError> {
         let databases = "SELECT datname FROM pg_database WHERE datallowconn ORDER BY datname";
         let databases = self.values("list the databases", databases).await?;
-        let mut found = Vec::new();
+        let (mut found, all) = (Vec::new(), databases.len());
         let ask = async {
             for database in databases.into_iter().flatten().take(most) {
                 let Ok(sql) = Self::try_connect_to(config, &database).await else { continue };
@@ -166,7 +166,8 @@ impl Sql {
             }
         };
         let _ = tokio::time::timeout(within, ask).await;
-        Ok(found)
+        let unanswered = all - found.len();
+        Ok((found, unanswered))
     }
 
     /// Ends the statement that runs, or its wait for standbys. Best effort: a Postgres that is stuck does not hear it.

@@ -15,13 +15,17 @@ const COUNT: &str = "SELECT count(*) || ' ' || coalesce(sum(pg_stat_get_live_tup
 pub struct Unlogged {
     pub tables: u64,
     pub rows: u64,
+    /// Databases that did not answer in time. The size of a table is not told while it is being truncated, for example.
+    pub unchecked: u64,
 }
 
 impl Instance {
     /// Of all databases of the running primary, or as many as answer in time.
     pub(super) async fn unlogged(&self, sql: &Sql) -> Result<Unlogged, InstanceError> {
-        let mut found = Unlogged::default();
-        for counts in sql.of_databases(&self.config(), "count unlogged tables", COUNT, usize::MAX, TIME_MAX).await? {
+        let (answers, unanswered) =
+            sql.of_databases(&self.config(), "count unlogged tables", COUNT, usize::MAX, TIME_MAX).await?;
+        let mut found = Unlogged { unchecked: unanswered as u64, ..Unlogged::default() };
+        for counts in answers {
             let mut numbers = counts.split(' ').map(|number| number.parse().unwrap_or(0));
             found.tables += numbers.next().unwrap_or(0);
             found.rows += numbers.next().unwrap_or(0);

@@ -30,7 +30,14 @@ async fn tells_what_a_failover_loses(leader: &Member) {
         "subscription usual (off)",
     ];
     assert_eq!(seen.async_commits, expected);
-    assert_eq!(seen.unlogged_tables, 1);
+    let counted = async || {
+        let seen = leader.instance.sessions().await.unwrap();
+        (seen.unchecked_databases == 0).then_some(seen.unlogged_tables)
+    };
+    assert_eq!(until("every database is checked", counted).await, 1);
+
+    admin.batch_execute("BEGIN; TRUNCATE empty").await.unwrap();
+    assert_ne!(leader.instance.sessions().await.unwrap().unchecked_databases, 0);
 }
 
 #[tokio::test]

@@ -49,7 +49,9 @@ pub async fn switchover(args: &SwitchoverArgs, client: &Client, screen: &mut Scr
 /// Before every member's Postgres is started anew. Where it cannot be asked, what was asked for goes on, and says why it cannot.
 pub async fn say_what_is_emptied(name: &str, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let Ok(check) = client.check_switchover(name, None, false).await else { return Ok(()) };
-    for finding in check.findings.iter().filter(|finding| finding.code == "unlogged_tables") {
+    for finding in
+        check.findings.iter().filter(|finding| matches!(finding.code.as_str(), "unlogged_tables" | "unlogged_unknown"))
+    {
         writeln!(screen.err, "{}", finding.message)?;
     }
     Ok(())

@@ -200,6 +200,13 @@ fn said_of_sessions(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
         );
         findings.push(Finding::info("unlogged_tables", text));
     }
+    if seen.unchecked_databases > 0 {
+        let text = format!(
+            "{} databases could not be checked for unlogged tables in time; any such table will be empty afterwards",
+            seen.unchecked_databases
+        );
+        findings.push(Finding::info("unlogged_unknown", text));
+    }
     if !seen.async_commits.is_empty() {
         let text = format!(
             "synchronous_commit is weaker than `on` for {}: a switchover keeps their commits, but a failover can lose the last ones",

@@ -6,7 +6,7 @@ mod real;
 mod runner;
 
 use crate::support::{Bed, LATER};
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use pgstead_cluster_tests::{Lab, Said, Setup, below_folder, run, spawn_piped};
 use serde_json::Value;
 use std::path::Path;
@@ -70,10 +70,16 @@ impl Bed {
     /// Returns when some process is frozen by the drill.
     async fn begin_freezing(&self, on: &str, line: &str, more: &[&str]) -> anyhow::Result<Child> {
         let line =
-            format!("{} {line}", self.drill_file(&format!("[[fault]]\ndo = 'freeze-host'\non = '{on}'\nfor = '10m'"))?);
+            format!("{} {line}", self.drill_file(&format!("[[fault]]\ndo = 'freeze-host'\non = '{on}'\nfor = '9m'"))?);
         let words = self.drill_words(&line, more);
-        let runner = spawn_piped(Path::new("env"), &words.iter().map(String::as_str).collect::<Vec<_>>())?;
-        self.wait_for("a node is frozen", LATER, async || self.has_frozen().then_some(()).ok_or(String::new())).await?;
+        let mut runner = spawn_piped(Path::new("env"), &words.iter().map(String::as_str).collect::<Vec<_>>())?;
+        let has_begun = async || {
+            let has_ended = !matches!(runner.try_wait(), Ok(None));
+            (has_ended || self.has_frozen()).then_some(has_ended).ok_or(String::new())
+        };
+        if self.wait_for("a node is frozen", LATER, has_begun).await? {
+            bail!("the runner ended before its fault: {:?}", runner.wait_with_output()?);
+        }
         Ok(runner)
     }
 

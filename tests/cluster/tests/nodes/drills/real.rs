@@ -75,9 +75,15 @@ async fn a_real_cluster_is_drilled_only_with_leave_and_while_it_is_well() -> any
 #[tokio::test]
 async fn a_drill_takes_nothing_from_a_real_cluster_unless_that_loss_is_accepted() -> anyhow::Result<()> {
     let bed = Bed::patient().await?;
-    let shop = ClusterSpec { replace_after: "20s".parse()?, ..ClusterSpec::named("shop") };
+    let shop = ClusterSpec { replace_after: "11s".parse()?, ..ClusterSpec::named("shop") };
     bed.create_cluster(&shop).await?;
-    bed.refuses_drill("host-lost --confirm=app,shop", "would be replaced after 20s").await?;
+    bed.refuses_drill("host-lost --confirm=app,shop", "would be replaced after 11s").await?;
+    // Without `for` it would last until the failover.
+    let freeze = format!("{} --cluster=app --confirm=app,shop", bed.drill_file("[[fault]]\ndo = 'freeze-host'")?);
+    let said = bed.drill(&freeze, &[&bed.via("{node}")], 1).await?;
+    ensure!(said.stdout.contains("has lasted 1s, and a member would soon be replaced"), "{said:?}");
+    bed.is_thawed().await?;
+    bed.wait_healthy("shop", LATER).await?;
     bed.pgstead(&["cluster", "update", "shop", "--replace-after", "off"]).await?.output()?;
     bed.lead_from(bed.leader_node("shop").await?).await?;
 
@@ -88,7 +94,10 @@ async fn a_drill_takes_nothing_from_a_real_cluster_unless_that_loss_is_accepted(
     // It comes after the check at the start.
     let setup = "psql -Xc 'create unlogged table cache as select 1' -c 'alter role app set synchronous_commit = off'";
     let said = bed.drill("rolling-restart --cluster=app --confirm=app", &["--setup", setup], 1).await?;
-    ensure!(said.stdout.trim_end().ends_with("add --accept-loss unlogged-tables"), "{said:?}");
+    ensure!(
+        said.stdout.contains("--accept-loss unlogged-tables") && !said.stdout.contains("async-commits"),
+        "{said:?}"
+    );
     let cached = async || -> anyhow::Result<i64> {
         Ok(session(&bed.read_write("app").await?).await?.query_one("select count(*) from cache", &[]).await?.get(0))
     };
@@ -96,6 +105,7 @@ async fn a_drill_takes_nothing_from_a_real_cluster_unless_that_loss_is_accepted(
 
     let line = "--confirm=app --accept-loss=unlogged-tables";
     bed.refuses_drill(&format!("postmaster-killed {line}"), "for role app (off)").await?;
+    session(&bed.read_write("app").await?).await?.batch_execute("alter role app reset synchronous_commit").await?;
     bed.drill(&format!("rolling-restart --cluster=app --budget=5m {line} {ANY_SPEED}"), &[], 0).await?;
     ensure!(cached().await? == 0, "the guard protects nothing");
     Ok(())
