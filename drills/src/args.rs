@@ -1,8 +1,8 @@
 //! Everything that can be typed after `pgstead drill`. The texts are the manual.
 
+use crate::drill::losses::Loss;
 use crate::host::keeper::Kept;
 use crate::measure::Limit;
-use crate::stage::losses::Loss;
 use clap::{Args, Subcommand};
 use pgstead_api::parse_duration;
 use std::path::PathBuf;

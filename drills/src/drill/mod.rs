@@ -1,10 +1,11 @@
 //! A drill as written down: `parts` are its words, `file` reads them, `aim` finds the hosts that a fault hits, and `check` refuses
-//! what cannot pass.
+//! what cannot pass. `losses` says what a change of leader would cost a real cluster.
 
 pub mod aim;
 pub mod check;
 pub mod file;
 pub mod library;
+pub mod losses;
 pub mod parts;
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 pub mod deployment;
 mod disk;
 pub mod helper;
-pub mod losses;
 mod network;
 pub mod real;
 pub mod scratch;

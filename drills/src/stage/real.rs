@@ -1,9 +1,9 @@
 //! The guards of a drill on a real cluster. They are asked before the drill, and again before each fault.
 
 use super::deployment::{Deployment, Scene, spread, unwell};
-use super::losses::{self, Change, Loss, Refusal};
 use crate::args::RealArgs;
 use crate::drill::aim::{Hit, survived};
+use crate::drill::losses::{self, Change, Loss, Refusal};
 use crate::drill::parts::{Action, Drill, Fault};
 use crate::wait::until;
 use pgstead_api::view::{ClusterView, Health, NodeView};

@@ -1,7 +1,7 @@
 //! What a change of leader takes from a real cluster for good, although no acknowledged commit is lost. Pure.
 
-use crate::drill::aim::Hit;
-use crate::drill::parts::Action;
+use super::aim::Hit;
+use super::parts::Action;
 use clap::ValueEnum;
 use pgstead_api::view::{ClusterView, FindingView};
 use pgstead_types::slots::SlotKind;
