@@ -71,6 +71,8 @@ impl Course<'_> {
             from_ms: self.now_ms(),
             until_ms: None,
             recovered_ms: None,
+            took_controller: fault.action.takes_host()
+                && scene.nodes.iter().any(|node| node.controller && hit.contains(&node.name)),
         });
         say(drill, &span.to_string());
         let hold = async || self.hold(fault, &scene.cluster, &hit, then).await;

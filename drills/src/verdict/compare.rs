@@ -7,6 +7,11 @@ use crate::measure::{Amount, Measure};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
+/// A failure is noticed with the next heartbeat.
+const GAP_NOISE_MS: u64 = 500;
+/// Raft's timeouts are random, and the election of a new controller takes one round of them or two.
+const ELECTION_NOISE_MS: u64 = 2000;
+
 #[derive(PartialEq, Debug, Serialize)]
 pub struct Compared {
     pub name: String,
@@ -40,18 +45,16 @@ pub fn compare(old: &Report, new: &Report, tolerance_percent: u16) -> Result<Vec
         return Err("the reports have no drill in common; compare runs of the same drills");
     }
     let compared = |(name, pair): (&str, [Option<&Verdict>; 2])| {
+        let faults = || pair.iter().flatten().flat_map(|verdict| &verdict.timeline.faults);
+        let gap_noise_ms = if faults().any(|fault| fault.took_controller) { ELECTION_NOISE_MS } else { GAP_NOISE_MS };
         // They depend on when the node next looks at its pools.
-        let fills_disk = pair
-            .iter()
-            .flatten()
-            .flat_map(|verdict| &verdict.timeline.faults)
-            .any(|fault| fault.action == Action::FillDisk);
+        let fills_disk = faults().any(|fault| fault.action == Action::FillDisk);
         let is_chance =
             |measure| fills_disk && matches!(measure, Measure::WriteGap | Measure::ClientGap | Measure::Errors);
         let change = |measure| {
             let [old, new] = pair.map(|verdict| verdict?.measured(measure));
             let regressed = !is_chance(measure)
-                && old.zip(new).is_some_and(|(old, new)| new > allowed(measure, old, tolerance_percent));
+                && old.zip(new).is_some_and(|(old, new)| new > allowed(measure, old, tolerance_percent, gap_noise_ms));
             old.or(new).map(|_| Change { measure, old, new, regressed })
         };
         let [old, new] = pair.map(|verdict| Some(verdict?.outcome));
@@ -68,10 +71,10 @@ pub fn compare(old: &Report, new: &Report, tolerance_percent: u16) -> Result<Vec
 }
 
 /// The fixed part is what two runs of one build differ by: a heartbeat, a restart of a daemon, a retry of each client.
-fn allowed(measure: Measure, old: Amount, tolerance_percent: u16) -> Amount {
+fn allowed(measure: Measure, old: Amount, tolerance_percent: u16, gap_noise_ms: u64) -> Amount {
     let grown = |old: u64, noise| (old.saturating_mul(100 + u64::from(tolerance_percent)) / 100).saturating_add(noise);
     match (measure, old) {
-        (Measure::WriteGap, Amount::Ms(ms)) => Amount::Ms(grown(ms, 500)),
+        (Measure::WriteGap, Amount::Ms(ms)) => Amount::Ms(grown(ms, gap_noise_ms)),
         (_, Amount::Ms(ms)) => Amount::Ms(grown(ms, 3000)),
         (Measure::Errors, Amount::Count(count)) => Amount::Count(grown(count, 10)),
         _ => old,

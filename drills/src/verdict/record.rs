@@ -80,6 +80,9 @@ pub struct FaultSpan {
     /// These two are `None` if the drill was aborted before.
     pub until_ms: Option<u64>,
     pub recovered_ms: Option<u64>,
+    /// The controller was on one of the hosts that were taken away.
+    #[serde(default)]
+    pub took_controller: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]

@@ -62,6 +62,12 @@ fn noise_is_no_regression_and_one_lost_row_is() {
     ] {
         assert_eq!(regressions(&compare(&with(measure, old), &with(measure, new), 25).unwrap()), expected, "{new}");
     }
+    let mut without_controller = with(Measure::WriteGap, Amount::Ms(2000));
+    without_controller.drills[0].timeline.faults[0].took_controller = true;
+    for (new_ms, expected) in [(4500, 0), (4501, 1)] {
+        let new = with(Measure::WriteGap, Amount::Ms(new_ms));
+        assert_eq!(regressions(&compare(&without_controller, &new, 25).unwrap()), expected, "{new_ms}");
+    }
 }
 
 #[test]

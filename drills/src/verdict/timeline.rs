@@ -40,7 +40,7 @@ pub fn timeline(line: &Timeline) -> Markup {
             ul {
                 @for fault in &line.faults {
                     li {
-                        (fault) " at " (Amount::Ms(fault.from_ms))
+                        (fault) @if fault.took_controller { ", with the controller," } " at " (Amount::Ms(fault.from_ms))
                         @if let Some(ms) = fault.until_ms { ", over at " (Amount::Ms(ms)) }
                         @if let Some(ms) = fault.recovered_ms { ", all members back at " (Amount::Ms(ms)) }
                     }
