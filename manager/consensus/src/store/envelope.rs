@@ -44,8 +44,11 @@ const WITH_BACKUPS: u32 = 7;
 
 /// And of one with a cluster that survives the loss of a zone or a region.
 const WITH_SURVIVAL: u32 = 8;
+
+/// And of one with state that [`Record::has_safeguards`] finds.
+const WITH_SAFEGUARDS: u32 = 9;
 /// The newest that this build reads.
-const SNAPSHOT_NEWEST: u32 = WITH_SURVIVAL;
+const SNAPSHOT_NEWEST: u32 = WITH_SAFEGUARDS;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -260,6 +263,7 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
+                    () if record.has_safeguards() => WITH_SAFEGUARDS,
                     () if !record.survives().is_host() => WITH_SURVIVAL,
                     () if record.has_backups() => WITH_BACKUPS,
                     () if record.has_settings_changing() || record.has_several_moves() => {

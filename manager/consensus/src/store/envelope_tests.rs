@@ -359,9 +359,9 @@ fn a_snapshot_survives_its_stored_form() {
     assert_eq!(read.meta, snapshot.meta);
     assert_eq!(read.snapshot, snapshot.snapshot);
 
-    let newer = text.replacen(r#""version":1"#, r#""version":9"#, 1);
+    let newer = text.replacen(r#""version":1"#, r#""version":99"#, 1);
     let why = serde_json::from_str::<StoredSnapshot>(&newer).unwrap().into_raft().unwrap_err();
-    assert!(why.contains("version 9"), "{why}");
+    assert!(why.contains("version 99"), "{why}");
 
     // A voter that knows nothing of members that move stops at this, instead of forgetting them.
     let mut moving = Record::default();

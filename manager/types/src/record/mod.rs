@@ -28,6 +28,7 @@ mod place;
 mod recovery;
 mod refusal;
 mod repository;
+mod safeguards;
 mod secrets;
 mod settings;
 mod sync_set;
@@ -75,7 +76,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The forms of the record's entries. It rises with a kind that an older voter does not know, and would stop at: such an entry is
 /// proposed once every node that is heard says that it knows it ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = SURVIVAL;
+pub const FORM: u32 = SAFEGUARDS;
+/// The entries and fields that version 0.2.0 does not know. [`Record::has_safeguards`] finds them in a record.
+pub const SAFEGUARDS: u32 = 4;
 /// Specs that survive the loss of a zone or a region.
 pub const SURVIVAL: u32 = 3;
 /// Repositories, restores, and specs that say anything of backups.

@@ -1,0 +1,13 @@
+//! Finds the state that version 0.2.0 would drop when it reads a snapshot of the record. Such a snapshot gets version 9.
+
+use super::Record;
+
+/// One check for each kind of such state.
+const CHECKS: &[fn(&Record) -> bool] = &[];
+
+impl Record {
+    /// True if the record holds state of the form [`super::SAFEGUARDS`].
+    pub fn has_safeguards(&self) -> bool {
+        CHECKS.iter().any(|check| check(self))
+    }
+}
