@@ -22,8 +22,18 @@ fn history() -> World {
 
 #[test]
 fn a_repository_of_version_1_restores() {
+    restores(include_str!("../../stored/1.json"));
+}
+
+/// Commit bce2dfa wrote this repository. It also has the result of a verification, and a list of objects that retention will delete.
+#[test]
+fn a_repository_of_release_0_2_0_restores() {
+    restores(include_str!("../../stored/1-by-0.2.0.json"));
+}
+
+fn restores(stored: &str) {
     let mut world = history();
-    let objects: BTreeMap<String, String> = serde_json::from_str(include_str!("../../stored/1.json")).unwrap();
+    let objects: BTreeMap<String, String> = serde_json::from_str(stored).unwrap();
     for (name, bytes) in objects {
         world.write(&format!("stored/{name}"), &BASE64_STANDARD.decode(bytes).unwrap());
     }

@@ -9,6 +9,8 @@ pub(crate) mod disk;
 pub(crate) mod envelope;
 mod error;
 pub(crate) mod log;
+#[cfg(test)]
+mod released_snapshots;
 pub(crate) mod state_machine;
 pub(crate) mod writer;
 

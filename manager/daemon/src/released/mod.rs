@@ -6,7 +6,9 @@ use crate::host::config::NodeConfig;
 use clap::CommandFactory;
 use std::collections::BTreeSet;
 
-const COMMANDS: [(&str, &str); 1] = [("0.1.0", include_str!("0.1.0-commands.txt"))];
+const COMMANDS: [(&str, &str); 2] =
+    [("0.1.0", include_str!("0.1.0-commands.txt")), ("0.2.0", include_str!("0.2.0-commands.txt"))];
+/// Version 0.2.0 has the same keys as 0.1.0.
 const CONFIGS: [(&str, &str); 1] = [("0.1.0", include_str!("0.1.0-node.toml"))];
 
 fn lines(command: &clap::Command, words: &str, found: &mut BTreeSet<String>) {

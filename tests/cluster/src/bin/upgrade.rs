@@ -1,8 +1,9 @@
 //! `upgrade EARLIER`: a deployment of that earlier `pgstead` is upgraded host by host while clients write, as docs/upgrading.md says, and its
-//! members are restarted then. Prints the longest time without an acknowledged write of each step; the last line is the verdict.
+//! members are restarted then. A backup of the earlier build, if that has backups, is continued and restored.
+//! Prints the longest time without an acknowledged write of each step; the last line is the verdict.
 
 use anyhow::{Context, bail, ensure};
-use pgstead_cluster_tests::{Load, Place, Setup, Testbed, Writers, check, pgstead_binary};
+use pgstead_cluster_tests::{Acknowledged, Load, Place, Setup, Testbed, Writers, check, pgstead_binary};
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
 use std::path::PathBuf;
@@ -31,6 +32,7 @@ async fn main() -> anyhow::Result<()> {
     let target = bed.read_write("app").await?;
     let writers = Writers::start(&target, LOAD).await?;
     writers.all_write_again(Tick::now(), PATIENCE).await?;
+    let has_backup = try_back_up(&bed).await?;
     bed.use_binary(&pgstead_binary()?);
     let leader = bed.leader_node("app").await?;
     for number in 1..=NODES {
@@ -64,7 +66,41 @@ async fn main() -> anyhow::Result<()> {
     if checked.acknowledged == 0 || !checked.lost.is_empty() {
         bail!("of {} acknowledged rows these are lost: {:?}", checked.acknowledged, checked.lost);
     }
+    if has_backup {
+        restore_earlier_backup(&bed, &written.acknowledged).await?;
+    }
     println!("upgraded: {} acknowledged rows, none lost", checked.acknowledged);
+    Ok(())
+}
+
+/// Gives the cluster an encrypted repository and waits for its first backup. False if the build has no backups.
+async fn try_back_up(bed: &Testbed) -> anyhow::Result<bool> {
+    let Ok(key) = bed.pgstead(&["repository", "new-key"]).await?.output() else { return Ok(false) };
+    let in_bed = |name: &str| bed.folder().join(name).display().to_string();
+    let (url, key_file) = (in_bed("near"), in_bed("near.key"));
+    std::fs::write(&key_file, key)?;
+    bed.pgstead(&["repository", "add", "near", "--url", &url, "--recovery-key-file", &key_file]).await?.output()?;
+    bed.pgstead(&["cluster", "update", "app", "--repository", "near"]).await?.output()?;
+    let taken = async || {
+        let said = bed.pgstead(&["backup", "create", "app"]).await.and_then(|said| said.output());
+        said.map_err(|error| format!("{error:#}"))
+    };
+    bed.wait_for("the earlier build takes a backup", PATIENCE, taken).await?;
+    Ok(true)
+}
+
+/// Restores the earlier build's backup with the WAL of both builds, and then an increment that this build takes upon it.
+async fn restore_earlier_backup(bed: &Testbed, acknowledged: &[Acknowledged]) -> anyhow::Result<()> {
+    for (copy, before) in
+        [("replayed", &["backup", "mark", "app", "replayed"][..]), ("continued", &["backup", "create", "app"])]
+    {
+        bed.pgstead(before).await?.output()?;
+        bed.pgstead(&["backup", "verify", "app"]).await?.output()?;
+        bed.pgstead(&["cluster", "restore", "app", copy, "--members", "1"]).await?.output()?;
+        let checked = check(&bed.read_write(copy).await?, acknowledged).await?;
+        ensure!(checked.lost.is_empty(), "the restored cluster {copy} lacks these rows: {:?}", checked.lost);
+        println!("the earlier build's backup, {copy} by this build: {} rows restored", checked.acknowledged);
+    }
     Ok(())
 }
 

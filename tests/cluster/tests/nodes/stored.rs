@@ -1,13 +1,11 @@
 //! What a released version has stored opens whole: record, keys, notes and Postgres' data.
 
-use crate::support::{Bed, LATER, session};
+use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, bail, ensure};
 use pgstead_cluster_tests::{Setup, run};
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
-
-const STORED: [&str; 1] = ["0.1.0"];
 
 /// Everything that was said then is said now; there may be more.
 fn is_kept(before: &Value, now: &Value, place: &str) -> anyhow::Result<()> {
@@ -47,9 +45,21 @@ async fn unpack(bed: &Bed, version: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Fails unless the node exports each series. A series is written without the values of its labels: `name{cluster,member}`.
+async fn check_metrics(bed: &Bed, released: &Value) -> Result<(), String> {
+    let answer = crate::https::send(bed, 1, None, "GET /metrics HTTP/1.1", b"").await;
+    let text = answer.map_err(|error| format!("{error:#}"))?.text;
+    let without_values = |line: &str| line.split('"').step_by(2).collect::<String>().replace('=', "");
+    let present: Vec<String> = text.lines().map(without_values).collect();
+    let is_exported = |series: &str| present.iter().any(|line| line.split(' ').next() == Some(series));
+    let mut wanted = released.as_array().into_iter().flatten().filter_map(Value::as_str);
+    wanted.find(|series| !is_exported(series)).map_or(Ok(()), |series| Err(format!("{series} is not in {text}")))
+}
+
+/// One test for all releases: each stored node has the same address and ports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_release_has_stored_opens_whole() -> anyhow::Result<()> {
-    for version in STORED {
+    for version in ["0.1.0", "0.2.0"] {
         let mut bed = Bed::prepared(Setup { nodes: 1, ..Setup::default() }).await?;
         unpack(&bed, version).await?;
         bed.start_daemon(1)?;
@@ -68,6 +78,8 @@ async fn what_a_release_has_stored_opens_whole() -> anyhow::Result<()> {
         is_kept(&cluster, &now, version)?;
         is_kept(&before["events"], &says(&["events"]).await?["events"], version)?;
         is_kept(&before["operations"], &says(&["operation", "list"]).await?, version)?;
+        let exported = async || check_metrics(&bed, &before["metrics"]).await;
+        bed.wait_for("the metrics of the release are exported", SOON, exported).await?;
 
         let client = session(&bed.read_write("app").await?).await?;
         let row = client.query_one("SELECT count(*), max(text) FROM kept WHERE text = md5(id::text)", &[]).await?;
