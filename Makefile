@@ -29,9 +29,18 @@ demo: ## Three nodes on this machine, the loss of the leader's, and a dropped ta
 	@target/debug/demo
 
 .PHONY: test
-test: ## Run every test; the last line is the runner's own
+test: ## Run the unit tests, the simulation, and real Postgres under real faults; the last line is the runner's own
+	@scripts/setup.sh build postgres test
+	@scripts/test.sh quick $(LOCKED)
+
+.PHONY: test-slow
+test-slow: ## Run the tests in the virtual machine, the library of drills, and the tests on a newer Postgres
 	@scripts/setup.sh build postgres test vm
-	@scripts/test.sh $(LOCKED)
+	@scripts/test.sh slow $(LOCKED)
+
+.PHONY: test-long
+test-long: ## Run drivers, upgrades, the package, containers and long faults, as root; not in CI (PARTS=name for some)
+	@scripts/test-long.sh
 
 SEEDS ?= 200
 START ?= 1
@@ -66,12 +75,12 @@ model: ## Search every state of small clusters, larger ones than `make test` doe
 drivers: ## Try the printed connection strings on the real drivers, against real nodes
 	@tests/drivers/run.sh $(LOCKED)
 
-# The first released commit.
-FROM ?= 2d6163f
+# The released commits: 0.1.0 and 0.2.0.
+FROM ?= 2d6163f bce2dfa
 .PHONY: upgrade
-upgrade: ## Upgrade a deployment of commit FROM to this build, host by host, while clients write
+upgrade: ## Upgrade a deployment of each commit in FROM to this build, host by host, while clients write
 	@scripts/setup.sh build postgres
-	@FROM=$(FROM) scripts/upgrade.sh $(LOCKED)
+	@for commit in $(FROM); do FROM=$$commit scripts/upgrade.sh $(LOCKED); done
 
 # These four use a release build, or the binary that PGSTEAD_BIN names.
 .PHONY: package
@@ -105,6 +114,7 @@ vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=n
 verify: ## Check format, lints, dependencies and the repository itself; never writes
 	@scripts/setup.sh build verify
 	cargo fmt --all --check
+	scripts/lint-scripts.sh
 	cargo clippy $(LOCKED) --workspace --all-targets -- -D warnings
 	$(DENY) --log-level error check --hide-inclusion-graph bans licenses sources
 	cargo test $(LOCKED) --quiet -p pgstead-tidy --no-fail-fast
@@ -123,8 +133,8 @@ fix: ## Format, and apply what clippy can mend by itself
 
 .PHONY: bless
 bless: ## Rewrite the golden files from what the code does now; commit only a diff that you understand
-	@scripts/setup.sh build postgres test vm
-	INSTA_UPDATE=always INSTA_FORCE_PASS=1 PGSTEAD_BLESS=1 scripts/test.sh
+	@scripts/setup.sh build postgres test
+	INSTA_UPDATE=always INSTA_FORCE_PASS=1 PGSTEAD_BLESS=1 scripts/test.sh quick
 	git status --short
 
 # Rounds of `bench-failover`: 20 take some fifteen minutes, 1 takes two. FAULTS=switchover,node_killed measures only those.

@@ -7,7 +7,7 @@
 #   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, and in target/ a newer
 #              Postgres and an S3 server
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
-#   verify     rustfmt, clippy and cargo-deny
+#   verify     rustfmt, clippy, cargo-deny, shellcheck, and in target/ ruff and mypy
 # Only when they are named:
 #   faults     ip, nft and strace, for drills that break the network or a disk
 #   package    the tools that build a Debian package
@@ -20,7 +20,7 @@ cd "$(dirname "$0")/.."
 rust_wanted=1.95.0
 postgres_wanted=15
 # Pinned, so that a new release of it cannot change the verdict on an old commit.
-deny_wanted=0.20.2
+deny_wanted=0.19.0
 # A debug build of everything takes about 5 GB, three members of a cluster some 200 MB.
 disk_free_wanted_gb=6
 
@@ -38,6 +38,7 @@ parts=("$@")
 packages=() # Debian packages.
 rust=()     # Any of: toolchain, components.
 deny=no
+linters=no
 newer=no # Postgres, unpacked under target/.
 s3=no    # Python packages, under target/.
 vm=no    # A kernel and a root for it, under target/.
@@ -111,6 +112,9 @@ check_verify() {
     if has_rust && ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1; then rust+=(components); fi
     # Without a command it prints its name and version.
     target/tools/bin/cargo-deny --version 2>/dev/null | grep -q "^cargo-deny $deny_wanted\$" || deny=yes
+    has shellcheck || packages+=(shellcheck)
+    /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
+    cmp -s scripts/linters.txt target/linters/linters.txt || linters=yes
 }
 
 check_package() {
@@ -136,7 +140,7 @@ for part in "${parts[@]}"; do
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ ${#rust[@]} -eq 0 ] && [ "$deny$newer$vm$s3" = nononono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ ${#rust[@]} -eq 0 ] && [ "$deny$linters$newer$vm$s3" = nonononono ]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
@@ -144,7 +148,8 @@ fi
 [[ " ${rust[*]-} " != *" toolchain "* ]] || say "will install Rust $rust_wanted with rustup, for this user"
 [[ " ${rust[*]-} " != *" components "* ]] || say "will install rustfmt and clippy with rustup, for this user"
 [ "$s3" = no ] || say "will install the Python packages of tests/cluster/requirements.txt into target/python"
-[ "$deny" = no ] || say "will build cargo-deny $deny_wanted into target/tools (a minute or two, once)"
+[ "$deny" = no ] || say "will install cargo-deny $deny_wanted into target/tools (without micromamba, its build takes two minutes)"
+[ "$linters" = no ] || say "will install the Python packages of scripts/linters.txt into target/linters"
 
 # Installing it. ------------------------------------------------------------------------------------------------------
 
@@ -211,7 +216,18 @@ install_s3() {
     cp tests/cluster/requirements.txt target/python/
 }
 
+install_linters() {
+    /usr/bin/python3 -m venv --clear target/linters
+    target/linters/bin/python -m pip install --quiet --no-compile --requirement scripts/linters.txt ||
+        fail "pip could not install scripts/linters.txt; see above"
+    cp scripts/linters.txt target/linters/
+}
+
 install_deny() {
+    rm -rf target/tools
+    if has micromamba && micromamba create --quiet --yes --prefix "$PWD/target/tools" --channel conda-forge "cargo-deny=$deny_wanted"; then
+        return
+    fi
     # Unoptimised: built in half the time, and it checks our tree in three seconds all the same.
     cargo install --quiet --locked --debug --config profile.dev.debug=false --root target/tools \
         --target-dir target/tools/build --force cargo-deny --version "$deny_wanted" ||
@@ -222,6 +238,7 @@ install_deny() {
 [ ${#packages[@]} -eq 0 ] || install_packages
 for what in "${rust[@]}"; do "install_$what"; done
 [ "$deny" = no ] || install_deny
+[ "$linters" = no ] || install_linters
 [ "$s3" = no ] || install_s3
 # It says itself what it fetches.
 [ "$newer" = no ] || scripts/newer-postgres.sh

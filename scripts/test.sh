@@ -1,10 +1,29 @@
 #!/usr/bin/env bash
-# Runs every test of the workspace; options go to cargo. Nothing is printed after the runner's own closing line.
+# Runs one tier of the workspace's tests. Nothing is printed after the runner's own closing line.
+#
+# Usage: scripts/test.sh quick|slow|long [options for cargo]
+#   quick  every test that the other tiers do not take
+#   slow   tests whose path contains one of slow_names below
+#   long   tests in a module called long; they are marked as ignored, so that a plain `cargo test` leaves them out
 #
 # cargo-nextest is used where it is installed: it runs the tests of all crates side by side. It is never installed for
 # this, since building it takes longer than it saves once. It knows no documentation tests, so those come first.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+
+slow_names=(slow:: drills::library:: newer_postgres)
+tier=${1-}
+chosen=()
+case "$tier" in
+quick) for name in "${slow_names[@]}"; do chosen+=(--skip "$name"); done ;;
+slow) chosen=("${slow_names[@]}") ;;
+long) chosen=(--ignored long::) ;;
+*)
+    echo "test: there is no tier \"$tier\"; expected quick, slow or long" >&2
+    exit 2
+    ;;
+esac
+shift
 
 # The tests of real nodes run this very binary; no test target depends on it by itself. All in one build: the tests want more
 # features of some libraries, and apart, whatever uses those would be built twice.
@@ -24,16 +43,16 @@ junit=target/nextest/default/junit.xml
 rm -f "$junit"
 
 if ! cargo nextest --version >/dev/null 2>&1; then
-    cargo test --workspace --no-fail-fast "$@" 2>&1 | table
+    cargo test --workspace --no-fail-fast "$@" -- "${chosen[@]}" 2>&1 | table
     exit
 fi
 
 docs=0
-cargo test --workspace --doc --quiet "$@" || docs=$?
+[ "$tier" != quick ] || cargo test --workspace --doc --quiet "$@" || docs=$?
 [ "$docs" -eq 0 ] || echo "test: documentation tests failed, see above; going on with the others" >&2
 shown=fail
 [ ! -t 1 ] || shown=pass
 # Tests with real nodes wait more than they compute.
-cargo nextest run --workspace --no-fail-fast --test-threads $((2 * $(nproc))) --status-level "$shown" "$@" 2>&1 |
+cargo nextest run --workspace --no-fail-fast --test-threads $((2 * $(nproc))) --status-level "$shown" "$@" -- "${chosen[@]}" 2>&1 |
     table $((SECONDS - build)) "documentation tests" || exit
 exit "$docs"
