@@ -82,6 +82,16 @@ impl Catalog {
         Ok(catalog)
     }
 
+    /// The same catalog after a verification with this result.
+    pub(crate) fn with_verified(mut self, verified: Noted) -> Self {
+        self.verified = Some(verified);
+        let pieces = self.objects.keys().filter(|name| !self.is_damaged(name)).filter_map(|name| Piece::parse(name));
+        self.runs = calc_runs(&self.chain, pieces);
+        let flaws: Vec<_> = self.backups.iter().map(|backup| self.flaw(&backup.manifest)).collect();
+        self.backups.iter_mut().zip(flaws).for_each(|(backup, flaw)| backup.flaw = flaw);
+        self
+    }
+
     /// The backups that can be restored, oldest first.
     pub fn good(&self) -> impl DoubleEndedIterator<Item = &Manifest> {
         self.backups.iter().filter(|backup| backup.flaw.is_none()).map(|backup| &backup.manifest)

@@ -1,5 +1,6 @@
 //! Why work on a repository has failed. "It is not there" and "the store did not answer" are never the same error.
 
+use pgstead_types::backups::OlderBackup;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -11,6 +12,14 @@ pub enum Error {
         "cannot {doing} {name} in the repository: {why}; check that the store is reachable, has room, and allows this"
     )]
     Store { doing: &'static str, name: String, why: String },
+    /// An explicit refusal of a read. The credentials may be the cause, so it does not yet say anything about the object.
+    #[error("cannot read {name} in the repository: {why}; check that the credentials allow this")]
+    Denied { name: String, why: String },
+    /// The store refuses this object and serves `FORMAT`.
+    #[error("the store refuses to read {name} ({why}); bring the object back from its archive, or allow the read")]
+    Unreadable { name: String, why: String },
+    #[error("{why}; restore from an older backup with --from-backup {}", older.backup)]
+    NeedsOlderBackup { why: String, older: OlderBackup },
     #[error("{name} is missing in the repository; `pgstead backup verify` shows what can still be restored")]
     Missing { name: String },
     #[error("{name} in the repository is damaged ({why}); `pgstead backup verify` shows what can still be restored")]
@@ -42,7 +51,7 @@ pub enum Error {
 impl Error {
     /// Whether the same call may succeed later without anybody's decision.
     pub fn may_pass(&self) -> bool {
-        matches!(self, Self::Store { .. } | Self::NotTheOne | Self::Stopped | Self::InUse { .. })
+        matches!(self, Self::Store { .. } | Self::Denied { .. } | Self::NotTheOne | Self::Stopped | Self::InUse { .. })
     }
 
     pub(crate) fn file(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
@@ -54,10 +63,10 @@ impl Error {
     }
 }
 
-/// `None` for an object that is missing or damaged. A store that does not answer stays an error.
+/// `None` for an object that is missing, damaged or refused. A store that does not answer stays an error.
 pub(crate) fn if_intact<T>(read: Result<T>) -> Result<Option<T>> {
     match read {
-        Err(Error::Missing { .. } | Error::Damaged { .. }) => Ok(None),
+        Err(Error::Missing { .. } | Error::Damaged { .. } | Error::Unreadable { .. }) => Ok(None),
         other => other.map(Some),
     }
 }

@@ -6,6 +6,7 @@
 
 mod base;
 mod catalog;
+mod damage;
 mod error;
 mod pace;
 mod plan;
@@ -13,6 +14,7 @@ mod repository;
 mod restore;
 mod retention;
 mod seal;
+mod spec;
 mod store;
 mod verify;
 mod wal;
@@ -25,9 +27,9 @@ pub use catalog::{Backup, Catalog};
 pub use error::{Error, Result};
 pub use plan::{Plan, plan};
 pub use repository::{Archive, Repository};
-pub use restore::{Unfinished, can_replay_again, restore};
+pub use restore::{Unfinished, can_replay_again, discard_unfinished, restore};
 pub use retention::{Expired, expire};
-pub use verify::verify;
+pub use verify::{verify, verify_stored};
 pub use wal::merge::merge;
 pub use wal::sender::Sender;
 pub use work::Progress;

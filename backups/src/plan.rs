@@ -2,12 +2,13 @@
 
 use crate::base::manifest::Manifest;
 use crate::catalog::Catalog;
+use crate::damage::{DETOURS_MAX, Damage};
 use crate::error::{Error, Result};
 use crate::repository::Archive;
 use crate::wal::piece::{Run, Span};
 use crate::wal::records::{Kind, Record, Records};
 use pgstead_types::backups::{Moment, Target};
-use pgstead_types::{Bytes, Lsn, Position, Timeline};
+use pgstead_types::{BackupId, Bytes, Lsn, Position, Timeline};
 use std::time::Duration;
 
 /// Commits take their time stamp before their place in the WAL, so stamps are a little out of order. More is a clock that went back.
@@ -29,7 +30,41 @@ pub struct Plan {
     pub last_timeline: Timeline,
 }
 
+impl Plan {
+    /// The same target, reached from a backup that the operator has chosen.
+    pub fn starting_from(self, catalog: &Catalog, backup: BackupId) -> Result<Self> {
+        let backup = catalog.backup(backup)?;
+        if catalog.wal_for(backup, self.stop.lsn).is_none() {
+            return Err(Error::Refused(format!(
+                "backup {} ends at {}, and the WAL does not lead from there to {}; choose a backup that ends before \
+                 the target and after any gap",
+                backup.id, backup.finished, self.moment
+            )));
+        }
+        Ok(Self { backup: backup.clone(), wal: self.stop.lsn.bytes_since(catalog.wal_begin(backup)), ..self })
+    }
+}
+
+/// A piece of WAL that turns out to be unusable counts as a gap, as it would after a verification.
 pub fn plan(archive: &Archive, catalog: &Catalog, target: &Target) -> Result<Plan> {
+    let (mut damage, mut detours) = (None::<Damage>, 0);
+    loop {
+        let catalog = damage.as_ref().map_or(catalog, |damage| &damage.rest);
+        let error = match plan_once(archive, catalog, target) {
+            Ok(plan) => return Ok(plan),
+            Err(error) => error,
+        };
+        match (Damage::find(catalog, &error).filter(|_| detours < DETOURS_MAX), error, damage) {
+            (Some(found), ..) => (damage, detours) = (Some(found), detours + 1),
+            (None, Error::Refused(why), Some(damage)) => {
+                return Err(Error::Refused(format!("{}, so {why}", damage.why)));
+            }
+            (None, error, _) => return Err(error),
+        }
+    }
+}
+
+fn plan_once(archive: &Archive, catalog: &Catalog, target: &Target) -> Result<Plan> {
     let search = Search { archive, catalog, target };
     let commit = |xid: u64| {
         // The WAL has the lower half of what `pg_current_xact_id` shows.

@@ -258,7 +258,15 @@ impl Archive {
     }
 
     pub(crate) fn get_sealed(&self, name: &str, range: Option<Range<u64>>) -> Result<Vec<u8>> {
-        let read = self.repository.store.read(&self.path(name), range);
+        let mut read = self.repository.store.read(&self.path(name), range.clone());
+        if matches!(read, Err(Error::Denied { .. })) {
+            // Bad credentials are refused for every object. They may have been renewed just now, so the object is asked for again.
+            self.repository.format()?;
+            read = match self.repository.store.read(&self.path(name), range) {
+                Err(Error::Denied { name, why }) => Err(Error::Unreadable { name, why }),
+                again => again,
+            };
+        }
         if matches!(read, Err(Error::Missing { .. })) {
             // Nothing is missing in a share that is only not mounted.
             self.repository.format()?;

@@ -107,6 +107,19 @@ fn failure(doing: &'static str, name: &str, error: object_store::Error) -> Error
     Error::Store { doing, name: name.to_string(), why }
 }
 
+/// Status 403 from a bucket, or EACCES from a directory.
+fn is_denial(error: &object_store::Error) -> bool {
+    let mut causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+    let is_eacces = |cause: &std::io::Error| cause.raw_os_error() == Some(rustix::io::Errno::ACCESS.raw_os_error());
+    match error {
+        object_store::Error::PermissionDenied { .. } => true,
+        object_store::Error::Generic { store: "LocalFileSystem", .. } => {
+            causes.any(|cause| cause.downcast_ref().is_some_and(is_eacces))
+        }
+        _ => false,
+    }
+}
+
 impl Store for Objects {
     fn create(&self, name: &str, bytes: Vec<u8>) -> Result<Created> {
         match self.wait(self.inner.put_opts(&name.into(), bytes.into(), PutMode::Create.into())) {
@@ -125,6 +138,10 @@ impl Store for Objects {
         match read {
             Ok(bytes) => Ok(bytes.into()),
             Err(object_store::Error::NotFound { .. }) => Err(Error::Missing { name: name.to_string() }),
+            Err(error) if is_denial(&error) => Err(match failure("read", name, error) {
+                Error::Store { name, why, .. } => Error::Denied { name, why },
+                other => other,
+            }),
             Err(error) => Err(failure("read", name, error)),
         }
     }

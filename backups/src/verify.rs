@@ -15,6 +15,22 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Returns the catalog with the result in it.
 pub fn verify(archive: &Archive, now: Moment, progress: &Progress) -> Result<Catalog> {
     let catalog = Catalog::read(archive)?;
+    let names = find_damaged(archive, &catalog, progress)?;
+    store(archive, &catalog, &Noted { at: now, names })?;
+    Catalog::read(archive)
+}
+
+/// The same for an archive that no cluster writes to. The access key may be read-only; then only the returned catalog has the result.
+pub fn verify_stored(archive: &Archive, now: Moment, progress: &Progress) -> Result<Catalog> {
+    let catalog = Catalog::read(archive)?;
+    let result = Noted { at: now, names: find_damaged(archive, &catalog, progress)? };
+    if let Err(error) = store(archive, &catalog, &result) {
+        tracing::warn!(cluster = %archive.cluster, %error, "cannot store the result of a verification");
+    }
+    Ok(catalog.with_verified(result))
+}
+
+fn find_damaged(archive: &Archive, catalog: &Catalog, progress: &Progress) -> Result<BTreeSet<String>> {
     let (mut frames, mut names) = (BTreeMap::new(), BTreeSet::new());
     for contents in catalog.backups.iter().map(|backup| &backup.manifest.contents) {
         progress.check()?;
@@ -50,12 +66,11 @@ pub fn verify(archive: &Archive, now: Moment, progress: &Progress) -> Result<Cat
         each(&batches, |batch| judge(batch.whole.pack.name(), of_batch(batch), batch.read(archive, |(), _| Ok(()))))?;
     let wal = each(&pieces, |piece| judge(piece.name(), of_piece(piece), piece.read(archive).map(drop)))?;
     names.extend(packs.into_iter().chain(wal).flatten());
+    Ok(names)
+}
 
+fn store(archive: &Archive, catalog: &Catalog, result: &Noted) -> Result<()> {
     // Numbered, not dated: the last result must win whatever the clock says.
     let last = catalog.objects.keys().filter_map(|name| name.strip_prefix("verified/")?.parse::<u32>().ok()).max();
-    archive.put(
-        &format!("verified/{:010}", last.map_or(0, |last| last.saturating_add(1))),
-        &json(&Noted { at: now, names }),
-    )?;
-    Catalog::read(archive)
+    archive.put(&format!("verified/{:010}", last.map_or(0, |last| last.saturating_add(1))), &json(result))
 }

@@ -1,6 +1,7 @@
 """An S3 server with the bucket `backups` on a free port of this machine. It prints the port, and ends with its standard input.
 
-Every access key is valid. The key `writer` cannot delete. Each line of input is a pattern of the reads that are refused from then on.
+Every access key is valid. The key `writer` cannot delete. Each line of input is a pattern of the reads that fail from then on.
+A pattern that begins with `archived ` gets status 403, as an archived object does. Any other gets an error that may pass.
 """
 import http.client
 import logging
@@ -22,7 +23,11 @@ def guarded(request):
     deletes = request.method == "DELETE" or "delete" in request.args
     is_writer = "Credential=writer/" in request.headers.get("Authorization", "")
     asked = f"{request.path} {request.headers.get('Range', 'whole')}"
-    if (deletes and is_writer) or (request.method == "GET" and unreadable and re.search(unreadable, asked)):
+    if request.method == "GET" and unreadable and re.search(unreadable.removeprefix("archived "), asked):
+        if unreadable.startswith("archived "):
+            return Response("<Error><Code>InvalidObjectState</Code></Error>", 403)
+        return Response("<Error><Code>RequestTimeout</Code></Error>", 400)
+    if deletes and is_writer:
         request.get_data()
         return Response("<Error><Code>AccessDenied</Code></Error>", 403)
     return s3

@@ -125,6 +125,17 @@ impl<'a> Folder<'a> {
         self.sync()
     }
 
+    /// `pg_wal` is emptied and stays: it may be a link.
+    pub fn clear_except(&self, kept: &str) -> Result<()> {
+        for entry in self.entries("")?.iter().filter(|entry| entry.file_name() != kept && entry.file_name() != "pg_wal")
+        {
+            let (path, is_folder) = (entry.path(), entry.file_type().is_ok_and(|kind| kind.is_dir()));
+            let removed = if is_folder { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+            removed.map_err(Error::file("remove", &path))?;
+        }
+        self.clear_wal()
+    }
+
     pub fn sync(&self) -> Result<()> {
         let sync = |folder: &File| Ok(rustix::fs::syncfs(folder)?);
         sync(&self.locked)

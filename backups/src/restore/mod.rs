@@ -10,6 +10,7 @@ pub use journal::Unfinished;
 use crate::base::manifest::Index;
 use crate::base::pack::Batch;
 use crate::catalog::Catalog;
+use crate::damage::{DETOURS_MAX, Damage, find_older};
 use crate::error::{Error, Result, if_intact};
 use crate::repository::Archive;
 use crate::wal::piece::Span;
@@ -23,8 +24,44 @@ use std::path::Path;
 use std::time::Duration;
 
 /// `into` is empty, but for `pg_wal` where that is a link, or holds an unfinished restore of the same backup. Everything gets its owner.
+///
+/// [`Error::NeedsOlderBackup`] says that the backup is unusable, and that another one leads to the same `stop`.
 pub fn restore(archive: &Archive, backup: BackupId, stop: Position, into: &Path, progress: &Progress) -> Result<()> {
-    let catalog = Catalog::read(archive)?;
+    let (mut catalog, mut detours) = (Catalog::read(archive)?, 0);
+    let flaw = catalog.backups.iter().find(|held| held.manifest.id == backup).and_then(|held| held.flaw.clone());
+    if let Some((why, older)) = flaw.and_then(|why| Some((why, find_older(&catalog, backup, stop.lsn)?))) {
+        return Err(Error::NeedsOlderBackup { why, older });
+    }
+    loop {
+        let Err(error) = restore_once(archive, &catalog, backup, stop, into, progress) else { return Ok(()) };
+        let Some(damage) = Damage::find(&catalog, &error) else { return Err(error) };
+        // The parts of a merged piece stay for a day, so the same WAL may be there twice.
+        let has_wal = damage.rest.backup(backup).is_ok_and(|backup| damage.rest.wal_for(backup, stop.lsn).is_some());
+        if !has_wal || detours == DETOURS_MAX {
+            return Err(damage.explain(backup, stop.lsn));
+        }
+        (catalog, detours) = (damage.rest, detours + 1);
+    }
+}
+
+/// Empties a directory that holds an unfinished restore, so that another backup can be restored into it.
+pub fn discard_unfinished(folder: &Path, progress: &Progress) -> Result<()> {
+    let folder = Folder::lock(folder, progress)?;
+    let Some(begun) = Unfinished::find(folder.root) else { return Ok(()) };
+    // A restore that resumes after an interruption here must not rely on any file.
+    Unfinished { next: Step::CreateFiles, ..begun }.save(&folder)?;
+    folder.clear_except(journal::FILE)?;
+    folder.remove(journal::FILE)
+}
+
+fn restore_once(
+    archive: &Archive,
+    catalog: &Catalog,
+    backup: BackupId,
+    stop: Position,
+    into: &Path,
+    progress: &Progress,
+) -> Result<()> {
     let (backup, chain) = (catalog.backup(backup)?, &catalog.chain);
     let wal = catalog.wal_for(backup, stop.lsn).filter(|_| chain.contains(stop));
     let mut wal = wal.ok_or_else(|| {

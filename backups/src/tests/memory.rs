@@ -21,6 +21,8 @@ pub enum Fault {
 #[derive(Default)]
 pub struct Memory {
     pub objects: Mutex<BTreeMap<String, Vec<u8>>>,
+    /// Reads of names that contain one of these texts are denied.
+    pub denied: Mutex<Vec<String>>,
     /// With the number of calls that pass before it.
     fault: Mutex<Option<(Fault, i64)>>,
 }
@@ -59,6 +61,9 @@ impl Store for Memory {
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Vec<u8>> {
+        if self.denied.lock().unwrap().iter().any(|part| name.contains(part)) {
+            return Err(Error::Denied { name: name.into(), why: "InvalidObjectState".into() });
+        }
         let (fault, objects) = (self.call(name)?, self.objects.lock().unwrap());
         let whole =
             objects.get(name).filter(|_| fault != Some(Fault::Forget)).ok_or(Error::Missing { name: name.into() })?;

@@ -2,6 +2,7 @@
 
 mod changes;
 mod copies;
+mod damage;
 mod deletion;
 mod faults;
 mod format;

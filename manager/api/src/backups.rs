@@ -1,9 +1,10 @@
 //! Requests about repositories, backups and restores, and what the node must provide to answer them.
 
 use crate::backend::rejected::Rejected;
-use crate::view::{ArchiveView, ClusterRef, JobView, ReachView, RestoreView};
+use crate::spec_change::SpecChange;
+use crate::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
 use async_trait::async_trait;
-use pgstead_types::backups::{Location, RecoveryKey, Target};
+use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
 use pgstead_types::{BackupId, ClusterId, Lsn, MemberId, Secret};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -17,6 +18,26 @@ pub trait BackupService: Send + Sync {
     async fn check_repository(&self, name: &str) -> Result<Vec<ReachView>, Rejected>;
     async fn clusters_in(&self, repository: &str) -> Result<Vec<ClusterRef>, Rejected>;
     async fn archives(&self, source: &str, repository: Option<&str>) -> Result<Vec<ArchiveView>, Rejected>;
+    /// Every cluster in a repository, with the times that can be restored.
+    async fn held_clusters(&self, repository: &str) -> Result<Vec<HeldClusterView>, Rejected>;
+    /// The newest backup if `id` is absent.
+    async fn backup(
+        &self,
+        source: &str,
+        repository: Option<&str>,
+        id: Option<BackupId>,
+    ) -> Result<BackupDetailView, Rejected>;
+    /// A verification that needs no leader, followed like [`Self::run_job`]. `None`: no repository holds the source.
+    async fn verify_stored(
+        &self,
+        source: String,
+        repository: Option<String>,
+        id: BackupId,
+    ) -> Result<Option<JobView>, Rejected>;
+    /// Before a deletion. Returns a note for each repository that may not restore all commits.
+    async fn send_last_wal(&self, cluster: ClusterId) -> Vec<BackupNote>;
+    /// Adds an event, if every host knows that kind of entry.
+    async fn record_note(&self, cluster: ClusterId, note: BackupNote);
     /// Begins the job unless that id is known, and waits a second for its end.
     async fn run_job(
         &self,
@@ -137,6 +158,13 @@ pub struct RestoreBody {
     /// Target: the end of this backup.
     #[schema(value_type = Option<String>, format = "uuid")]
     pub backup: Option<BackupId>,
+    /// Starts from this backup instead of the newest one before the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub from_backup: Option<BackupId>,
+    /// For `new_cluster`: changes to the spec that the cluster takes over from its source. A `drill` uses only `settings`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spec: Option<SpecChange>,
     /// Plans the restore, and changes nothing.
     #[serde(default)]
     pub dry_run: bool,

@@ -7,8 +7,11 @@ mod connection;
 mod io_limits;
 mod objects;
 mod placement;
+mod time_forms;
 
-pub use backups::{BackupCommands, BackupPolicyArgs, LocationArgs, RepositoryCommands, RestoreArgs, TargetArgs};
+pub use backups::{
+    ArchiveArgs, BackupCommands, BackupPolicyArgs, LocationArgs, RepositoryCommands, RestoreArgs, TargetArgs,
+};
 pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, RollbackArgs, SwitchoverArgs, UpdateArgs};
 pub use common::{GlobalArgs, Output, WaitArgs};
 pub use connection::ConnectionArgs;

@@ -66,6 +66,11 @@ impl Screen<'_> {
         Ok(self.out.flush()?)
     }
 
+    /// Beside the answer, in either form of output.
+    pub fn warn(&mut self, text: &str) -> Result<(), Failure> {
+        Ok(writeln!(self.err, "warning: {}", shown(text))?)
+    }
+
     /// For people only, beside the answer.
     pub fn note(&mut self, text: &str) -> Result<(), Failure> {
         if self.output == Output::Table {

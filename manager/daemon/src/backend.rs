@@ -137,7 +137,6 @@ impl Backend for NodeBackend {
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
         let operation = OperationId::from_uuid(Uuid::now_v7());
-        self.send_last_wal(cluster).await;
         let change = match keep {
             Some(keep) => {
                 let removal = OperationId::from_uuid(Uuid::now_v7());

@@ -6,7 +6,8 @@ use super::{Instance, InstanceError, own_words};
 const NO_WAITING: &str = "lock_timeout=10s";
 
 /// One statement per line. Sums and b-trees alone can look right in a restore that stopped too early; the heap does not.
-const CHECKS: &str = "DROP EXTENSION IF EXISTS amcheck CASCADE\n\
+const CHECKS: &str = "CREATE EXTENSION IF NOT EXISTS plpgsql\n\
+    DROP EXTENSION IF EXISTS amcheck CASCADE\n\
     CREATE EXTENSION amcheck SCHEMA pg_catalog\n\
     DO $$ DECLARE fault record; BEGIN FOR fault IN WITH heaps AS MATERIALIZED (SELECT c.oid FROM pg_class c JOIN pg_am a ON a.oid = relam \
     WHERE amname = 'heap' AND relkind IN ('r', 'm', 't') AND relpersistence = 'p') SELECT oid::regclass AS name, blkno, msg \
@@ -21,7 +22,7 @@ const OUTDATED: &str = "WITH used AS MATERIALIZED (SELECT oid, collversion FROM 
     FROM pg_database WHERE datname = current_database() AND datcollversion <> pg_database_collation_actual_version(oid)";
 
 /// The users' indexes that may compare text. The catalog names no collation for text within jsonb, a range or a composite type.
-const TEXT_INDEXES: &str = "SELECT indexrelid::regclass AS name FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
+const TEXT_INDEXES: &str = "SELECT indexrelid::regclass AS name, relowner FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
     WHERE c.oid >= 16384 AND indisvalid AND relkind = 'i' AND relpersistence = 'p' AND (indexprs IS NOT NULL OR indpred IS NOT NULL \
     OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = indrelid AND attnum = ANY (indkey) AND (attlen < 0 OR attcollation <> 0)))";
 
@@ -33,8 +34,9 @@ const QUERY_LIMITS: [&str; 2] = ["statement_timeout=1h", "temp_file_limit=1GB"];
 
 /// The function has the owner's rights, cannot change its role, and is never committed. Its statements are on one line each.
 const AS_OWNER: &str = "BEGIN\n\
-    CREATE FUNCTION pg_temp.drill(query text) RETURNS void SECURITY DEFINER SET search_path = \"$user\", public LANGUAGE plpgsql AS $$ \
-    DECLARE answer record; wrong record; BEGIN FOR answer IN EXECUTE query LOOP \
+    CREATE EXTENSION IF NOT EXISTS plpgsql\n\
+    CREATE FUNCTION pg_temp.drill(query text, path text) RETURNS void SECURITY DEFINER SET search_path = pg_catalog LANGUAGE plpgsql AS $$ \
+    DECLARE answer record; wrong record; BEGIN PERFORM set_config('search_path', path, true); FOR answer IN EXECUTE query LOOP \
     FOR wrong IN SELECT key FROM json_each(to_json(answer)) WHERE value::text <> 'true' LOOP RAISE 'column % is not true', wrong.key; END LOOP; \
     END LOOP; IF NOT FOUND THEN RAISE 'the query returns no row'; END IF; \
     EXCEPTION WHEN invalid_cursor_definition THEN RAISE 'expected one SELECT, with a column for each check'; END $$\n";
@@ -46,6 +48,20 @@ fn text_of(text: &str) -> String {
 }
 
 impl Instance {
+    /// An SQL expression for the `search_path` that a login of the role gets in the current database. `role` is an expression for
+    /// its OID. Single-user mode applies no settings of roles and databases, so this repeats the order of `process_settings`.
+    fn search_path_of(&self, role: &str) -> String {
+        let config = self.config();
+        let of_spec = config.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("search_path"));
+        format!(
+            "coalesce((SELECT substr(setting, 13) FROM pg_db_role_setting, unnest(setconfig) setting \
+             WHERE starts_with(setting, 'search_path=') AND setrole IN (0, {role}) \
+             AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database())) \
+             ORDER BY setrole = 0, setdatabase = 0 LIMIT 1), {})",
+            text_of(of_spec.map_or("\"$user\", public", |(_, path)| path))
+        )
+    }
+
     pub async fn restored_databases(&self) -> Result<Vec<String>, InstanceError> {
         let query = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
         self.list_alone("list the databases", "template1", query).await
@@ -58,14 +74,21 @@ impl Instance {
 
     /// Postgres goes on warning about a collation that bounds partitions: their rows are not moved.
     pub async fn rebuild_text_indexes(&self, database: &str) -> Result<(), InstanceError> {
-        // The server quotes the names. Before version 17, an index's function may need `public`; it runs as the table's owner.
+        let query = "SELECT lanname FROM pg_language WHERE lanname = 'plpgsql'";
+        let (before, after) = match self.list_alone("look for PL/pgSQL", database, query).await?.is_empty() {
+            true => ("CREATE EXTENSION plpgsql\n", "DROP EXTENSION plpgsql\n"),
+            false => ("", ""),
+        };
+        // The server quotes the names. Before version 17, an index's function may need a search path; it runs as the table's owner.
+        let path = self.search_path_of("relowner");
         let statement = format!(
-            "DO $$ DECLARE step text; BEGIN FOREACH step IN ARRAY ARRAY['SET search_path = pg_catalog, public'] \
-             || ARRAY(SELECT format('REINDEX INDEX %s', name) FROM ({TEXT_INDEXES}) i) \
+            "{before}DO $$ DECLARE step text; BEGIN FOREACH step IN ARRAY \
+             ARRAY(SELECT format('SELECT pg_catalog.set_config(''search_path'', %L, true); REINDEX INDEX %s', \
+             concat_ws(', ', 'pg_catalog', nullif({path}, ''), 'public'), name) FROM ({TEXT_INDEXES}) i) \
              || ARRAY(SELECT CASE name::oid WHEN 100 THEN format('ALTER DATABASE %I REFRESH COLLATION VERSION', current_database()) \
              ELSE format('ALTER COLLATION %s REFRESH VERSION', name) END FROM ({OUTDATED}) c \
              WHERE NOT EXISTS (SELECT FROM pg_partitioned_table WHERE partstrat = 'r' AND name::oid = ANY (partcollation))) \
-             LOOP EXECUTE step; COMMIT; END LOOP; {DONE}; END $$\n"
+             LOOP EXECUTE step; COMMIT; END LOOP; {DONE}; END $$\n{after}"
         );
         self.run_users_code(&format!("rebuild the indexes of database {database}"), database, &[], &statement).await
     }
@@ -80,9 +103,10 @@ impl Instance {
     /// Runs a user's query as `owner`. It must return rows, and every value must be true.
     pub async fn ask_restored(&self, database: &str, owner: &str, query: &str) -> Result<(), InstanceError> {
         let (owner, query) = (text_of(owner), text_of(query));
+        let path = self.search_path_of(&format!("(SELECT oid FROM pg_roles WHERE rolname = {owner})"));
         let statements = format!(
-            "{AS_OWNER}DO $$ BEGIN EXECUTE format('ALTER FUNCTION pg_temp.drill(text) OWNER TO %I', {owner}); END $$\n\
-             SET TRANSACTION READ ONLY\nSELECT pg_temp.drill({query})\n{DONE}\n"
+            "{AS_OWNER}DO $$ BEGIN EXECUTE format('ALTER FUNCTION pg_temp.drill(text, text) OWNER TO %I', {owner}); END $$\n\
+             SET TRANSACTION READ ONLY\nSELECT pg_temp.drill({query}, {path})\n{DONE}\n"
         );
         self.run_users_code("confirm the drill's query", database, &QUERY_LIMITS, &statements).await
     }
@@ -106,7 +130,12 @@ impl Instance {
     }
 
     /// The values of a query with one column.
-    async fn list_alone(&self, doing: &'static str, database: &str, query: &str) -> Result<Vec<String>, InstanceError> {
+    pub(super) async fn list_alone(
+        &self,
+        doing: &'static str,
+        database: &str,
+        query: &str,
+    ) -> Result<Vec<String>, InstanceError> {
         let answer = self
             .run_alone(doing, database, &[NO_WAITING], &format!("SELECT to_json(ARRAY({query})) AS names\n"))
             .await?

@@ -43,7 +43,7 @@ pub enum Started {
 impl Instance {
     /// What the postmaster writes into the eighth line of its file for `pg_ctl`. To be asked by connections again and again
     /// would cost a recovering Postgres a process each time.
-    async fn takes_connections(&self) -> bool {
+    pub(super) async fn takes_connections(&self) -> bool {
         let path = self.config().data_dir.join("postmaster.pid");
         let text = on_disk("read", &path.clone(), move || std::fs::read_to_string(path)).await.unwrap_or_default();
         text.lines().nth(7).is_some_and(|status| ["ready", "standby"].contains(&status.trim()))

@@ -4,8 +4,9 @@ use super::answer::parse;
 use super::{Ask, COPY_TIMEOUT, Client, ClientError};
 use crate::backups::{AddRepository, NewRestorePoint, RestoreBody, TakeBackup, VerifyBackups};
 use crate::percent::encode;
-use crate::view::{ArchiveView, JobView, ReachView, RepositoryView, RestorePointView, RestoreView};
+use crate::view::{ArchiveView, BackupDetailView, JobView, ReachView, RepositoryView, RestorePointView, RestoreView};
 use http::Method;
+use pgstead_types::BackupId;
 
 fn slow(method: Method, path: &str) -> Ask<'_> {
     Ask { method, timeout: COPY_TIMEOUT, ..Ask::get(path) }
@@ -36,6 +37,18 @@ impl Client {
     pub async fn backups(&self, cluster: &str, repository: Option<&str>) -> Result<Vec<ArchiveView>, ClientError> {
         let only = repository.map(|name| format!("?repository={}", encode(name))).unwrap_or_default();
         parse(self.answer(slow(Method::GET, &format!("/v1/clusters/{}/backups{only}", encode(cluster)))).await?)
+    }
+
+    /// The newest backup if `id` is absent.
+    pub async fn backup(
+        &self,
+        cluster: &str,
+        repository: Option<&str>,
+        id: Option<BackupId>,
+    ) -> Result<BackupDetailView, ClientError> {
+        let only = repository.map(|name| format!("?repository={}", encode(name))).unwrap_or_default();
+        let id = id.map_or_else(|| "newest".to_string(), |id| id.to_string());
+        parse(self.answer(slow(Method::GET, &format!("/v1/clusters/{}/backups/{id}{only}", encode(cluster)))).await?)
     }
 
     pub async fn take_backup(&self, cluster: &str, body: &TakeBackup) -> Result<JobView, ClientError> {

@@ -3,9 +3,9 @@
 use crate::app::App;
 use crate::backend::Rejected;
 use crate::backups::{JobAsked, NewRestorePoint, RestoreBody, RestorePurpose, TakeBackup, VerifyBackups};
-use crate::extract::{Asked, Body, OptionalBody, Params, find_cluster, find_member};
+use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
-use crate::view::{ArchiveView, JobView, RestorePointView, RestoreView};
+use crate::view::{ArchiveView, BackupDetailView, JobView, RestorePointView, RestoreView};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::BackupId;
@@ -22,6 +22,7 @@ const SQL_BYTES_MAX: usize = 64 << 10;
 pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new()
         .routes(routes!(list, take))
+        .routes(routes!(show))
         .routes(routes!(verify))
         .routes(routes!(mark))
         .routes(routes!(restore))
@@ -50,6 +51,26 @@ async fn list(
     Ok(Json(app.backups()?.archives(&asked, params.repository.as_deref()).await?))
 }
 
+/// One backup, with the cluster's spec.
+#[utoipa::path(get, path = "/v1/clusters/{cluster}/backups/{backup}", tag = "backups", operation_id = "getBackup",
+    params(
+        ("cluster" = String, Path, description = "Name or id, even of a deleted cluster"),
+        ("backup" = String, Path, description = "Id, or `newest`"),
+        ListParams,
+    ), responses(
+    (status = 200, body = BackupDetailView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn show(
+    State(app): State<App>,
+    AskedBoth(asked, backup): AskedBoth,
+    Params(params): Params<ListParams>,
+) -> Result<Json<BackupDetailView>, Problem> {
+    let id = (backup != "newest").then(|| backup.parse().map_err(|_| Problem::not_found("backup", &backup)));
+    Ok(Json(app.backups()?.backup(&asked, params.repository.as_deref(), id.transpose()?).await?))
+}
+
 /// Takes a backup. Responds within seconds with the progress or the result.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "takeBackup",
     params(("cluster" = String, Path, description = "Name or id")), request_body = Option<TakeBackup>, responses(
@@ -70,7 +91,7 @@ async fn take(
 
 /// Reads all backups and WAL of a cluster in one repository. Responds within seconds with the progress or the result.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/backups/verify", tag = "backups", operation_id = "verifyBackups",
-    params(("cluster" = String, Path, description = "Name or id")), request_body = Option<VerifyBackups>, responses(
+    params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster")), request_body = Option<VerifyBackups>, responses(
     (status = 200, body = JobView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -80,7 +101,18 @@ async fn verify(
     Asked(asked): Asked,
     OptionalBody(body): OptionalBody<VerifyBackups>,
 ) -> Result<Json<JobView>, Problem> {
-    run(&app, find_cluster(&app.record(), &asked)?, body.repository, body.id, JobAsked::Verify).await
+    let record = app.record();
+    let sender = find_cluster(&record, &asked)
+        .and_then(|cluster| repository_of(cluster, body.repository.as_deref()).map(|_| cluster));
+    match sender {
+        Ok(cluster) => run(&app, cluster, body.repository, body.id, JobAsked::Verify).await,
+        // No leader writes to these backups, so the controller reads them.
+        Err(problem) => {
+            let id = body.id.unwrap_or_else(|| BackupId::from_uuid(uuid::Uuid::now_v7()));
+            let Ok(backups) = app.backups() else { return Err(problem) };
+            backups.verify_stored(asked, body.repository, id).await?.map(Json).ok_or(problem)
+        }
+    }
 }
 
 async fn run(
@@ -141,6 +173,10 @@ async fn restore(
             Code::Invalid,
             "the SQL cannot be used; expected one query of up to 64 KiB, and only for a drill",
         ));
+    }
+    if body.spec.is_some() && body.purpose == RestorePurpose::InPlace {
+        let why = "a restore in place keeps the cluster's spec; change that first with `pgstead cluster update`";
+        return Err(Problem::new(Code::Invalid, why));
     }
     let target = body.target().map_err(|why| Problem::new(Code::Invalid, why))?;
     Ok(Json(app.backups()?.restore(&asked, target, body).await?))

@@ -96,7 +96,23 @@ async fn delete(
         let record = app.record();
         at_revision(find_cluster(&record, &asked)?, revision)?.id
     };
-    Ok(accepted(app.delete_cluster(cluster, None, revision).await?))
+    delete_after_last_wal(&app, cluster, None, revision).await
+}
+
+/// A repository that is down does not prevent a deletion. The response and an event name it.
+async fn delete_after_last_wal(
+    app: &App,
+    cluster: ClusterId,
+    keep: Option<std::time::Duration>,
+    revision: Option<u64>,
+) -> Result<Response, Problem> {
+    let Ok(backups) = app.backups() else { return Ok(accepted(app.delete_cluster(cluster, keep, revision).await?)) };
+    let notes = backups.send_last_wal(cluster).await;
+    let deletion = app.delete_cluster(cluster, keep, revision).await?;
+    for note in &notes {
+        backups.record_note(cluster, note.clone()).await;
+    }
+    Ok(super::accepted_with(deletion, notes.iter().map(ToString::to_string).collect()))
 }
 
 /// Options for a deletion that can be undone.
@@ -131,7 +147,7 @@ async fn trash(
         let record = app.record();
         at_revision(find_cluster(&record, &asked)?, revision)?.id
     };
-    Ok(accepted(app.delete_cluster(cluster, Some(keep), revision).await?))
+    delete_after_last_wal(&app, cluster, Some(keep), revision).await
 }
 
 /// Brings back a deleted cluster that is still kept. The operation ends when the cluster accepts connections.

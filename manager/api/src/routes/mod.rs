@@ -71,7 +71,11 @@ impl Look {
 
 /// 202 with the place to wait at.
 fn accepted(accepted: Accepted) -> Response {
-    let body = AcceptedView { operation: accepted.operation, cluster: accepted.cluster };
+    accepted_with(accepted, Vec::new())
+}
+
+fn accepted_with(accepted: Accepted, warnings: Vec<String>) -> Response {
+    let body = AcceptedView { operation: accepted.operation, cluster: accepted.cluster, warnings };
     let location = format!("/v1/operations/{}", accepted.operation);
     (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(body)).into_response()
 }

@@ -71,7 +71,8 @@ async fn add(State(app): State<App>, Body(body): Body<AddRepository>) -> Result<
 async fn show(State(app): State<App>, Asked(name): Asked) -> Result<Json<RepositoryView>, Problem> {
     let record = app.record();
     let view = RepositoryView::new(&record, record.repository(&name).map_err(Rejected::from)?);
-    Ok(Json(RepositoryView { holds: Some(app.backups()?.clusters_in(&name).await?), ..view }))
+    let holds = Some(app.backups()?.clusters_in(&name).await?);
+    Ok(Json(RepositoryView { holds, clusters: Some(app.backups()?.held_clusters(&name).await?), ..view }))
 }
 
 /// Forgets a repository that no cluster uses. Its files stay, and only its recovery key opens them again.

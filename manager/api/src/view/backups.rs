@@ -4,8 +4,9 @@ use super::world::cluster_ref;
 use super::{AcceptedView, ClusterRef, World};
 use pgstead_types::backups::Restorable;
 use pgstead_types::record::{ClusterRecord, Record, RepositoryRecord, Restored};
-use pgstead_types::{BackupId, RepositoryId};
+use pgstead_types::{BackupId, ClusterId, RepositoryId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -22,6 +23,26 @@ pub struct RepositoryView {
     pub used_by: Vec<ClusterRef>,
     /// The clusters that it holds, once for each name that they have had. `null` in lists.
     pub holds: Option<Vec<ClusterRef>>,
+    /// The same clusters, once each and oldest first, with the times that can be restored. `null` in lists.
+    #[serde(default)]
+    pub clusters: Option<Vec<HeldClusterView>>,
+}
+
+/// A cluster in a repository. It may be gone, or belong to another deployment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HeldClusterView {
+    #[schema(value_type = String, format = "uuid")]
+    pub id: ClusterId,
+    /// Its present or last name; `null` if that is not known.
+    pub name: Option<String>,
+    /// Every name that it has had.
+    pub names: Vec<String>,
+    /// Oldest first.
+    pub restorable: Vec<RangeView>,
+    /// Total size of backups and WAL.
+    pub stored_bytes: u64,
+    /// Why its backups cannot be listed now.
+    pub failure: Option<String>,
 }
 
 impl RepositoryView {
@@ -36,6 +57,7 @@ impl RepositoryView {
             append_only: held.location.append_only,
             used_by: users.map(cluster_ref).collect(),
             holds: None,
+            clusters: None,
         }
     }
 }
@@ -97,6 +119,26 @@ pub struct BackupView {
     pub flaw: Option<String>,
 }
 
+/// One backup, with the specs that its repository has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupDetailView {
+    #[schema(value_type = String, format = "uuid")]
+    pub cluster: ClusterId,
+    pub repository: String,
+    pub backup: BackupView,
+    pub postgres_major: u16,
+    pub timeline: u32,
+    /// A restore needs the WAL between these two positions.
+    pub start_position: String,
+    pub end_position: String,
+    /// The cluster's spec when the backup was taken.
+    #[schema(value_type = Object)]
+    pub spec: serde_json::Value,
+    /// The cluster's present or last spec. A restore begins with this one.
+    #[schema(value_type = Object)]
+    pub newest_spec: serde_json::Value,
+}
+
 /// A backup or a verification. A failed job is returned as a problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JobView {
@@ -150,6 +192,14 @@ pub struct RestoreView {
     pub nodes: Vec<String>,
     /// `null` after a dry run.
     pub accepted: Option<AcceptedView>,
+    /// The Postgres settings of the new cluster, with those that follow from its memory.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
+    /// The parts of the source's spec that the new cluster does not take over, such as `snapshots = "every 6h keep 7d"`.
+    #[serde(default)]
+    pub left_out: Vec<String>,
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// How well one repository protects a cluster.

@@ -22,8 +22,8 @@ mod world;
 mod writes;
 
 pub use backups::{
-    ArchiveView, BackupView, JobView, ProtectionView, RangeView, ReachView, RepositoryView, RestorePointView,
-    RestoreView, RestoredView,
+    ArchiveView, BackupDetailView, BackupView, HeldClusterView, JobView, ProtectionView, RangeView, ReachView,
+    RepositoryView, RestorePointView, RestoreView, RestoredView,
 };
 pub use cluster::{ClusterSummary, ClusterView, Health, HistoryView, Phase, PortsView, RpoState, RpoView, SyncSetView};
 pub use connection::{ConnectionView, ConsumerView, Endpoints, Login};
@@ -78,6 +78,9 @@ pub struct AcceptedView {
     pub operation: OperationId,
     #[schema(value_type = String, format = "uuid")]
     pub cluster: ClusterId,
+    /// For a deletion: the repositories that may not restore all commits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A join token, shown only once.

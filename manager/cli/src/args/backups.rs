@@ -6,8 +6,10 @@ use crate::secret_file;
 use clap::{Args, Subcommand};
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
+use pgstead_api::SpecChange;
 use pgstead_api::backups::RestoreBody;
 use pgstead_types::backups::{BackupSchedule, DrillSchedule, Location, Moment, RecoveryKey, RecoveryWindow};
+use pgstead_types::memory::MemoryWanted;
 use pgstead_types::{BackupId, Lsn, WallTime};
 use std::collections::BTreeSet;
 use std::io::BufRead;
@@ -110,7 +112,14 @@ pub enum BackupCommands {
     },
     /// List backups and restorable time ranges, even for a deleted cluster
     List(ArchiveArgs),
-    /// Read all backups and all WAL, and report what is damaged
+    /// Show one backup, and the spec that a restore begins with
+    Show {
+        #[command(flatten)]
+        of: ArchiveArgs,
+        /// The id of the backup [default: the newest]
+        backup: Option<BackupId>,
+    },
+    /// Read all backups and all WAL, even of a deleted cluster, and report what is damaged
     Verify(ArchiveArgs),
     /// Create a restore point, for a restore with --named
     Mark {
@@ -119,12 +128,17 @@ pub enum BackupCommands {
         /// Lower-case letters, digits and hyphens
         name: String,
     },
-    /// Restore to a random moment or a target, check every table and b-tree, and delete the copy
+    /// Restore to a random moment or a target, check every table and b-tree, start Postgres once, and delete the copy
     Drill {
         #[command(flatten)]
         of: ArchiveArgs,
         #[command(flatten)]
         target: TargetArgs,
+        /// Start from this backup, with any target [default: the newest one before the target]
+        #[arg(long, value_name = "ID")]
+        from_backup: Option<BackupId>,
+        #[command(flatten)]
+        settings: SettingArgs,
         /// A file with one SELECT, run as the cluster's owner. It must return a row, and every value must be true
         #[arg(long, value_name = "FILE")]
         sql: Option<PathBuf>,
@@ -145,7 +159,7 @@ pub struct ArchiveArgs {
 #[derive(Args, Clone, Debug)]
 #[group(id = "target", multiple = false)]
 pub struct TargetArgs {
-    /// Restore to this time, such as "2026-12-15 14:03:20+01". Without an offset it is local time; without a date it is today
+    /// Restore to this time, such as "2026-12-15 14:03:20+01", "14:03 CET" or "10 minutes ago". Without a zone it is local time; without a date it is today
     #[arg(long, value_name = "TIME", value_parser = |text: &str| moment(text, WallTime::now(), &TimeZone::system()))]
     pub at: Option<Moment>,
     /// Restore to this WAL position, such as 16/B374D848
@@ -184,6 +198,9 @@ impl TargetArgs {
 /// A local time that a change of the clocks repeats or skips is refused.
 fn moment(text: &str, now: WallTime, zone: &TimeZone) -> Result<Moment, String> {
     text.parse().or_else(|why: String| {
+        if let Some(time) = super::time_forms::parse(text, now, zone) {
+            return time;
+        }
         let today = jiff::Timestamp::from_millisecond(now.0).map(|now| zone.to_datetime(now).date());
         // jiff would ignore an offset or a zone here.
         let is_plain = text.split_once(':').is_some_and(|(_, rest)| !rest.contains(['+', '-', '[']));
@@ -206,6 +223,9 @@ pub struct RestoreArgs {
     /// Restore to the newest state. This is the default
     #[arg(long, conflicts_with = "target")]
     pub latest: bool,
+    /// Start from this backup, with any target [default: the newest one before the target]
+    #[arg(long, value_name = "ID")]
+    pub from_backup: Option<BackupId>,
     /// Restore from this repository [default: one that reaches the target]
     #[arg(long)]
     pub repository: Option<String>,
@@ -215,11 +235,42 @@ pub struct RestoreArgs {
     /// Roles other than the owner keep the passwords that they have in the backup
     #[arg(long)]
     pub keep_passwords: bool,
-    /// Show the plan, and change nothing
+    #[command(flatten)]
+    pub settings: SettingArgs,
+    /// Memory for each member, such as 8GB; or none [default: the source's]
+    #[arg(long, value_name = "SIZE")]
+    pub memory: Option<MemoryWanted>,
+    /// Changes to the source's spec, in TOML or JSON; other options override them. A settings table replaces all settings
+    #[arg(long, value_name = "FILE")]
+    pub file: Option<PathBuf>,
+    /// Show the plan and the settings, check both, and change nothing
     #[arg(long)]
     pub dry_run: bool,
     #[command(flatten)]
     pub wait: WaitArgs,
+}
+
+/// Changes to the Postgres settings of a restore's source.
+#[derive(Args, Clone, Debug)]
+pub struct SettingArgs {
+    /// Use this Postgres setting instead of the source's; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = super::common::setting)]
+    pub set: Vec<(String, String)>,
+    /// Leave out this Postgres setting of the source; may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub unset: Vec<String>,
+}
+
+impl SettingArgs {
+    /// Adds the options to `change`. `None` if nothing is changed, so that a controller of version 0.2.0 accepts the request.
+    pub fn over(&self, mut change: SpecChange) -> Option<SpecChange> {
+        let set = self.set.iter().map(|(name, value)| (name, Some(value.clone())));
+        for (name, value) in set.chain(self.unset.iter().map(|name| (name, None))) {
+            change.settings.retain(|held, _| !held.eq_ignore_ascii_case(name));
+            change.settings.insert(name.clone(), value);
+        }
+        Some(change).filter(|change| *change != SpecChange::default())
+    }
 }
 
 #[derive(Args, Clone, Debug)]

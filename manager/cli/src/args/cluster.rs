@@ -1,5 +1,6 @@
 //! `pgstead cluster`, as it is typed.
 
+use super::common::setting;
 use super::{
     BackupPolicyArgs, ConnectionArgs, IoLimitArgs, PasswordArgs, PlacementArgs, RestoreArgs, TargetArgs, WaitArgs,
 };
@@ -296,6 +297,9 @@ pub struct RollbackArgs {
     /// Restore from this repository [default: one that reaches the target]
     #[arg(long, conflicts_with_all = ["to", "undo", "cancel"])]
     pub repository: Option<String>,
+    /// Start from this backup, with any target [default: the newest one before the target]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["to", "undo", "cancel"])]
+    pub from_backup: Option<pgstead_types::BackupId>,
     /// Show the plan of a rollback from backups, and change nothing
     #[arg(long, conflicts_with_all = ["to", "undo", "cancel"])]
     pub dry_run: bool,
@@ -445,11 +449,4 @@ fn durability(text: &str) -> Result<Durability, String> {
     let all = [Durability::Strict, Durability::Available, Durability::Asynchronous];
     let found = all.into_iter().find(|durability| durability.as_str() == text);
     found.ok_or_else(|| format!("expected one of {}", all.map(Durability::as_str).join(", ")))
-}
-
-fn setting(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_string(), value.trim().to_string())),
-        _ => Err("expected NAME=VALUE, such as max_connections=200".to_string()),
-    }
 }

@@ -33,3 +33,10 @@ pub struct WaitArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "15m")]
     pub timeout: Duration,
 }
+
+pub(super) fn setting(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_string(), value.trim().to_string())),
+        _ => Err("expected NAME=VALUE, such as max_connections=200".to_string()),
+    }
+}

@@ -1,20 +1,31 @@
-//! `pgstead backup create`, `list`, `verify`, `mark` and `drill`.
+//! `pgstead backup create`, `list`, `show`, `verify`, `mark` and `drill`.
 
 use super::restore;
-use crate::args::BackupCommands;
+use crate::args::{ArchiveArgs, BackupCommands};
 use crate::exit::{Exit, Failure};
 use crate::screen::Screen;
 use crate::{render, secret_file, wait};
 use pgstead_api::backups::{RestoreBody, RestorePurpose, TakeBackup, VerifyBackups};
 use pgstead_api::client::Client;
 use pgstead_api::view::ArchiveView;
+use pgstead_api::{Code, SpecChange};
 
 pub async fn run(command: &BackupCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
-        BackupCommands::List(of) => screen
-            .show(&client.backups(&of.cluster, of.repository.as_deref()).await?, |all, width| {
-                render::archives(all, width)
-            }),
+        BackupCommands::List(of) => {
+            let all = client.backups(&of.cluster, of.repository.as_deref()).await?;
+            screen.show(&all, |all, width| render::archives(all, width))?;
+            let unread = all.iter().filter_map(|one| Some(format!("{}: {}", one.repository, one.failure.as_ref()?)));
+            let unread = unread.collect::<Vec<_>>().join("; ");
+            if unread.is_empty() {
+                Ok(())
+            } else {
+                Err(Failure::failed(format!("cannot list the backups in {unread}")))
+            }
+        }
+        BackupCommands::Show { of, backup } => {
+            screen.show(&client.backup(&of.cluster, of.repository.as_deref(), *backup).await?, render::backup)
+        }
         BackupCommands::Create { of, member, full } => {
             let take = async |repository: Option<String>, screen: &mut Screen<'_>| {
                 let body = TakeBackup { id: None, repository, member: member.clone(), full: *full };
@@ -26,7 +37,7 @@ pub async fn run(command: &BackupCommands, client: &Client, screen: &mut Screen<
                 archive.backups.retain(|backup| backup.id == id);
                 Ok(archive)
             };
-            let (taken, outcome) = in_each(&of.cluster, &of.repository, take, client, screen).await?;
+            let (taken, outcome) = in_each(own_repositories(of, client).await?, of, take, screen).await?;
             screen.show(&taken, |all, width| render::archives(all, width)).and(outcome)
         }
         BackupCommands::Verify(of) => {
@@ -36,7 +47,7 @@ pub async fn run(command: &BackupCommands, client: &Client, screen: &mut Screen<
                 };
                 Ok(wait::for_job(ask, screen).await?.1)
             };
-            let (read, outcome) = in_each(&of.cluster, &of.repository, verify, client, screen).await?;
+            let (read, outcome) = in_each(holding_repositories(of, client).await?, of, verify, screen).await?;
             screen.show(&read, |all, width| render::archives(all, width)).and(outcome)?;
             let is_bad = |one: &&ArchiveView| {
                 one.has_gap
@@ -52,32 +63,57 @@ pub async fn run(command: &BackupCommands, client: &Client, screen: &mut Screen<
             .show(&client.create_restore_point(cluster, name).await?, |point, _| {
                 format!("restore point {name} is at {}; restore to it with --named {name}", point.position)
             }),
-        BackupCommands::Drill { of, target, sql, wait } => {
+        BackupCommands::Drill { of, target, from_backup, settings, sql, wait } => {
             let sql: Option<String> =
                 sql.as_ref().map(|path| secret_file::read("--sql", path, screen.input)).transpose()?;
             let drill = async |repository: Option<String>, screen: &mut Screen<'_>| {
-                let body =
-                    RestoreBody { purpose: RestorePurpose::Drill, repository, sql: sql.clone(), ..target.body() };
-                let done =
-                    "the drill has passed: replay reached the planned position, and all tables and b-trees are intact";
+                let body = RestoreBody {
+                    purpose: RestorePurpose::Drill,
+                    repository,
+                    sql: sql.clone(),
+                    from_backup: *from_backup,
+                    spec: settings.over(SpecChange::default()),
+                    ..target.body()
+                };
+                let done = "the drill has passed: replay reached the planned position, all tables and b-trees are intact, and Postgres starts";
                 restore::run(&of.cluster, &body, *wait, done, client, screen).await
             };
-            in_each(&of.cluster, &of.repository, drill, client, screen).await?.1
+            in_each(holding_repositories(of, client).await?, of, drill, screen).await?.1
         }
+    }
+}
+
+/// The repositories that the cluster backs up to. Empty if the command names one.
+async fn own_repositories(of: &ArchiveArgs, client: &Client) -> Result<Vec<String>, Failure> {
+    match of.repository {
+        Some(_) => Ok(Vec::new()),
+        None => Ok(Vec::from_iter(client.cluster(&of.cluster).await?.spec.repositories)),
+    }
+}
+
+/// The same, but for a cluster that is gone or backs up nowhere, the repositories that hold its backups.
+async fn holding_repositories(of: &ArchiveArgs, client: &Client) -> Result<Vec<String>, Failure> {
+    let own = own_repositories(of, client).await;
+    let is_gone = own.as_ref().is_err_and(|failure| failure.code == Some(Code::NotFound));
+    if of.repository.is_some() || !(is_gone || own.as_ref().is_ok_and(Vec::is_empty)) {
+        return own;
+    }
+    match client.backups(&of.cluster, None).await {
+        Ok(all) => Ok(all.into_iter().map(|one| one.repository).collect()),
+        // The request itself gives the reason.
+        Err(_) => Ok(Vec::new()),
     }
 }
 
 /// Works on one repository after the other: one that fails does not keep the others from their turn.
 async fn in_each<T>(
-    cluster: &str,
-    only: &Option<String>,
+    names: Vec<String>,
+    of: &ArchiveArgs,
     work: impl AsyncFn(Option<String>, &mut Screen<'_>) -> Result<T, Failure>,
-    client: &Client,
     screen: &mut Screen<'_>,
 ) -> Result<(Vec<T>, Result<(), Failure>), Failure> {
-    let names = if only.is_some() { Default::default() } else { client.cluster(cluster).await?.spec.repositories };
     if names.len() <= 1 {
-        return Ok((vec![work(only.clone(), screen).await?], Ok(())));
+        return Ok((vec![work(of.repository.clone(), screen).await?], Ok(())));
     }
     let (mut done, mut failed) = (Vec::new(), Vec::new());
     for name in names {

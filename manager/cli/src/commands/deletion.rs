@@ -3,9 +3,11 @@
 use super::dialog::{finish, type_the_name};
 use crate::args::WaitArgs;
 use crate::exit::Failure;
+use crate::render;
 use crate::screen::Screen;
 use pgstead_api::client::Client;
 use pgstead_api::view::ClusterView;
+use pgstead_types::backups::BackupNote;
 use std::time::Duration;
 
 /// `keep`: for so long it can be given back. `None`: all of it goes at once.
@@ -18,6 +20,8 @@ pub async fn delete(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let cluster = client.cluster(name).await?;
+    let earlier = earlier_warnings(&cluster, client).await?;
+    earlier.iter().try_for_each(|warning| screen.warn(warning))?;
     if !yes {
         confirm(&cluster, keep, screen)?;
     }
@@ -27,7 +31,22 @@ pub async fn delete(
         Some(keep) => (client.delete_cluster_for_now(&id, keep).await?, stopped(&cluster.name)),
         None => (client.delete_cluster(&id, None).await?, format!("cluster {} is deleted", cluster.name)),
     };
+    let name = &cluster.name;
+    let remedy = keep.map(|_| format!(". To complete the backup, repair it and run `pgstead cluster undelete {name}`"));
+    for warning in &accepted.warnings {
+        screen.warn(&format!("{warning}{}", remedy.as_deref().unwrap_or_default()))?;
+    }
     finish(client, &accepted, wait, screen, &done).await
+}
+
+/// For a cluster that is deleted and kept: the repositories that were incomplete when it was stopped.
+async fn earlier_warnings(cluster: &ClusterView, client: &Client) -> Result<Vec<String>, Failure> {
+    if cluster.deleted_until.is_none() {
+        return Ok(Vec::new());
+    }
+    let events = client.events(None, Some(&cluster.id.to_string()), Duration::ZERO).await?.events;
+    let since_deletion = events.into_iter().rev().take_while(|event| event.kind != "cluster_kept");
+    Ok(since_deletion.filter(|event| event.kind == BackupNote::NOT_BACKED_UP).map(|event| event.message).collect())
 }
 
 pub async fn undelete(name: &str, wait: WaitArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
@@ -53,5 +72,7 @@ fn confirm(cluster: &ClusterView, keep: Option<Duration>, screen: &mut Screen<'_
         ),
         None => format!("This permanently deletes cluster {name}, its {count} members and all their data."),
     };
+    let reaches = cluster.backups.iter().filter(|_| cluster.deleted_until.is_none()).map(render::reach_before_deletion);
+    let text = std::iter::once(text).chain(reaches).collect::<Vec<_>>().join("\n");
     type_the_name(name, &text, "deleting", screen)
 }

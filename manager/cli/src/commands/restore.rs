@@ -3,19 +3,38 @@
 use super::dialog::{finish, type_the_name};
 use crate::args::{RestoreArgs, RollbackArgs, WaitArgs};
 use crate::exit::Failure;
-use crate::render;
 use crate::screen::Screen;
+use crate::{render, spec_file};
+use pgstead_api::SpecChange;
 use pgstead_api::backups::{RestoreBody, RestorePurpose};
 use pgstead_api::client::Client;
+use pgstead_types::backups::BackupNote;
+use pgstead_types::spec::ClusterSpec;
+use std::time::Duration;
 
 pub async fn to_new_cluster(args: &RestoreArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let RestoreArgs { name, repository, members, keep_passwords, dry_run, .. } = args.clone();
-    let done = format!(
-        "cluster {name} serves; `pgstead cluster connection {name}` prints how to connect\n\
-         It has no backups of its own until you run `pgstead cluster update {name} --repository NAME`"
-    );
-    let body = RestoreBody { name: Some(name), repository, members, keep_passwords, dry_run, ..args.target.body() };
+    let RestoreArgs { name, repository, members, keep_passwords, dry_run, from_backup, .. } = args.clone();
+    let file = read_file(args, client, screen).await?;
+    let mut done = format!("cluster {name} serves; `pgstead cluster connection {name}` prints how to connect");
+    if file.repositories.as_ref().is_none_or(|names| names.is_empty()) {
+        done +=
+            &format!("\nIt has no backups of its own until you run `pgstead cluster update {name} --repository NAME`");
+    }
+    let spec = args.settings.over(SpecChange { memory: args.memory.or(file.memory), ..file });
+    let name = Some(name);
+    let body =
+        RestoreBody { name, repository, members, keep_passwords, dry_run, from_backup, spec, ..args.target.body() };
     run(&args.source, &body, args.wait, &done, client, screen).await
+}
+
+/// The changes that `--file` makes to the source's spec.
+async fn read_file(args: &RestoreArgs, client: &Client, screen: &mut Screen<'_>) -> Result<SpecChange, Failure> {
+    let Some(path) = &args.file else { return Ok(SpecChange::default()) };
+    let source = client.backup(&args.source, args.repository.as_deref(), None).await?.newest_spec;
+    let source: ClusterSpec = serde_json::from_value(source).map_err(|why| {
+        Failure::failed(format!("the source's spec is from a newer pgstead ({why}); upgrade pgstead"))
+    })?;
+    spec_file::read_change(path, screen.input, &ClusterSpec { name: args.name.clone(), ..source })
 }
 
 pub async fn in_place(
@@ -25,8 +44,15 @@ pub async fn in_place(
     client: &Client,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let RollbackArgs { repository, keep_as, dry_run, .. } = args.clone();
-    let body = RestoreBody { purpose: RestorePurpose::InPlace, repository, keep_as, dry_run, ..args.target.body() };
+    let RollbackArgs { repository, keep_as, dry_run, from_backup, .. } = args.clone();
+    let body = RestoreBody {
+        purpose: RestorePurpose::InPlace,
+        repository,
+        keep_as,
+        dry_run,
+        from_backup,
+        ..args.target.body()
+    };
     if !args.yes && !dry_run {
         let plan = client.restore(cluster, &RestoreBody { dry_run: true, ..body.clone() }).await?.plan;
         let text = format!(
@@ -48,7 +74,18 @@ pub async fn run(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let view = client.restore(source, body).await?;
+    view.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
     let Some(accepted) = &view.accepted else { return screen.show(&view, render::restore) };
     screen.note(&render::restore(&view, screen.width))?;
-    finish(client, accepted, wait, screen, done).await
+    let outcome = finish(client, accepted, wait, screen, done).await;
+    if outcome.is_ok() && !wait.no_wait {
+        // The restore has succeeded, whether or not its events can be read.
+        let events = client.events(None, Some(&accepted.cluster.to_string()), Duration::ZERO).await;
+        for event in events.map(|view| view.events).unwrap_or_default() {
+            if [BackupNote::OLDER_BACKUP, BackupNote::PREPARED_TRANSACTIONS].contains(&event.kind.as_str()) {
+                screen.warn(&event.message)?;
+            }
+        }
+    }
+    outcome
 }

@@ -22,6 +22,8 @@ pub async fn run(args: &RollbackArgs, client: &Client, screen: &mut Screen<'_>) 
          `pgstead cluster rollback {0} --undo` swaps them again",
         cluster.name
     );
+    let done =
+        if args.undo { done } else { format!("{done}\n{}", crate::render::no_subscription_workers(&cluster.name)) };
     if args.to.is_none() && !args.undo {
         return super::restore::in_place(&id, args, &done, client, screen).await;
     }

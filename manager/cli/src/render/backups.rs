@@ -1,8 +1,14 @@
 //! Repositories, backups and the plans of restores, for people.
 
 use super::layout::{age, or_dash, pairs, table};
-use pgstead_api::view::{ArchiveView, BackupView, ProtectionView, ReachView, RepositoryView, RestoreView};
+use pgstead_api::view::{
+    ArchiveView, BackupDetailView, BackupView, HeldClusterView, ProtectionView, ReachView, RepositoryView, RestoreView,
+};
 use pgstead_types::Bytes;
+use serde_json::Value;
+
+/// Several rounds of sending WAL, as for the finding `wal_late`.
+const BEHIND_AFTER_MS: u64 = 15_000;
 
 pub fn repositories(all: &[RepositoryView], width: u16) -> String {
     if all.is_empty() {
@@ -25,10 +31,81 @@ pub fn repositories(all: &[RepositoryView], width: u16) -> String {
 
 pub fn repository(view: &RepositoryView, width: u16) -> String {
     let held = view.holds.iter().flatten().map(|cluster| vec![cluster.id.to_string(), cluster.name.clone()]);
+    let held = match &view.clusters {
+        Some(all) => {
+            let head = ["holds cluster", "name", "other names", "stored", "restorable"];
+            table(&head, all.iter().map(held_cluster).collect(), width)
+        }
+        // The controller runs version 0.2.0.
+        None => table(&["holds cluster", "name"], held.collect(), width),
+    };
+    format!("{}\n\n{held}", repositories(std::slice::from_ref(view), width))
+}
+
+fn held_cluster(view: &HeldClusterView) -> Vec<String> {
+    let others = view.names.iter().filter(|name| Some(*name) != view.name.as_ref());
+    let others = others.cloned().collect::<Vec<_>>().join(", ");
+    let restorable = match (&view.failure, &view.restorable[..]) {
+        (Some(why), _) => format!("cannot be read: {why}"),
+        (None, []) => "nothing".to_string(),
+        (None, [only]) => format!("from {} to {}", only.from, only.until),
+        (None, [first, .., last]) => format!("from {} to {}, with gaps", first.from, last.until),
+    };
+    let stored = view.failure.is_none().then(|| Bytes(view.stored_bytes).to_string());
+    let others = Some(others).filter(|others| !others.is_empty());
+    vec![view.id.to_string(), or_dash(view.name.clone()), or_dash(others), or_dash(stored), restorable]
+}
+
+pub fn backup(view: &BackupDetailView, width: u16) -> String {
+    let one = &view.backup;
+    let mut facts = vec![
+        ("backup", format!("{} in {}", one.id, view.repository)),
+        ("cluster", format!("{} ({})", view.spec["name"].as_str().unwrap_or("?"), view.cluster)),
+        ("finished", format!("{}, after {}", one.finished_at, age(one.took_ms))),
+        ("member", one.member.clone()),
+        ("postgres", view.postgres_major.to_string()),
+        ("WAL", format!("from {} to {}, timeline {}", view.start_position, view.end_position, view.timeline)),
+        (
+            "size",
+            format!("{}; {} read, {} written", Bytes(one.size_bytes), Bytes(one.read_bytes), Bytes(one.written_bytes)),
+        ),
+    ];
+    facts.extend(one.flaw.clone().map(|why| ("not restorable", why)));
+    let mut parts = vec![pairs(facts, width), format!("SPEC AT THE BACKUP\n{}", spec(&view.spec))];
+    if view.newest_spec != view.spec {
+        parts.push(format!("NEWEST SPEC, WHICH A RESTORE BEGINS WITH\n{}", spec(&view.newest_spec)));
+    }
+    parts.join("\n\n")
+}
+
+/// In the form of a spec file. TOML has no null, so a spec with one in a table stays JSON.
+fn spec(spec: &Value) -> String {
+    let mut fields = spec.as_object().cloned().unwrap_or_default();
+    fields.retain(|_, value| !value.is_null());
+    toml::to_string(&fields).unwrap_or_else(|_| format!("{spec:#}")).trim_end().to_string()
+}
+
+/// A line for the prompt of a deletion.
+pub fn reach_before_deletion(view: &ProtectionView) -> String {
+    let name = &view.repository;
+    match (&view.restorable, view.wal_age_ms) {
+        (Some(range), Some(..=BEHIND_AFTER_MS)) => format!("Repository {name} can restore it up to {}.", range.until),
+        (Some(range), _) => {
+            format!(
+                "Repository {name} IS BEHIND: it can restore only up to {}. Later commits are not in it.",
+                range.until
+            )
+        }
+        (None, Some(_)) => format!("Repository {name} HAS NO COMPLETE BACKUP of it."),
+        (None, None) => format!("Repository {name} MAY LACK THE LAST COMMITS: no leader reports."),
+    }
+}
+
+/// For forks, restored clusters and rollbacks, until the setting is in their spec.
+pub fn no_subscription_workers(cluster: &str) -> String {
     format!(
-        "{}\n\n{}",
-        repositories(std::slice::from_ref(view), width),
-        table(&["holds cluster", "name"], held.collect(), width)
+        "max_logical_replication_workers is 0, so no subscription runs; to lift that: pgstead cluster update {cluster} \
+         --set max_logical_replication_workers=4 --restart now"
     )
 }
 
@@ -78,12 +155,15 @@ fn archive(view: &ArchiveView, width: u16) -> String {
 
 pub fn restore(view: &RestoreView, width: u16) -> String {
     let plan = &view.plan;
-    let facts = vec![
+    let mut facts = vec![
         ("data", format!("{} as it was at {}", plan.source.name, plan.moment)),
         ("backup", format!("{} in {}, {}", plan.backup, plan.repository, Bytes(plan.size_bytes))),
         ("WAL", format!("{}, up to {}", Bytes(plan.wal_bytes), plan.position)),
         ("nodes", view.nodes.join(", ")),
     ];
+    let settings: Vec<String> = view.settings.iter().map(|(name, value)| format!("{name} = {value}")).collect();
+    let lists = [("settings", &settings), ("left out", &view.left_out)];
+    facts.extend(lists.into_iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (name, list.join(", "))));
     pairs(facts, width)
 }
 

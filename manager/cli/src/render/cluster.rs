@@ -121,6 +121,10 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
             view.spec.settings.iter().map(|(name, value)| format!("{name} = {value}")).collect();
         facts.push(("settings", settings.join(", ")));
     }
+    let has_source = view.forked.is_some() || view.restored.is_some();
+    if has_source && view.spec.setting("max_logical_replication_workers").is_none() {
+        facts.push(("subscriptions", super::backups::no_subscription_workers(&view.name)));
+    }
     if let Some(scheduled) = &view.scheduled {
         let to = scheduled.to.as_deref().unwrap_or("the closest standby");
         facts.push((

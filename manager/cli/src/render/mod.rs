@@ -10,7 +10,9 @@ mod objects;
 mod placement;
 mod slots;
 
-pub use backups::{archives, reach, repositories, repository, restore};
+pub use backups::{
+    archives, backup, no_subscription_workers, reach, reach_before_deletion, repositories, repository, restore,
+};
 pub use cluster::{cluster, clusters, connection, describe_steps, members};
 pub use layout::table;
 pub use leaders::{failover_check, switchover_check};

@@ -244,6 +244,23 @@ fn of_backups() -> [Command; 4] {
 }
 
 #[test]
+fn a_stored_note_changes_the_backup_of_a_running_restore_only() {
+    let (mut record, [add, restore, end, _]) = (Record::default(), of_backups());
+    for command in [&one_of_each()[0], &add, &restore] {
+        record.apply(command).unwrap();
+    }
+    let (cluster, older) = (*record.clusters.keys().next().unwrap(), BackupId::from_u128(699));
+    let stored = serde_json::json!({ "kind": "note_backups", "body": { "at": 1, "cluster": cluster, "note": {
+        "older_backup": { "why": "a pack is damaged", "older": { "backup": older, "size": 2, "wal": 9 } } } } });
+    let note: Command = serde_json::from_value(stored).unwrap();
+    record.apply(&note).unwrap();
+    let restored = record.clusters[&cluster].restored.as_ref().unwrap();
+    assert_eq!((restored.backup, restored.wal, restored.stop.lsn), (older, Bytes(9), Lsn(1 << 30)));
+    record.apply(&end).unwrap();
+    assert!(record.apply(&note).is_err());
+}
+
+#[test]
 fn the_end_of_a_restore_never_deletes_a_cluster_that_has_led_and_older_builds_refuse_the_record() {
     let (mut record, [add, restore, end, remove]) = (Record::default(), of_backups());
     for command in [&one_of_each()[0], &add, &restore] {
@@ -280,6 +297,7 @@ fn kind(command: &Command) -> &'static str {
         Command::TakePlace { .. } => "take_place",
         Command::RestoreCluster { .. } => "restore_cluster",
         Command::EndRestore { .. } => "end_restore",
+        Command::NoteBackups { .. } => "note_backups",
         Command::AddRepository { .. } => "add_repository",
         Command::RemoveRepository { .. } => "remove_repository",
     }

@@ -10,6 +10,7 @@ mod restoring;
 mod sending;
 mod serving;
 mod slots;
+mod spec_copy;
 mod state;
 pub mod status;
 mod supervise;

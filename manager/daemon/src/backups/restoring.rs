@@ -1,21 +1,28 @@
 //! The first member of a restored cluster gets its data. A drill, and a restore that cannot succeed, never complete it: they report
 //! their end and wait for the controller to delete the cluster.
 
+use super::calls::Nodes;
 use super::thread::stoppable;
 use anyhow::Context;
-use pgstead_backups::{Progress, Repository, Unfinished, can_replay_again, restore};
+use pgstead_backups::{Error, Progress, Repository, Unfinished, can_replay_again, restore};
 use pgstead_replication::Instance;
 use pgstead_replication::instance::Replayed;
-use pgstead_types::backups::RestoreEnd;
+use pgstead_types::backups::{BackupNote, BackupsSeen, OlderBackup, RestoreEnd};
 use pgstead_types::record::{ClusterRecord, RepositoryRecord, Restored};
+use pgstead_types::sessions::PREPARED_NAMED_MAX;
 use pgstead_types::{ClusterId, Finding, Tick};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+
+/// Outlasts an election of the controller. A controller of version 0.2.0 never records a note, and each note then costs this time.
+const NOTE_TIME_MAX: Duration = Duration::from_secs(60);
 
 enum Stage {
     Fetching(Arc<Progress>),
     Doing(String),
+    Noting(BackupNote),
     Ended(RestoreEnd),
 }
 
@@ -30,6 +37,15 @@ impl Shown<'_> {
     fn set(&self, stage: Stage) {
         self.0.0.send_modify(|all| drop(all.insert(self.1, stage)));
     }
+
+    /// Reports the note to the controller. Returns whether it was recorded.
+    async fn note(&self, nodes: &Nodes, note: BackupNote) -> bool {
+        tracing::warn!(cluster = %self.1, "{note}");
+        self.set(Stage::Noting(note.clone()));
+        let mut record = nodes.consensus.watch_record();
+        let recorded = record.wait_until(|record| record.has_note(self.1, &note));
+        matches!(tokio::time::timeout(NOTE_TIME_MAX, recorded).await, Ok(Ok(_)))
+    }
 }
 
 impl Drop for Shown<'_> {
@@ -39,25 +55,30 @@ impl Drop for Shown<'_> {
 }
 
 impl Restores {
-    pub fn report(&self, findings: &mut Vec<Finding>) -> BTreeMap<ClusterId, RestoreEnd> {
-        let mut ended = BTreeMap::new();
+    pub fn report(&self, findings: &mut Vec<Finding>) -> BackupsSeen {
+        let mut seen = BackupsSeen::default();
         for (cluster, stage) in self.0.borrow().iter() {
             let text = match stage {
                 Stage::Fetching(progress) => format!("fetching the backup: {}", progress.done()),
                 Stage::Doing(text) => text.clone(),
+                Stage::Noting(note) => {
+                    seen.notes.insert(*cluster, note.clone());
+                    note.to_string()
+                }
                 Stage::Ended(end) => {
-                    ended.insert(*cluster, end.clone());
+                    seen.ended.insert(*cluster, end.clone());
                     "reporting the result".to_string()
                 }
             };
             findings.push(Finding::info("restoring", text).on_cluster(*cluster));
         }
-        ended
+        seen
     }
 
     /// An error means that another attempt may succeed.
     pub async fn run(
         &self,
+        nodes: &Nodes,
         instance: &Instance,
         cluster: &ClusterRecord,
         from: &Restored,
@@ -66,15 +87,28 @@ impl Restores {
         let (shown, begun, mut took_ms) = (Shown(self, cluster.id), Tick::now(), 0);
         ensure_folder(instance, from, &repository).await?;
         let restore = async {
+            let mut from = from.clone();
             loop {
-                if !instance.awaits_replay() {
-                    fetch(instance, from, &repository, &shown).await?;
+                if !instance.awaits_replay()
+                    && let Err(error) = fetch(instance, &from, &repository, &shown).await
+                {
+                    from = fall_back(nodes, from, error, &shown).await?;
+                    ensure_folder(instance, &from, &repository).await?;
+                    continue;
                 }
                 shown.set(Stage::Doing(format!("replaying {} of WAL", from.wal)));
                 if instance.replay_restored(from.stop).await? == Replayed::Whole {
                     break;
                 }
-                ensure_folder(instance, from, &repository).await?;
+                ensure_folder(instance, &from, &repository).await?;
+            }
+            let prepared = instance.restored_prepared().await?;
+            if from.drill {
+                // Their locks would fail the checks of an intact backup.
+                instance.roll_back_restored(&prepared).await?;
+            } else if !prepared.is_empty() {
+                let names = prepared.iter().take(PREPARED_NAMED_MAX).map(ToString::to_string).collect();
+                shown.note(nodes, BackupNote::PreparedTransactions { count: prepared.len(), names }).await;
             }
             let databases = instance.restored_databases().await?;
             for database in &databases {
@@ -89,11 +123,15 @@ impl Restores {
                 shown.set(Stage::Doing(format!("checking the tables and indexes of {database:?}")));
                 instance.check_restored(database).await?;
             }
+            if from.drill {
+                shown.set(Stage::Doing("starting Postgres with the cluster's settings".into()));
+                instance.try_start_restored().await?;
+            }
             anyhow::Ok(())
         };
         let failure = match restore.await {
             Ok(()) if !from.drill => return Ok(instance.complete_restore().await?),
-            Err(error) if !from.drill && error.downcast_ref().is_some_and(pgstead_backups::Error::may_pass) => {
+            Err(error) if !from.drill && error.downcast_ref().is_some_and(Error::may_pass) => {
                 return Err(error);
             }
             outcome => outcome.err().map(|why| format!("{why:#}")),
@@ -101,6 +139,19 @@ impl Restores {
         shown.set(Stage::Ended(RestoreEnd { took_ms, failure }));
         std::future::pending().await
     }
+}
+
+/// Goes on from an older backup if the error names one. A drill fails instead: finding the damage is its purpose.
+async fn fall_back(nodes: &Nodes, from: Restored, error: anyhow::Error, shown: &Shown<'_>) -> anyhow::Result<Restored> {
+    let Some(Error::NeedsOlderBackup { why, older }) = error.downcast_ref().filter(|_| !from.drill) else {
+        return Err(error);
+    };
+    // Recorded first: after a restart, `can_replay_again` must judge the WAL of the backup that is in the directory.
+    if !shown.note(nodes, BackupNote::OlderBackup { why: why.clone(), older: *older }).await {
+        return Err(error);
+    }
+    let OlderBackup { backup, size, wal } = *older;
+    Ok(Restored { backup, size, wal, ..from })
 }
 
 /// Keeps what an earlier attempt has left if the restore can go on with it, and begins an empty directory otherwise.
@@ -113,7 +164,7 @@ async fn ensure_folder(instance: &Instance, from: &Restored, repository: &Reposi
             })
             .await?
         }
-        true => Unfinished::find(&instance.config().data_dir).is_some(),
+        true => Unfinished::find(&instance.config().data_dir).is_some_and(|begun| begun.backup == from.backup),
         false => false,
     };
     if resumes {

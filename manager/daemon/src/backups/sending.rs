@@ -1,6 +1,7 @@
 //! Sends a leader's WAL to one repository every few seconds. Nothing in Postgres waits for it.
 
 use super::keeper::{Keeper, Round};
+use super::spec_copy::SpecCopy;
 use super::thread::blocking;
 use backon::{ConstantBuilder, Retryable};
 use pgstead_backups::Sender;
@@ -20,6 +21,7 @@ struct Open {
     sender: Sender,
     since: Tick,
     cluster_name: String,
+    spec: SpecCopy,
 }
 
 pub async fn run(keeper: Arc<Keeper>) {
@@ -51,6 +53,7 @@ async fn open(keeper: &Keeper, cluster_name: String) -> anyhow::Result<Open> {
             sender: Sender::open(archive, &wal.folder, timeline, wal.segment_size, wal.oldest)?,
             since: Tick::now(),
             cluster_name,
+            spec: SpecCopy::default(),
         })
     })
     .await
@@ -84,7 +87,10 @@ async fn send_all(keeper: &Keeper, kept: Option<Open>, begun: Tick, stamp_due: &
     if is_due {
         open = blocking(move || open.sender.note_alive(at).map(|()| open)).await?;
         *stamp_due = begun + STAMP_EVERY;
+        open.spec.allow_retry();
     }
+    // Before the round counts as complete: a deletion waits for that.
+    open.spec.ensure(keeper).await;
     keeper.wal.send_modify(|wal| {
         (wal.complete, wal.stamped) = (Some(round), is_due.then_some(round).or(wal.stamped));
         if wal.failure.take().is_some() {

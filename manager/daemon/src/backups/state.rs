@@ -27,6 +27,8 @@ pub struct Backups {
     pub nodes: Nodes,
     pub restores: Restores,
     pub builds: Builds,
+    /// On the controller: verifications of backups that no leader writes to.
+    pub verifications: Arc<Jobs<Option<ArchiveView>>>,
     /// Of the members that cannot keep WAL for a repository.
     pub(super) slot_findings: watch::Sender<BTreeMap<MemberId, Finding>>,
     pub(super) instances: Instances,
@@ -41,6 +43,7 @@ impl Backups {
             nodes,
             restores: Restores::default(),
             builds: Builds::default(),
+            verifications: Arc::new(Jobs::new()),
             slot_findings: watch::Sender::default(),
             instances,
             keepers: watch::Sender::default(),

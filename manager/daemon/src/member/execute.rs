@@ -316,7 +316,8 @@ impl Executor<'_> {
 
     async fn restore(&self, from: &Restored) -> anyhow::Result<()> {
         let repository = self.context.consensus.record().repository(&from.repository)?.clone();
-        self.context.backups.restores.run(self.instance, self.cluster, from, repository).await
+        let backups = &self.context.backups;
+        backups.restores.run(&backups.nodes, self.instance, self.cluster, from, repository).await
     }
 
     async fn adopt_data(&self) -> Result<(), ExecuteError> {

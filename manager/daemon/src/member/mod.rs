@@ -6,6 +6,7 @@ mod false_sender;
 mod fetch_log;
 mod given_up;
 mod growth;
+mod inherited_prepared;
 pub mod instances;
 mod killpoint;
 mod moved;

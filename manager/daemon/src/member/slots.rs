@@ -1,6 +1,7 @@
 //! Replication slots of a member: looked at now and then, while nothing else is going on, and how much log they may keep.
 
 use super::context::NodeContext;
+use super::inherited_prepared::InheritedPrepared;
 use super::places::PlaceWatch;
 use super::setup::{self, SetupError};
 use super::{Notes, at_rest};
@@ -52,6 +53,7 @@ pub struct SlotWatch {
     moved: Option<Tick>,
     /// Looked at as often, and as quietly.
     pub places: PlaceWatch,
+    pub prepared: InheritedPrepared,
 }
 
 impl SlotWatch {
@@ -71,6 +73,7 @@ impl SlotWatch {
             told: share,
             moved: None,
             places: PlaceWatch::default(),
+            prepared: InheritedPrepared::default(),
         }
     }
 
@@ -129,6 +132,7 @@ impl SlotWatch {
             }
         }
         self.places.look(instance, cluster, seen).await;
+        self.prepared.look(instance, cluster, seen).await;
         self.keep(instance, cluster, seen, now).await;
         self.tend(context, instance, cluster, seen).await;
         match instance.slots().await {

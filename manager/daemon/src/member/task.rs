@@ -257,6 +257,7 @@ impl MemberTask {
                     .chain(no_wal)
                     .chain(self.limiter.finding(cluster.spec.io_limits, &member.name))
                     .chain(self.slots.places.finding(&cluster.spec.name, &member.name))
+                    .chain(self.slots.prepared.finding())
                     .map(|finding| finding.on_cluster(self.cluster).on_member(self.member).on_node(member.node)),
             );
         }

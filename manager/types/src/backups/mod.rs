@@ -2,11 +2,13 @@
 
 mod location;
 mod moment;
+mod note;
 mod policy;
 mod recovery_key;
 
 pub use location::{Credentials, Location, Place};
 pub use moment::Moment;
+pub use note::{BackupNote, OlderBackup};
 pub use policy::{BackupRule, BackupSchedule, DrillSchedule, RecoveryWindow};
 pub use recovery_key::RecoveryKey;
 
@@ -60,11 +62,14 @@ pub struct BackupsSeen {
     pub archives: Vec<ArchiveSeen>,
     /// Restores that will never serve, by the new cluster.
     pub ended: BTreeMap<ClusterId, RestoreEnd>,
+    /// Restores that wait for the controller to record a note, by the new cluster.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub notes: BTreeMap<ClusterId, BackupNote>,
 }
 
 impl BackupsSeen {
     pub fn is_empty(&self) -> bool {
-        self.archives.is_empty() && self.ended.is_empty()
+        self.archives.is_empty() && self.ended.is_empty() && self.notes.is_empty()
     }
 }
 

@@ -116,6 +116,7 @@ impl Record {
                 None => self.create_cluster(*at, cluster, Some(Origin::Backup(restored)))?,
             },
             Command::EndRestore { at, cluster, deletion, end } => self.end_restore(*at, *cluster, *deletion, end)?,
+            Command::NoteBackups { at, cluster, note } => self.note_backups(*at, *cluster, note)?,
             Command::AddRepository { at, repository } => self.add_repository(*at, repository)?,
             Command::RemoveRepository { at, name } => self.remove_repository(*at, name)?,
             Command::TakePlace { at, cluster, revision, of_revision } => {

@@ -3,7 +3,7 @@
 use super::refusal::{conflict, not_found};
 use super::repository::{Drilled, Proven, RepositoryRecord, Restored};
 use super::{ClusterChange, ClusterRecord, Record, Refusal};
-use crate::backups::RestoreEnd;
+use crate::backups::{BackupNote, RestoreEnd};
 use crate::spec::{ClusterSpec, check_name};
 use crate::{ClusterId, OperationId, WallTime};
 
@@ -83,6 +83,25 @@ impl Record {
         self.repositories.remove(name);
         self.drills.remove(name);
         self.note(at, "repository_removed", format!("repository {name} removed; its files stay"), None, None);
+        Ok(())
+    }
+
+    /// Whether a recent event has this note.
+    pub fn has_note(&self, cluster: ClusterId, note: &BackupNote) -> bool {
+        let mut events = self.events.iter().filter(|event| event.cluster == Some(cluster) && event.kind == note.kind());
+        events.any(|event| event.message == note.to_string())
+    }
+
+    pub(super) fn note_backups(&mut self, at: WallTime, id: ClusterId, note: &BackupNote) -> Result<(), Refusal> {
+        if let BackupNote::OlderBackup { older, .. } = note {
+            let cluster = self.clusters.get_mut(&id).filter(|cluster| cluster.restoring().is_some());
+            let Some(ClusterRecord { restored: Some(restored), revision, .. }) = cluster else {
+                return Err(conflict("the cluster is not being restored"));
+            };
+            (restored.backup, restored.size, restored.wal) = (older.backup, older.size, older.wal);
+            *revision += 1;
+        }
+        self.note(at, note.kind(), note.to_string(), Some(id), None);
         Ok(())
     }
 

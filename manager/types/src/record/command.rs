@@ -8,7 +8,7 @@ use super::pending::{Deleted, ScheduledSwitchover, TakesPlace};
 use super::repository::{RepositoryRecord, Restored};
 use super::secrets::ClusterSecrets;
 use super::{Deployment, JoinToken, MemberRecord, NodeRecord, NodeService};
-use crate::backups::RestoreEnd;
+use crate::backups::{BackupNote, RestoreEnd};
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, TokenId};
 use crate::position::{Epoch, Lsn, Position, Timeline};
 use crate::secret::Secret;
@@ -84,6 +84,12 @@ pub enum Command {
         cluster: ClusterId,
         deletion: OperationId,
         end: RestoreEnd,
+    },
+    /// Adds an event about a restore or a deletion. A note of an older backup also makes that backup the restore's source.
+    NoteBackups {
+        at: WallTime,
+        cluster: ClusterId,
+        note: BackupNote,
     },
     AddRepository {
         at: WallTime,

@@ -2,10 +2,11 @@
 
 use crate::backups::status::reported;
 use crate::operator::context::NodeBackend;
-use pgstead_api::backups::{RestoreBody, RestorePurpose};
-use pgstead_types::backups::{ArchiveSeen, Moment, RestoreEnd};
-use pgstead_types::record::{ClusterRecord, Command, Record};
-use pgstead_types::{OperationId, Tick, WallTime};
+use pgstead_api::backend::Rejected;
+use pgstead_api::backups::{BackupService, RestoreBody, RestorePurpose};
+use pgstead_types::backups::{ArchiveSeen, BackupNote, Moment, RestoreEnd};
+use pgstead_types::record::{ClusterRecord, Command, Record, Restored, SAFEGUARDS};
+use pgstead_types::{ClusterId, OperationId, Tick, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -46,6 +47,11 @@ impl NodeBackend {
         let Some(view) = self.controller.view() else { return };
         let (record, nodes) = (self.consensus.record(), &view.observed.nodes);
         let mut ended: BTreeMap<_, _> = nodes.values().flat_map(|seen| seen.report.backups.ended.clone()).collect();
+        for (cluster, note) in nodes.values().flat_map(|seen| &seen.report.backups.notes) {
+            if let Err(failure) = self.take_note(&record, *cluster, note).await {
+                ended.insert(*cluster, RestoreEnd { took_ms: 0, failure: Some(failure) });
+            }
+        }
         for drill in record.clusters.values().filter(|cluster| cluster.is_drill()) {
             let heard = drill
                 .leader()
@@ -66,6 +72,24 @@ impl NodeBackend {
                 }
             }
         }
+    }
+
+    /// Records a note that a restore waits for. The error ends a restore that cannot go on from an older backup.
+    async fn take_note(&self, record: &Record, id: ClusterId, note: &BackupNote) -> Result<(), String> {
+        let cluster = record.clusters.get(&id).filter(|_| !record.has_note(id, note));
+        let Some((cluster, restored)) = cluster.and_then(|held| Some((held, held.restoring()?))) else { return Ok(()) };
+        if let BackupNote::OlderBackup { why, older } = note {
+            let restored = Restored { size: older.size, wal: older.wal, ..restored.clone() };
+            let nodes = cluster.members.values().map(|member| member.node);
+            let checked = self
+                .check_known(SAFEGUARDS, "going on from an older backup")
+                .and_then(|()| self.check_room(record, &cluster.spec, nodes, &restored));
+            if let Err(Rejected::Conflict { why: refusal }) = checked {
+                return Err(format!("{why}, and {refusal}; or restore again with --from-backup {}", older.backup));
+            }
+        }
+        self.record_note(id, note.clone()).await;
+        Ok(())
     }
 
     async fn begin_drill(&self) {

@@ -1,8 +1,12 @@
 //! What an operator asks about backups, as the controller answers it. The work itself is done by `backups` on the members' nodes.
 
 pub mod drills;
+mod held;
+mod last_wal;
+mod restored_spec;
 mod restores;
 mod sources;
+mod stored;
 
 use super::context::NodeBackend;
 use crate::backups::calls::Call;
@@ -12,30 +16,17 @@ use crate::backups::thread::blocking;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{BackupService, JobAsked, RestoreBody};
-use pgstead_api::view::{ArchiveView, ClusterRef, JobView, ReachView, RestoreView};
+use pgstead_api::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
 use pgstead_backups::Repository;
-use pgstead_types::backups::{Location, RecoveryKey, Target};
-use pgstead_types::record::{BACKUPS, Command, NodeRecord};
+use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
+use pgstead_types::record::{BACKUPS, Command, NodeRecord, SAFEGUARDS};
 use pgstead_types::{BackupId, ClusterId, Lsn, WallTime};
 
 fn refused(why: impl std::fmt::Display) -> Rejected {
     Rejected::Conflict { why: format!("{why:#}") }
 }
 
-/// Less than a client waits for the answer to a deletion.
-const LAST_WAL_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(10);
-
 impl NodeBackend {
-    /// Before a cluster is deleted. A repository that is down does not prevent the deletion.
-    pub(crate) async fn send_last_wal(&self, cluster: ClusterId) {
-        let Some(held) = self.cluster(cluster).ok().filter(|held| held.check_active().is_ok()) else { return };
-        let flushes =
-            held.spec.repositories.iter().map(|name| self.backups.nodes.flush(cluster, name, LAST_WAL_TIME_MAX));
-        if futures::future::join_all(flushes).await.contains(&false) {
-            tracing::warn!(cluster = %held.spec.name, "a repository may lack the last WAL of the cluster that is deleted");
-        }
-    }
-
     async fn reach(&self, nodes: Vec<&NodeRecord>, call: &Call) -> Vec<ReachView> {
         let answers =
             futures::future::join_all(nodes.iter().map(|node| self.backups.nodes.ask::<()>(node.id, call))).await;
@@ -101,6 +92,49 @@ impl BackupService for NodeBackend {
             Err(why) => ArchiveView { repository, failure: Some(format!("{why:#}")), ..ArchiveView::default() },
         };
         Ok(sources::find(&self.backups.nodes, source, repository).await?.into_iter().map(view).collect())
+    }
+
+    async fn held_clusters(&self, repository: &str) -> Result<Vec<HeldClusterView>, Rejected> {
+        let record = self.consensus.record();
+        held::list(&record, record.repository(repository)?, None).await.map_err(refused)
+    }
+
+    async fn backup(
+        &self,
+        source: &str,
+        repository: Option<&str>,
+        id: Option<BackupId>,
+    ) -> Result<BackupDetailView, Rejected> {
+        stored::show(&self.backups.nodes, source, repository, id).await
+    }
+
+    async fn verify_stored(
+        &self,
+        source: String,
+        repository: Option<String>,
+        id: BackupId,
+    ) -> Result<Option<JobView>, Rejected> {
+        repository.as_deref().map(|name| self.consensus.record().repository(name).map(drop)).transpose()?;
+        let verify = |progress| stored::verify(self.backups.nodes.clone(), source, repository, progress);
+        match self.backups.verifications.follow(id, verify).await {
+            JobState::Running(done) => Ok(Some(JobView { id, progress: done.to_string(), result: None })),
+            JobState::Ended(found) => Ok(found.map(|view| JobView { id, progress: "done".into(), result: Some(view) })),
+            JobState::Failed(why) => Err(refused(why)),
+        }
+    }
+
+    async fn send_last_wal(&self, cluster: ClusterId) -> Vec<BackupNote> {
+        last_wal::send(self, cluster).await
+    }
+
+    async fn record_note(&self, cluster: ClusterId, note: BackupNote) {
+        let record = async {
+            self.check_known(SAFEGUARDS, "this event")?;
+            self.propose(Command::NoteBackups { at: WallTime::now(), cluster, note: note.clone() }).await
+        };
+        if let Err(why) = record.await {
+            tracing::warn!(%cluster, %why, "cannot record that {note}");
+        }
     }
 
     async fn run_job(

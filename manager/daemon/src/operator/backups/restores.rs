@@ -1,9 +1,9 @@
 //! Plans a restore and records the cluster that it makes. Whatever speaks against it is found before anything is recorded.
 
 use super::sources::{self, Source};
+use super::{held, restored_spec};
 use crate::backups::thread::blocking;
 use crate::operator::context::NodeBackend;
-use crate::operator::forking::{fork_spec, taker_spec};
 use crate::operator::rollback::free_name;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{RestoreBody, RestorePurpose};
@@ -11,10 +11,23 @@ use pgstead_api::view::{AcceptedView, RestoreView};
 use pgstead_backups::{Catalog, Plan, plan};
 use pgstead_core::{Who, place};
 use pgstead_types::backups::{Moment, Target};
-use pgstead_types::record::{ClusterRecord, Command, NewCluster, Record, Restored, TakesPlace};
+use pgstead_types::placement::Against;
+use pgstead_types::record::{ClusterRecord, Command, Record, Restored, TakesPlace};
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{Bytes, ClusterId, OperationId, WallTime};
+use pgstead_types::{BackupId, Bytes, ClusterId, NodeId, OperationId, WallTime};
+use std::collections::BTreeSet;
 use uuid::Uuid;
+
+const CHANGE_SETTINGS: &str = "A restore can change the source's settings with --set, --unset and --memory";
+
+/// The plan from one repository.
+struct Planned {
+    repository: String,
+    cluster: ClusterId,
+    plan: Plan,
+    /// The source's newest spec, and a warning if it may be outdated.
+    spec: (serde_json::Value, Option<String>),
+}
 
 impl NodeBackend {
     pub(super) async fn begin_restore(
@@ -23,8 +36,16 @@ impl NodeBackend {
         target: Option<Target>,
         asked: RestoreBody,
     ) -> Result<RestoreView, Rejected> {
-        let (repository, cluster, plan) = self.best_plan(source, target, &asked).await?;
+        let planned = match self.best_plan(source, target, &asked).await {
+            Err(Rejected::Conflict { why }) => return Err(self.with_namesakes(why, source, &asked).await),
+            planned => planned?,
+        };
+        let Planned { repository, cluster, plan, spec: (source_spec, outdated) } = planned;
         let record = self.consensus.record();
+        let mut warnings = Vec::from_iter(outdated);
+        if source.parse::<ClusterId>().is_err() {
+            warnings.extend(held::warn_of_namesakes(record.repository(&repository)?, source, cluster).await);
+        }
         let live = record.clusters.get(&cluster);
         let replaced = (asked.purpose == RestorePurpose::InPlace).then(|| self.cluster(cluster)).transpose()?;
         if let Some(live) = live {
@@ -35,15 +56,31 @@ impl NodeBackend {
                 "the cluster has no leader that could hand over its clients; use `pgstead cluster restore` with a new name",
             ));
         }
-        let (name, spec) = new_spec(&record, live, &plan, &asked)?;
+        let source_spec = restored_spec::parse(source_spec)?;
+        let (spec, left_out) = restored_spec::for_restore(&record, live, &source_spec, &asked)?;
         let who = Who::Restore { of: cluster, major: plan.backup.postgres_major };
         spec.check()?;
         self.await_nodes(|record, facts| place(record, facts, &spec, who).refused.is_none()).await;
-        let mut new = self.new_cluster(spec, who)?;
+        let mut new = self.new_cluster(spec.clone(), who).map_err(|why| self.with_lacking_software(why, &spec, who))?;
+        if live.is_none() {
+            // pgstead chose that size for the source's hosts, and these may be smaller.
+            let here = self.default_memory(&new);
+            new.spec.memory_default = new.spec.memory_default.map(|had| here.map_or(had, |here| here.min(had)));
+        }
+        // A drill must fail, not be refused: it starts Postgres with the settings.
+        if asked.purpose != RestorePurpose::Drill && (spec.memory.is_some() || !spec.settings.is_empty()) {
+            let checked = self.check_settings(new.members[0].node, None, new.postgres_major, &new.spec).await;
+            checked.map_err(|refusal| match refusal {
+                Rejected::Invalid { why } if asked.purpose == RestorePurpose::NewCluster => {
+                    Rejected::Invalid { why: format!("{why}. {CHANGE_SETTINGS}") }
+                }
+                other => other,
+            })?;
+        }
         let mut restored = Restored {
             repository,
             cluster,
-            name,
+            name: source_spec.name,
             backup: plan.backup.id,
             stop: plan.stop,
             moment: plan.moment,
@@ -55,7 +92,7 @@ impl NodeBackend {
             drill: asked.purpose == RestorePurpose::Drill,
             sql: asked.sql,
         };
-        self.check_room(&record, &new, &restored)?;
+        self.check_room(&record, &new.spec, new.members.iter().map(|member| member.node), &restored)?;
         let mut takes_place = None;
         if let Some(replaced) = replaced {
             // Clients are to find it as they left the other one.
@@ -75,7 +112,10 @@ impl NodeBackend {
                 .filter_map(|member| record.nodes.get(&member.node))
                 .map(|node| node.name.clone())
                 .collect(),
-            accepted: (!asked.dry_run).then_some(AcceptedView { operation, cluster: new.id }),
+            accepted: (!asked.dry_run).then_some(AcceptedView { operation, cluster: new.id, warnings: Vec::new() }),
+            settings: new.spec.effective_settings(),
+            left_out,
+            warnings,
         };
         let command = Command::RestoreCluster { at: WallTime::now(), cluster: Box::new(new), restored, takes_place };
         if asked.dry_run {
@@ -86,13 +126,36 @@ impl NodeBackend {
         Ok(view)
     }
 
+    /// The time that was asked for may belong to an earlier cluster of the same name.
+    async fn with_namesakes(&self, why: String, source: &str, asked: &RestoreBody) -> Rejected {
+        let record = self.consensus.record();
+        let live = sources::live(&record, source);
+        let name = live.map_or(source, |live| &live.spec.name);
+        match held::namesakes(&record, name, asked.repository.as_deref(), live.map(|live| live.id)).await {
+            Some(others) => super::refused(format!("{why}. {others}")),
+            None => super::refused(why),
+        }
+    }
+
+    /// `placement explain` cannot show this reason: it knows nothing of the spec in a backup.
+    fn with_lacking_software(&self, refusal: Rejected, spec: &ClusterSpec, who: Who<'_>) -> Rejected {
+        let placed = place(&self.consensus.record(), &self.facts().unwrap_or_default(), spec, who);
+        let lacking = placed.judgement.nodes.iter().filter_map(|node| match &node.against {
+            Some(Against::LacksSoftware { what }) => Some(what.as_str()),
+            _ => None,
+        });
+        let lacking = Vec::from_iter(lacking.collect::<BTreeSet<_>>()).join("; ");
+        match refusal {
+            Rejected::Conflict { .. } if placed.refused.is_some() && !lacking.is_empty() => super::refused(format!(
+                "too few nodes can take the restored cluster, because some lack software that it uses; install the \
+                 package for {lacking}. {CHANGE_SETTINGS}"
+            )),
+            other => other,
+        }
+    }
+
     /// From the repository that knows the newest timeline and reaches farthest; of equal ones, the one with the least WAL to replay.
-    async fn best_plan(
-        &self,
-        source: &str,
-        target: Option<Target>,
-        asked: &RestoreBody,
-    ) -> Result<(String, ClusterId, Plan), Rejected> {
+    async fn best_plan(&self, source: &str, target: Option<Target>, asked: &RestoreBody) -> Result<Planned, Rejected> {
         let (mut plans, mut refusals, purpose) = (Vec::new(), Vec::new(), asked.purpose);
         // These targets mean the newest of their kind, which only a repository with all WAL knows.
         let needs_all = matches!(target, None | Some(Target::Named(_)))
@@ -101,29 +164,36 @@ impl NodeBackend {
         let mut has_all = false;
         for (repository, found) in sources::find(&self.backups.nodes, source, asked.repository.as_deref()).await? {
             let (target, is_behind) = (target.clone(), found.as_ref().is_ok_and(|source| source.is_behind));
+            let (record, name, from_backup) = (self.consensus.record(), repository.clone(), asked.from_backup);
             let planned = async {
                 let Source { archive, catalog, .. } = found?;
                 blocking(move || {
-                    Ok((
-                        archive.cluster,
-                        plan(&archive, &catalog, &target.unwrap_or_else(|| default_target(purpose, &catalog)))?,
-                    ))
+                    let target = target.unwrap_or_else(|| default_target(purpose, &catalog, from_backup));
+                    let mut plan = plan(&archive, &catalog, &target)?;
+                    if let Some(backup) = from_backup {
+                        plan = plan.starting_from(&catalog, backup)?;
+                    }
+                    let live = record.clusters.get(&archive.cluster);
+                    let stored = if live.is_some() { None } else { archive.newest_spec()? };
+                    let spec = restored_spec::newest_spec(live, stored, &catalog);
+                    Ok(Planned { repository: name, cluster: archive.cluster, plan, spec })
                 })
                 .await
             };
             match planned.await {
-                Ok((cluster, plan)) => {
+                Ok(planned) => {
                     has_all |= !is_behind;
-                    plans.push((repository, cluster, plan));
+                    plans.push(planned);
                 }
                 Err(why) => refusals.push(format!("repository {repository}: {why:#}")),
             }
         }
 
-        let best =
-            plans.into_iter().max_by_key(|(_, _, plan)| (plan.last_timeline, plan.stop, std::cmp::Reverse(plan.wal)));
+        let best = plans
+            .into_iter()
+            .max_by_key(|Planned { plan, .. }| (plan.last_timeline, plan.stop, std::cmp::Reverse(plan.wal)));
         match best {
-            Some((name, _, plan)) if needs_all && !(has_all && refusals.is_empty()) => refusals.push(format!(
+            Some(Planned { repository: name, plan, .. }) if needs_all && !(has_all && refusals.is_empty()) => refusals.push(format!(
                 "repository {name} restores the state as of {}, but the leader or another repository may have newer \
                  commits; to restore without them, pass --repository {name}",
                 plan.moment
@@ -135,12 +205,18 @@ impl NodeBackend {
     }
 
     /// Other clusters live in the same pools, so a reserve must stay free.
-    fn check_room(&self, record: &Record, new: &NewCluster, restored: &Restored) -> Result<(), Rejected> {
+    pub(super) fn check_room(
+        &self,
+        record: &Record,
+        spec: &ClusterSpec,
+        nodes: impl Iterator<Item = NodeId>,
+        restored: &Restored,
+    ) -> Result<(), Rejected> {
         let view = self.controller.view().ok_or(Rejected::NotController)?;
         let room = restored.room().0;
-        for node in new.members.iter().filter_map(|member| record.nodes.get(&member.node)) {
+        for node in nodes.filter_map(|node| record.nodes.get(&node)) {
             let storage = view.observed.nodes.get(&node.id).and_then(|seen| seen.report.storage.as_ref());
-            let Some(pool) = storage.and_then(|storage| storage.pool_for(new.spec.storage_class.as_deref())) else {
+            let Some(pool) = storage.and_then(|storage| storage.pool_for(spec.storage_class.as_deref())) else {
                 continue;
             };
             let needed = Bytes(room + room.min(pool.total.0 / 10));
@@ -168,8 +244,13 @@ fn check_history(live: &ClusterRecord, plan: &Plan) -> Result<(), Rejected> {
     }
 }
 
-fn default_target(purpose: RestorePurpose, catalog: &Catalog) -> Target {
-    match catalog.restorable().last().filter(|_| purpose == RestorePurpose::Drill) {
+fn default_target(purpose: RestorePurpose, catalog: &Catalog, from_backup: Option<BackupId>) -> Target {
+    let mut ranges = catalog.restorable();
+    if let Some(backup) = from_backup.and_then(|id| catalog.backup(id).ok()) {
+        ranges.retain(|range| (range.from..=range.until).contains(&backup.finished));
+        ranges.iter_mut().for_each(|range| range.from = backup.finished);
+    }
+    match ranges.last().filter(|_| purpose == RestorePurpose::Drill) {
         Some(range) => {
             let random = Uuid::now_v7().as_u64_pair().1;
             Target::Time(Moment(
@@ -178,42 +259,4 @@ fn default_target(purpose: RestorePurpose, catalog: &Catalog) -> Target {
         }
         None => Target::Latest,
     }
-}
-
-/// The name of the source, and the spec of the new cluster.
-fn new_spec(
-    record: &Record,
-    live: Option<&ClusterRecord>,
-    plan: &Plan,
-    asked: &RestoreBody,
-) -> Result<(String, ClusterSpec), Rejected> {
-    let source = match live {
-        Some(live) => live.spec.clone(),
-        None => {
-            let stored = serde_json::from_value(plan.backup.spec.clone());
-            let stored = stored.map_err(|why| Rejected::Conflict {
-                why: format!("this backup was taken by a newer pgstead ({why}); upgrade pgstead"),
-            })?;
-            // The hosts that these were chosen for may be lost.
-            ClusterSpec {
-                regions: Default::default(),
-                zones_min: None,
-                survive: Default::default(),
-                storage_class: None,
-                ..stored
-            }
-        }
-    };
-    let name = |what| asked.name.clone().map_or_else(|| free_name(record, &source.name, what), Ok);
-    let spec = match asked.purpose {
-        RestorePurpose::NewCluster => fork_spec(&source, &name("restored")?, asked.members.unwrap_or(1)),
-        RestorePurpose::InPlace => taker_spec(&source, &name("rollback")?),
-        RestorePurpose::Drill => {
-            // It may share a host with its source, whose memory it must not take.
-            let mut spec = ClusterSpec { memory: None, memory_default: None, ..fork_spec(&source, &name("drill")?, 1) };
-            spec.settings.retain(|name, _| !["shared_buffers", "huge_pages"].contains(&name.to_lowercase().as_str()));
-            spec
-        }
-    };
-    Ok((source.name, spec))
 }

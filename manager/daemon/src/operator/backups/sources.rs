@@ -5,7 +5,7 @@ use crate::backups::thread::blocking;
 use anyhow::anyhow;
 use pgstead_api::backend::Rejected;
 use pgstead_backups::{Archive, Catalog, Repository};
-use pgstead_types::record::{ClusterRecord, RepositoryRecord};
+use pgstead_types::record::{ClusterRecord, Record, RepositoryRecord};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -21,14 +21,33 @@ pub struct Source {
     pub is_behind: bool,
 }
 
-/// By the names of the repositories that hold the cluster or cannot be read. There is at least one.
+/// The cluster of the deployment that has this id or name.
+pub fn live<'a>(record: &'a Record, source: &str) -> Option<&'a ClusterRecord> {
+    source.parse().ok().and_then(|id| record.clusters.get(&id)).or_else(|| record.cluster_named(source))
+}
+
+/// Like [`find_any`], with at least one entry.
 pub async fn find(
     nodes: &Nodes,
     source: &str,
     only: Option<&str>,
 ) -> Result<Vec<(String, anyhow::Result<Source>)>, Rejected> {
+    let found = find_any(nodes, source, only).await?;
+    let source: String = source.chars().take(80).collect();
+    let why = format!(
+        "no repository has backups of {source:?}; `pgstead repository show NAME` lists the clusters in one, and an id selects an earlier cluster of the same name"
+    );
+    if found.is_empty() { Err(Rejected::Conflict { why }) } else { Ok(found) }
+}
+
+/// By the names of the repositories that hold the cluster or cannot be read.
+pub async fn find_any(
+    nodes: &Nodes,
+    source: &str,
+    only: Option<&str>,
+) -> Result<Vec<(String, anyhow::Result<Source>)>, Rejected> {
     let record = nodes.consensus.record();
-    let live = source.parse().ok().and_then(|id| record.clusters.get(&id)).or_else(|| record.cluster_named(source));
+    let live = live(&record, source);
     let own = live.map(|cluster| &cluster.spec.repositories).filter(|names| !names.is_empty());
     let repositories: Vec<&RepositoryRecord> = match only {
         Some(name) => vec![record.repository(name)?],
@@ -41,16 +60,10 @@ pub async fn find(
     let clusters: BTreeSet<_> =
         found.iter().filter_map(|(_, found)| Some(found.as_ref().ok()?.archive.cluster)).collect();
     let source: String = source.chars().take(80).collect();
-    let why = match (found.len(), clusters.len()) {
-        (0, _) => format!(
-            "no repository has backups of {source:?}; `pgstead repository show NAME` lists the clusters in one, and an id selects an earlier cluster of the same name"
-        ),
-        (_, 2..) => format!(
-            "several clusters were called {source}; name one by its id, which `pgstead repository show NAME` lists"
-        ),
-        _ => return Ok(found),
-    };
-    Err(Rejected::Conflict { why })
+    let why = format!(
+        "several clusters were called {source}; name one by its id, which `pgstead repository show NAME` lists"
+    );
+    if clusters.len() > 1 { Err(Rejected::Conflict { why }) } else { Ok(found) }
 }
 
 async fn read(

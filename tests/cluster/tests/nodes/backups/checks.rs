@@ -8,6 +8,12 @@ const INDIRECT: &str = "create table docs as select 1 as id, '[]'::jsonb as doc;
     create function number(jsonb) returns int immutable language plpgsql as 'begin return $1::int; exception when others then return 0; end'; \
     create index by_id on docs (id); create index by_json on docs (doc); create index by_function on docs (number(doc))";
 
+/// A database without PL/pgSQL, whose index needs the database's search path.
+const NEEDS_PATH: &str = "drop extension plpgsql; create schema shop; alter database bare set search_path = shop; set search_path = shop; \
+    create function inner_one(text) returns text immutable language sql as 'select $1'; \
+    create function outer_one(text) returns text immutable language sql as 'select inner_one($1)'; \
+    create table words as select 'a' as word; create index on words (outer_one(word))";
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn indexes_of_another_sort_order_are_rebuilt_before_clients_connect() -> anyhow::Result<()> {
     let bed = Bed::with_backups(1, "", "").await?;
@@ -31,6 +37,12 @@ async fn indexes_of_another_sort_order_are_rebuilt_before_clients_connect() -> a
     )
     .await?;
     bed.as_superuser_in(1, ("app", "other"), INDIRECT).await?;
+    bed.as_superuser(
+        1,
+        "create database bare template template0 locale_provider icu icu_locale 'de' collation_version '1'",
+    )
+    .await?;
+    bed.as_superuser_in(1, ("app", "bare"), NEEDS_PATH).await?;
     let has_new_files = "select string_agg(relname, ' ' order by relname) from pg_class where relname like 'by%' and relfilenode <> oid";
 
     bed.typed("cluster restore app copy").await?;
@@ -39,6 +51,8 @@ async fn indexes_of_another_sort_order_are_rebuilt_before_clients_connect() -> a
     ensure!(rebuilt == "by_function by_json", "{rebuilt}");
     let outdated = "select collname from pg_collation where collversion = '1' union select datname from pg_database where datcollversion = '1'";
     ensure!(bed.sql("copy", outdated).await?.is_empty(), "Postgres would go on warning");
+    let languages = "select count(*) from pg_language where lanname = 'plpgsql'";
+    ensure!(bed.as_superuser_in(1, ("copy", "bare"), languages).await? == "0", "the restore has added PL/pgSQL");
     Ok(())
 }
 
@@ -61,4 +75,28 @@ async fn a_drill_runs_a_query_with_the_rights_of_the_owner() -> anyhow::Result<(
         bed.refuses(&drill, why).await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drill_passes_on_unusual_data_and_fails_on_settings_that_prevent_a_start() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(1, "", "--set max_prepared_transactions=2").await?;
+    bed.as_superuser(1, "drop extension plpgsql; alter database app set search_path = nowhere").await?;
+    bed.as_superuser(1, "create schema shop authorization app; alter role app set search_path = shop, public").await?;
+    bed.as_superuser(1, "create table shop.accounts as select 1 as id; grant select on shop.accounts to app").await?;
+    bed.as_superuser(1, "begin; alter table t add c int; prepare transaction 'it''s'").await?;
+    bed.typed("backup mark app prepared").await?;
+    bed.as_superuser(1, "commit prepared 'it''s'").await?;
+
+    std::fs::write(bed.folder().join("check.sql"), "select count(*) = 1 from accounts")?;
+    bed.typed("backup drill app --named prepared --sql @/check.sql").await?;
+    bed.refuses("backup drill app --set ssl_crl_file=/nope", "could not load SSL certificate revocation list").await?;
+
+    bed.says("cluster restore app copy --named prepared", &["'it's' in database app"]).await?;
+    ensure!(bed.finding("copy", "inherited_prepared_transactions").await?.contains("it's"));
+    bed.as_superuser_in(1, ("copy", "app"), "rollback prepared 'it''s'").await?;
+    let has_ended = async || match bed.typed("cluster show copy").await {
+        Ok(shown) if !shown.contains("inherited_prepared_transactions") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    bed.wait_for("the finding has ended", crate::support::LATER, has_ended).await
 }

@@ -82,6 +82,15 @@ async fn a_restore_resumes_after_a_failure_of_the_store_and_the_death_of_its_hos
     bed.start_daemon(1)?;
     bed.wait_healthy("copy", LATER).await?;
     bed.has_rows("copy", "1").await?;
+
+    // An explicit refusal of one object does not pass, and blocks nothing that can do without the object.
+    refuse_reads(&mut s3, "")?;
+    bed.wait_healthy("app", LATER).await?;
+    let oldest = bed.client()?.backups("app", None).await?.remove(0).backups.remove(0).id;
+    refuse_reads(&mut s3, &format!("archived /backups/{oldest}"))?;
+    bed.typed("backup create app").await?;
+    bed.typed("cluster restore app other --dry-run").await?;
+    ensure!(bed.finding("app", "backup_damaged").await?.contains(&oldest.to_string()));
     s3.wait()?;
     Ok(())
 }
@@ -99,10 +108,9 @@ async fn a_second_replay_does_not_copy_later_rows_of_a_template() -> anyhow::Res
     bed.typed("cluster update app --set max_prepared_transactions=2 --restart now").await?;
     bed.as_superuser(1, "begin; insert into t values (3); prepare transaction 'p'").await?;
     bed.as_superuser(1, "commit prepared 'p'").await?;
-    // Without the source, the copy has the settings of the backup.
     bed.wait_protected("app").await?;
     bed.typed("cluster delete app --now --yes").await?;
-    bed.typed("cluster restore app copy").await?;
+    bed.typed("cluster restore app copy --unset max_prepared_transactions").await?;
     let rows = bed.as_superuser_in(1, ("copy", "early"), "table t").await?;
     ensure!(rows == "1", "{rows}");
     bed.has_rows("copy", "3").await

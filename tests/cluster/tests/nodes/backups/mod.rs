@@ -4,6 +4,7 @@ mod building;
 mod checks;
 mod crashes;
 mod disaster;
+mod gone;
 mod histories;
 mod outages;
 mod protected;
@@ -33,6 +34,20 @@ impl Bed {
     async fn typed(&self, line: &str) -> anyhow::Result<String> {
         let line = line.replace('@', &self.folder().display().to_string());
         self.pgstead(&line.split_whitespace().collect::<Vec<_>>()).await?.output().context(line)
+    }
+
+    /// For a command that must succeed: its answer, and its notes and warnings.
+    async fn told(&self, line: &str) -> anyhow::Result<String> {
+        let line = line.replace('@', &self.folder().display().to_string());
+        let ran = self.pgstead(&line.split_whitespace().collect::<Vec<_>>()).await?;
+        let notes = ran.stderr.clone();
+        Ok(ran.output().context(line)? + &notes)
+    }
+
+    async fn says(&self, line: &str, expected: &[&str]) -> anyhow::Result<()> {
+        let told = self.told(line).await?;
+        ensure!(expected.iter().all(|text| told.contains(text)), "{line}: expected {expected:?}, found {told}");
+        Ok(())
     }
 
     async fn refuses(&self, line: &str, why: &str) -> anyhow::Result<()> {

@@ -70,7 +70,7 @@ async fn the_next_leader_sends_the_wal_that_one_of_two_repositories_has_missed()
 }
 
 /// A write that was under way when the folder went may have made another one.
-fn put_back(away: &std::path::Path, place: &std::path::Path) -> std::io::Result<()> {
+pub fn put_back(away: &std::path::Path, place: &std::path::Path) -> std::io::Result<()> {
     if place.exists() {
         std::fs::remove_dir_all(place)?;
     }
@@ -96,7 +96,8 @@ async fn beyond_the_budget_wal_is_given_up_and_a_new_backup_follows() -> anyhow:
     bed.refuses("backup verify app", "missing or damaged").await?;
     // A deletion sends the last commits first.
     bed.insert(4).await?;
-    bed.typed("cluster delete app --now --yes").await?;
+    let told = bed.told("cluster delete app --now --yes").await?;
+    ensure!(!told.contains("warning"), "{told}");
     bed.restores("", "1 2 3 4").await
 }
 

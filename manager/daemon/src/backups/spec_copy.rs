@@ -1,0 +1,35 @@
+//! Keeps the cluster's spec in a repository up to date, so that a restore after a disaster has the settings that go with the data.
+
+use super::keeper::Keeper;
+use super::thread::blocking;
+use pgstead_types::spec::ClusterSpec;
+
+#[derive(Default)]
+pub struct SpecCopy {
+    /// The spec of the last attempt.
+    tried: Option<ClusterSpec>,
+    has_failed: bool,
+}
+
+impl SpecCopy {
+    /// Stores the spec if it has changed. A failure is only logged: WAL must go on being sent.
+    pub async fn ensure(&mut self, keeper: &Keeper) {
+        let record = keeper.nodes.consensus.record();
+        let changed = record.clusters.get(&keeper.cluster).filter(|held| self.tried.as_ref() != Some(&held.spec));
+        let Some(cluster) = changed else { return };
+        let store = async {
+            let (archive, spec) = (keeper.archive().await?, serde_json::to_value(&cluster.spec)?);
+            let (epoch, revision) = (cluster.epoch, cluster.revision);
+            blocking(move || archive.ensure_spec(epoch, revision, &spec)).await
+        };
+        let stored = store.await.inspect_err(|error| {
+            tracing::warn!(cluster = %keeper.cluster, repository = %keeper.repository.name, "cannot store the spec: {error:#}");
+        });
+        *self = Self { tried: Some(cluster.spec.clone()), has_failed: stored.is_err() };
+    }
+
+    /// Makes the next call repeat an attempt that has failed.
+    pub fn allow_retry(&mut self) {
+        self.tried.take_if(|_| self.has_failed);
+    }
+}

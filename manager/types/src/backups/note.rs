@@ -1,0 +1,67 @@
+//! Facts about a restore or a deletion that the operator must be told. Each becomes an event.
+
+use super::Moment;
+use crate::{BackupId, Bytes};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The texts are part of the record, like those of all events. Do not reword them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupNote {
+    /// The planned backup is unusable. The restore reaches the same position from an older one.
+    OlderBackup { why: String, older: OlderBackup },
+    /// The restored data has `count` prepared transactions. `names` has the first of them.
+    PreparedTransactions { count: usize, names: Vec<String> },
+    /// A cluster was deleted although this repository may lack commits. `until` is its last known restorable time.
+    NotBackedUp { repository: String, until: Option<Moment> },
+}
+
+/// A backup that can replace the planned one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OlderBackup {
+    pub backup: BackupId,
+    /// The size of its files, and of the WAL from it to the target.
+    pub size: Bytes,
+    pub wal: Bytes,
+}
+
+impl BackupNote {
+    pub const OLDER_BACKUP: &str = "restore_from_older_backup";
+    pub const PREPARED_TRANSACTIONS: &str = "restored_prepared_transactions";
+    pub const NOT_BACKED_UP: &str = "deleted_with_incomplete_backup";
+
+    /// The kind of its event.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::OlderBackup { .. } => Self::OLDER_BACKUP,
+            Self::PreparedTransactions { .. } => Self::PREPARED_TRANSACTIONS,
+            Self::NotBackedUp { .. } => Self::NOT_BACKED_UP,
+        }
+    }
+}
+
+impl fmt::Display for BackupNote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OlderBackup { why, older } => write!(
+                f,
+                "{why}; the restore uses the older backup {} and {} of WAL instead, and reaches the same point",
+                older.backup, older.wal
+            ),
+            Self::PreparedTransactions { count, names } => write!(
+                f,
+                "the restored data has prepared transactions ({count}: {}); they hold locks and hold back vacuum \
+                 until you run COMMIT PREPARED or ROLLBACK PREPARED",
+                names.join(", ")
+            ),
+            Self::NotBackedUp { repository, until: Some(until) } => write!(
+                f,
+                "repository {repository} is known to reach only to {until}; a restore from it may lack later commits"
+            ),
+            Self::NotBackedUp { repository, until: None } => {
+                write!(f, "repository {repository} is not known to have a complete backup with the last commits")
+            }
+        }
+    }
+}

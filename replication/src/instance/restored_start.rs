@@ -1,0 +1,51 @@
+//! A drill starts a real postmaster once. Single-user mode sets up no TLS, no sockets and no access rules, so it runs with settings
+//! that keep a restored cluster from starting.
+
+use super::{Instance, InstanceError, on_disk, own_words};
+use crate::files::{self, Survives};
+use crate::proc;
+use crate::run::{Run, RunError};
+use rustix::process::Signal;
+use std::time::Duration;
+
+/// The data was shut down cleanly, so only preloaded libraries can make a start slow.
+const START_TIME_MAX: Duration = Duration::from_mins(10);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+impl Instance {
+    /// Starts Postgres with the member's configuration, and stops it when it is ready. Afterwards the data is only good for deleting.
+    ///
+    /// It starts as a standby, like every member. So no subscription and no scheduled job of the source runs. The access rules of a
+    /// restore admit no client.
+    pub async fn try_start_restored(&self) -> Result<(), InstanceError> {
+        let config = self.config();
+        let (signal, owner) = (config.data_dir.join("standby.signal"), config.owner());
+        on_disk("write", &signal.clone(), move || files::replace(&signal, b"", owner, Survives::PowerLoss)).await?;
+        let conf = format!("config_file={}", self.conf_path().display());
+        // Without the socket, the member's probe cannot take this Postgres for the member's own.
+        let args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf, "-c", "unix_socket_directories="];
+        let run = Run::new(&config.program("postgres"), args.map(str::to_string)).run_as(owner);
+        let mut postmaster = std::pin::pin!(run.deadline(START_TIME_MAX).output());
+        while !self.takes_connections().await {
+            let log = match tokio::time::timeout(LOOK_EVERY, &mut postmaster).await {
+                Err(_) => continue,
+                Ok(Ok(output)) => output.stderr,
+                Ok(Err(RunError::Failed { stderr, .. })) => stderr,
+                Ok(Err(error)) => return Err(error.into()),
+            };
+            return Err(InstanceError::Alone {
+                doing: "start with the cluster's settings".into(),
+                why: own_words(&log),
+            });
+        }
+        // Unlike SIGKILL, an immediate shutdown removes the shared memory.
+        let stopping = |error| InstanceError::file("stop the Postgres of", &config.data_dir)(error);
+        for process in proc::programs_on(&config.data_dir).map_err(stopping)? {
+            process.id().signal(Signal::QUIT).map_err(stopping)?;
+        }
+        match postmaster.await {
+            Ok(_) | Err(RunError::Failed { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
