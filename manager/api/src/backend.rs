@@ -133,7 +133,7 @@ pub trait Backend: Send + Sync + 'static {
     async fn forward(&self, to: NodeId, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, Rejected>;
 
     /// Prometheus' text format.
-    fn metrics(&self) -> String;
+    async fn metrics(&self) -> String;
     /// `Err` says in one sentence why this node should not get requests now.
     fn ready(&self) -> Result<(), String>;
 }

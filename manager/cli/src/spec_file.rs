@@ -143,7 +143,8 @@ fn flatten(within: &str, settings: Map<String, Value>, flat: &mut Map<String, Va
                 continue;
             }
             Value::Array(items) => {
-                let items: Option<Vec<String>> = items.iter().map(|item| plain(item).map(list_item)).collect();
+                let items: Option<Vec<String>> =
+                    items.iter().map(|item| plain(item).map(|text| list_item(&name, text))).collect();
                 items.map(|items| items.join(", "))
             }
             other => plain(&other),
@@ -167,11 +168,15 @@ fn plain(value: &Value) -> Option<String> {
     }
 }
 
+/// Lists of SQL names, which Postgres folds to lower case unless they are quoted.
+const LISTS_OF_NAMES: [&str; 2] = ["search_path", "temp_tablespaces"];
+
 /// Postgres parts a list by commas and blanks, except between double quotes.
-fn list_item(text: String) -> String {
+fn list_item(setting: &str, text: String) -> String {
+    let folded = LISTS_OF_NAMES.iter().any(|list| list.eq_ignore_ascii_case(setting)) && text != text.to_lowercase();
     let quoted = text.len() > 1 && text.starts_with('"') && text.ends_with('"');
     let parted = text.is_empty() || text.contains(|letter: char| letter == ',' || letter.is_whitespace());
-    if parted && !quoted { format!("\"{}\"", text.replace('"', "\"\"")) } else { text }
+    if (parted || folded) && !quoted { format!("\"{}\"", text.replace('"', "\"\"")) } else { text }
 }
 
 #[cfg(test)]
@@ -275,5 +280,15 @@ mod tests {
             let refused = read_file(".toml", text.as_bytes()).unwrap_err();
             assert!(refused.contains(key) && refused.contains(form), "{refused}");
         }
+    }
+
+    #[test]
+    fn names_in_a_list_keep_their_case() {
+        let mut fields = Map::new();
+        let lists = serde_json::json!({"search_path": ["$user", "Shop", "public"], "datestyle": ["ISO", "DMY"]});
+        fields.insert("settings".to_string(), lists);
+        flatten_settings(&mut fields).unwrap();
+        assert_eq!(fields["settings"]["search_path"], "$user, \"Shop\", public");
+        assert_eq!(fields["settings"]["datestyle"], "ISO, DMY");
     }
 }

@@ -4,7 +4,7 @@
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
-use crate::situations::{deletion, election, members, promotion, record_behind, schedule, steady, trash};
+use crate::situations::{deletion, election, members, overrides, promotion, record_behind, schedule, steady, trash};
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 
@@ -21,7 +21,10 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
     if let Some(plan) = record_behind::plan(cluster, observed, policy) {
         return plan;
     }
-    let mut plan = situation(cluster, observed, policy, memory);
+    // Before any election step: the entry changes whose promises the election needs.
+    let mut plan =
+        overrides::plan(cluster, observed, policy).unwrap_or_else(|| situation(cluster, observed, policy, memory));
+    plan.findings.extend(overrides::findings(cluster, observed));
     if plan.settled() {
         plan.change = schedule::missed(cluster, observed, policy);
     }

@@ -52,7 +52,11 @@ pub(crate) fn electable_but(
         let heard = config.sync_set.members.intersection(promised).count();
         let needed = promises_needed(&config.sync_set);
         if heard < needed {
-            let absent = config.sync_set.members.difference(promised).copied().collect();
+            let mut absent: BTreeSet<Incarnation> = config.sync_set.members.difference(promised).copied().collect();
+            if config.acknowledges_alone() {
+                // No standby's promise would help.
+                absent.clear();
+            }
             // The oldest is named: it is the one that holds what was acknowledged.
             missing = Some(Missing { epoch: config.epoch, leader: config.leader, absent, more: needed - heard });
         }

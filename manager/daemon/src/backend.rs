@@ -98,6 +98,7 @@ impl Backend for NodeBackend {
     }
 
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
+        crate::operator::settings_change::refuse_apply_delay(&Default::default(), &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, Who::New).refused.is_none()).await;
         let mut new = self.new_cluster(spec, Who::New)?;
         // pgstead's own choice needs no check, which would take a second.
@@ -357,11 +358,20 @@ impl Backend for NodeBackend {
         Ok(self)
     }
 
-    fn metrics(&self) -> String {
+    async fn metrics(&self) -> String {
+        let observed = self.observed().await;
         let view = self.controller.view();
         let (record, raft) = (self.consensus.record(), self.consensus.leadership());
         let has_quorum = self.presence.no_quorum().is_none();
-        crate::reporting::metrics::render(self.consensus.node(), &record, raft, has_quorum, view.as_ref(), Tick::now())
+        let (node, seen) = (self.consensus.node(), self.raft());
+        let world = pgstead_api::view::World {
+            record: &record,
+            observed: observed.as_ref(),
+            answering: node,
+            controller: raft.leader,
+            raft: &seen,
+        };
+        crate::reporting::metrics::render(&world, raft, has_quorum, view.as_ref(), Tick::now())
     }
 
     fn ready(&self) -> Result<(), String> {

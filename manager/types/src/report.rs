@@ -7,7 +7,7 @@ use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId};
 use crate::objects::ObjectsSeen;
 use crate::position::{Bytes, Epoch, Lsn, Position, Timeline};
 use crate::record::SyncSet;
-use crate::settings::SettingsSeen;
+use crate::settings::{OverridesSeen, SettingsSeen};
 use crate::slots::SlotsSeen;
 use crate::software::SoftwareSeen;
 use crate::step::Step;
@@ -100,6 +100,9 @@ pub struct MemberReport {
     /// What it runs with; `None` while its Postgres is not at rest, and from a daemon that does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<SettingsSeen>,
+    /// Settings that the node has removed and that the record does not know of yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overrides: Option<OverridesSeen>,
     /// Its replication slots, by a look of some seconds ago; `None` where there was none yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<SlotsSeen>,

@@ -21,8 +21,30 @@ const SHARED_WITH_STANDBYS: [(&str, u64); 4] = [
 pub fn shared_with_standbys(settings: &Settings) -> impl Iterator<Item = (&'static str, u64)> + '_ {
     SHARED_WITH_STANDBYS.into_iter().map(|(name, standard)| {
         let held = settings.iter().find(|(held, _)| held.eq_ignore_ascii_case(name));
-        (name, held.and_then(|(_, value)| value.trim().parse().ok()).unwrap_or(standard))
+        (name, held.and_then(|(_, value)| count(value)).unwrap_or(standard))
     })
+}
+
+/// Reads a count as Postgres' `parse_int` does: decimal, hexadecimal, octal, or a real number that is rounded.
+/// `None` for anything else, including negative numbers and units.
+pub fn count(value: &str) -> Option<u64> {
+    let value = value.trim().to_ascii_lowercase();
+    let digits = value.strip_prefix('+').unwrap_or(&value);
+    if let Some(hexadecimal) = digits.strip_prefix("0x") {
+        return u64::from_str_radix(hexadecimal, 16).ok();
+    }
+    if digits.contains(['.', 'e']) {
+        let rounded = digits.parse::<f64>().ok()?.round_ties_even();
+        return format!("{rounded:.0}").parse().ok();
+    }
+    u64::from_str_radix(digits, if digits.starts_with('0') { 8 } else { 10 }).ok()
+}
+
+/// The value of `recovery_min_apply_delay`, unless it is absent or zero.
+pub fn apply_delay(settings: &Settings) -> Option<&str> {
+    let (_, value) = settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("recovery_min_apply_delay"))?;
+    let number = value.trim().trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    (count(number) != Some(0)).then_some(value.as_str())
 }
 
 /// As Postgres reads a boolean: the beginning of a word will do.
@@ -56,6 +78,54 @@ pub struct SettingsSeen {
     /// Postgres does not start with the spec's settings and runs with the ones before: why, in its own words.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
+    /// `None` until the node has asked, and from a daemon that does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub versions: Option<PostgresVersions>,
+}
+
+/// Full version numbers, such as `17.2`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PostgresVersions {
+    /// The version of the running server.
+    pub running: String,
+    /// The version that the next start would run.
+    pub installed: String,
+}
+
+/// Settings that a node found outside the spec, usually from `ALTER SYSTEM`, and removed.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Overrides {
+    /// Names only, because values may hold secrets. Empty if they were reset again before the node looked.
+    pub names: BTreeSet<String>,
+    /// The member may have acknowledged commits that no standby had.
+    pub commits_at_risk: bool,
+}
+
+impl Overrides {
+    /// Bounds the report and the event.
+    const NAMES_MAX: usize = 20;
+
+    pub fn merge(&mut self, other: Overrides) {
+        self.commits_at_risk |= other.commits_at_risk;
+        self.names.extend(other.names);
+        while self.names.len() > Self::NAMES_MAX {
+            self.names.pop_last();
+        }
+    }
+
+    /// The names for a message.
+    pub fn listed(&self) -> String {
+        let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
+        if names.is_empty() { "unknown settings".to_string() } else { names.join(", ") }
+    }
+}
+
+/// The latest overrides of a member. Its node reports them until the record has this number.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OverridesSeen {
+    /// Increases each time the node finds overrides on this member.
+    pub number: u32,
+    pub found: Overrides,
 }
 
 /// One setting that differs between two sets of them; `None` is the default.
@@ -77,6 +147,27 @@ pub fn changed<'a>(before: &'a Settings, after: &'a Settings) -> Vec<Changed<'a>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_count_is_read_as_postgres_does() {
+        for text in ["200", " +200 ", "200.0", "2e2", "2E2", "0xC8", "0310", "199.5", "200.5"] {
+            assert_eq!(count(text), Some(200), "{text}");
+        }
+        for text in ["", "-1", "09", "1e999", "200kB", "many"] {
+            assert_eq!(count(text), None, "{text}");
+        }
+        let asked: Settings = [("max_connections".to_string(), "200.0".to_string())].into();
+        assert_eq!(shared_with_standbys(&asked).next(), Some(("max_connections", 200)));
+    }
+
+    #[test]
+    fn an_apply_delay_of_zero_is_none() {
+        let of = |value: &str| Settings::from([("Recovery_Min_Apply_Delay".to_string(), value.to_string())]);
+        assert_eq!(apply_delay(&of("1h")), Some("1h"));
+        for zero in ["0", "0ms", "0 s", "0.0min"] {
+            assert_eq!(apply_delay(&of(zero)), None, "{zero}");
+        }
+    }
 
     #[test]
     fn a_boolean_is_read_as_postgres_does() {

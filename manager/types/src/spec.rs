@@ -232,7 +232,7 @@ impl ClusterSpec {
     pub fn effective_settings(&self) -> Settings {
         let Some(memory) = self.memory.or(self.memory_default) else { return self.settings.clone() };
         let connections =
-            self.setting("max_connections").and_then(|text| text.trim().parse().ok()).unwrap_or(CONNECTIONS_DEFAULT);
+            self.setting("max_connections").and_then(crate::settings::count).unwrap_or(CONNECTIONS_DEFAULT);
         let room = self.wal_volume_size.or(self.volume_size).map(|size| size.0);
         let mut derived = memory.settings(connections, room);
         if self.memory.is_none() {

@@ -90,13 +90,14 @@ impl Instance {
         let admitted = Admitted { epoch, incarnations: admitted.clone() };
         let shape =
             Shape { sync_names: SyncNames::Set(sync_set.clone()), admitted: Some(admitted.clone()), ..self.wanted() };
+        let overridden = self.begin_set_repair(&sql).await?;
         let applied = self.applied();
         if applied.seen.as_ref() == Some(&shape) && applied.wanted == shape && !applied.senders_pending {
             // Only slots are not as they should be: nobody has to dial in again for that.
             return self.settle_slots(&sql, applied.generation, &admitted.incarnations).await;
         }
         let under_way = self.checkpoints_for(Purpose::Generation(applied.generation)).await;
-        let generation = if under_way && applied.wanted == shape {
+        let generation = if under_way && applied.wanted == shape && !overridden {
             // All but the checkpoints is done, for this very file.
             applied.generation
         } else {
@@ -141,6 +142,10 @@ impl Instance {
         let applied = self.applied();
         let before = applied.seen.map(|seen| seen.sync_names).filter(|_| !applied.senders_pending);
         let (sql, generation) = self.load_shape(shape).await?;
+        if !self.runs_wanted_set(&sql).await? {
+            let what = "another configuration file overrides synchronous_standby_names; see pg_file_settings".into();
+            return Err(InstanceError::NotInEffect { what, waited: Duration::ZERO });
+        }
         self.end_senders(&sql, Senders::AllBut(admitted)).await?;
         // Each WAL sender reads its configuration by itself, and with the old number it would release commits too early.
         // Nothing shows which number it goes by, so all dial in again when more acknowledgements are needed than before.

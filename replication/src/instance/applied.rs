@@ -7,6 +7,7 @@ use super::InstanceConfig;
 use crate::files::{self, Survives};
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::{ClientAccess, Unfinished, Upstream};
+use pgstead_types::settings::Overrides;
 use pgstead_types::{Epoch, Incarnation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,6 +95,12 @@ pub struct Applied {
     /// When the last file was written, this Postgres had been promoted.
     #[serde(default)]
     pub leads: bool,
+    /// Postgres may have run with another sync set than `seen`. The set counts again after it was loaded in full.
+    #[serde(default)]
+    pub set_overridden: bool,
+    /// Overrides that were removed, until the daemon has saved them in its own notes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overrides: Option<Overrides>,
 }
 
 /// What is not the shape's and reaches Postgres by the same files. The key goes with its certificate.
@@ -132,6 +139,8 @@ impl Applied {
             consumers_wait: false,
             slots_settled: false,
             leads: false,
+            set_overridden: false,
+            overrides: None,
         })
     }
     /// As it is before anything was written.
@@ -150,6 +159,8 @@ impl Applied {
             consumers_wait: false,
             slots_settled: false,
             leads: false,
+            set_overridden: false,
+            overrides: None,
         }
     }
     pub fn save(&self, config: &InstanceConfig) -> io::Result<()> {
@@ -227,7 +238,7 @@ impl Applied {
     }
     /// The set, once every WAL sender has seen it.
     pub fn sync_set(&self) -> Option<&SyncSet> {
-        if self.senders_pending {
+        if self.senders_pending || self.set_overridden {
             return None;
         }
         match (&self.wanted.sync_names, &self.seen.as_ref()?.sync_names) {

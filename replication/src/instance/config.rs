@@ -4,6 +4,7 @@
 //! member's data directory never brings that member's configuration along.
 
 use super::applied::{Applied, Follow, Presented, Shape};
+use super::overrides::{AUTO_CONF, Server};
 use super::sql::{NoConnection, Sql};
 use super::{Instance, InstanceConfig, InstanceError, hba, places, sync_names};
 use crate::files::{self, Survives};
@@ -140,7 +141,8 @@ fn render_conf(config: &InstanceConfig, applied: &Applied) -> String {
     // they can be raised and not lowered.
     for (name, floor) in applied.floors.iter().filter(|(name, _)| *name != "max_wal_senders") {
         let asked = config.settings.iter().find(|(asked, _)| asked.eq_ignore_ascii_case(name));
-        let asked = asked.and_then(|(_, value)| value.trim().parse().ok()).unwrap_or_else(|| standard(name));
+        let asked =
+            asked.and_then(|(_, value)| pgstead_types::settings::count(value)).unwrap_or_else(|| standard(name));
         if *floor > asked {
             set(name, &floor.to_string());
         }
@@ -213,7 +215,7 @@ impl Instance {
             // Last: its generation vouches for the two before it.
             write("postgresql.conf", render_conf(&config, &applied).as_bytes())?;
             // ALTER SYSTEM would override the file.
-            files::ensure(&config.data_dir.join("postgresql.auto.conf"), b"", owner, Survives::Processes)
+            files::ensure(&config.data_dir.join(AUTO_CONF), b"", owner, Survives::Processes)
         })
         .await
     }
@@ -221,6 +223,8 @@ impl Instance {
     /// Takes note of a shape and writes it. Nobody has been told yet.
     pub(super) async fn write_shape(&self, wanted: Shape, forget_seen: bool) -> Result<Applied, InstanceError> {
         let config = self.config();
+        // Writing the files empties `postgresql.auto.conf`, which must not happen unnoticed.
+        self.remove_overrides(if forget_seen { Server::Stopped } else { Server::Running }).await?;
         let (may_have_copies, leads) = (self.may_have_copies(), self.was_promoted());
         let applied = {
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
@@ -230,6 +234,7 @@ impl Instance {
             applied.leads = leads;
             if forget_seen {
                 applied.seen = None;
+                applied.set_overridden = false;
             }
             if applied.presented.as_ref() != Some(&Presented::of(&config)) {
                 applied.presented = None;

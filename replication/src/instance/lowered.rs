@@ -24,6 +24,12 @@ impl Instance {
         Ok(floors.iter().any(|(name, floor)| runs.get(name).is_some_and(|runs| runs < floor)))
     }
 
+    /// Whether a standby has paused its replay, on request or because of these settings.
+    pub async fn is_replay_paused(&self) -> Result<bool, InstanceError> {
+        let answer = self.ask_kept("ask whether replay is paused", "SELECT pg_is_wal_replay_paused()").await?;
+        Ok(answer.into_iter().flatten().any(|value| value == "t"))
+    }
+
     async fn runs_with(&self) -> Result<BTreeMap<String, u64>, InstanceError> {
         let names = "'max_connections', 'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions', \
                      'max_locks_per_transaction'";

@@ -24,7 +24,7 @@ const RESERVES: u16 = 16;
 pub fn settings(config: &InstanceConfig, floors: &BTreeMap<String, u64>) -> Vec<(&'static str, u64)> {
     let asked = |name: &str, otherwise: u64| {
         let asked = config.settings.iter().find(|(asked, _)| asked.eq_ignore_ascii_case(name));
-        asked.map_or(Some(otherwise), |(_, value)| value.trim().parse().ok())
+        asked.map_or(Some(otherwise), |(_, value)| pgstead_types::settings::count(value))
     };
     let max = asked("max_connections", CONNECTIONS_DEFAULT)
         .map(|max| max.max(floors.get("max_connections").copied().unwrap_or(0)));

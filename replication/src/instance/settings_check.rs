@@ -1,8 +1,8 @@
 //! Whether a Postgres would start with some settings, asked of that very Postgres before anybody relies on them: it reads a configuration of
 //! its own in a folder of its own, loads the libraries that are named there, and computes what memory it would take.
 
-use super::InstanceError;
 use super::config::quoted;
+use super::{InstanceError, ServerTls};
 use crate::files::{self, Survives};
 use crate::run::{Run, RunError};
 use crate::user::RunAs;
@@ -53,15 +53,16 @@ impl PostgresAt {
     }
 
     /// `scratch` is a folder of the user that Postgres runs as; what is made in it is removed again. `control`: the control file of the
-    /// cluster that they are for, if there is one.
+    /// cluster that they are for, if there is one. `tls`: any valid certificate; Postgres reads the `ssl_*` settings only with one.
     pub async fn check_settings(
         &self,
         settings: &Settings,
         scratch: &Path,
         control: Option<Vec<u8>>,
+        tls: ServerTls,
     ) -> Result<SettingsChecked, SettingsRefused> {
         let folder = scratch.join("settings-check");
-        let checked = self.check_in(settings, &folder, control).await;
+        let checked = self.check_in(settings, &folder, control, tls).await;
         let remove = folder.clone();
         super::on_disk("remove", &folder, move || files::remove_folder(&remove)).await?;
         checked
@@ -72,6 +73,7 @@ impl PostgresAt {
         settings: &Settings,
         folder: &Path,
         control: Option<Vec<u8>>,
+        tls: ServerTls,
     ) -> Result<SettingsChecked, SettingsRefused> {
         let owner = self.owner();
         let made = folder.to_path_buf();
@@ -106,6 +108,9 @@ impl PostgresAt {
                 write("global/pg_control", &control)?;
                 write("PG_VERSION", format!("{major}\n").as_bytes())?;
             }
+            write("root.crt", tls.ca_pem.as_bytes())?;
+            write("server.crt", tls.cert_pem.as_bytes())?;
+            write("server.key", tls.key_pem.expose().as_bytes())?;
             write("postgresql.conf", text.as_bytes())?;
             write("postgresql.auto.conf", b"")
         })
@@ -131,7 +136,7 @@ impl PostgresAt {
 
 /// What Postgres has to be told besides, so that it judges them as in a member.
 fn render(settings: &Settings) -> String {
-    let mut text = "wal_level = 'replica'\nlisten_addresses = ''\n".to_string();
+    let mut text = "wal_level = 'replica'\nlisten_addresses = ''\nssl = on\nssl_ca_file = 'root.crt'\n".to_string();
     for (name, value) in settings {
         text.push_str(&format!("{name} = {}\n", quoted(value)));
     }

@@ -96,7 +96,8 @@ impl Instance {
         }
         let applied = self.write_shape(shape, true).await?;
         let conf = format!("config_file={}", self.conf_path().display());
-        let args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf].map(str::to_string).to_vec();
+        let mut args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf].map(str::to_string).to_vec();
+        args.extend(super::overrides::pinned_arguments());
         let postmaster = guard.start(config.program("postgres"), args).await?;
         // Started from these very files.
         self.note_seen(applied.generation)?;

@@ -188,6 +188,7 @@ impl Member {
             refusing: None,
             working: None,
             oldest_log: None,
+            overrides: None,
             settings: None,
             fetched: None,
             slots: None,

@@ -161,8 +161,10 @@ impl World {
         for wait in done {
             let newest = self.leader().filter(|leader| *leader != n).and_then(|leader| self.machines[leader].data());
             let held = newest.is_some_and(|data| data.wal.rows(data.flushed).any(|row| row == wait.row));
-            crate::invariants::acknowledging_outside(self, n, wait.row);
-            self.checks.acknowledging(n, serving, wait.row, held, &self.record);
+            if !crate::invariants::acknowledging_unnoticed(self, serving, wait.row) {
+                crate::invariants::acknowledging_outside(self, n, wait.row);
+                self.checks.acknowledging(n, serving, wait.row, held, &self.record);
+            }
             self.answer(n, wait.client, wait.row, Answer::Committed);
         }
     }

@@ -128,6 +128,7 @@ impl World {
             working,
             settings: self.settings_seen(n, cluster),
             oldest_log: machine.data().map(|data| data.wal.lsn(data.removed)),
+            overrides: self.overrides_seen(n, cluster),
             slots: None,
             objects: None,
             session: self.session(n).unwrap_or_default(),
@@ -161,6 +162,7 @@ impl World {
     fn look(&mut self, n: usize) {
         let record = self.record_of(n);
         self.end_refusal(n);
+        self.remove_override(n);
         if n < self.members {
             self.keep_lease(n);
         }

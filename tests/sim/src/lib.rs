@@ -16,6 +16,7 @@ pub mod machine;
 pub mod members;
 pub mod mutant;
 pub mod operator;
+pub mod overrides;
 pub mod places;
 pub mod pool;
 pub mod postgres;

@@ -106,6 +106,8 @@ pub struct Disk {
     pub notes: Notes,
     /// The member left while its node was away: what it has is nobody's once the record has forgotten it.
     pub to_be_left: bool,
+    /// `postgresql.auto.conf` empties the sync set, and the daemon has not seen it yet.
+    pub overridden: bool,
 }
 
 /// The node's own notes, outside the volume. Each change is synced before it counts.
@@ -121,6 +123,8 @@ pub struct Notes {
     /// A word to a leader, with how long it holds in full.
     pub refusing: Option<(Epoch, Duration)>,
     pub fetch: Option<NotedFetch>,
+    /// How often the daemon has found the sync set overridden.
+    pub overrides: u32,
 }
 
 /// Log fetched from another promiser, from before the first change of it.
@@ -231,6 +235,8 @@ pub struct Run {
     pub sync: SyncNames,
     /// While changes of names are being loaded, some processes still go by older ones, of one or more changes.
     pub sync_before: Vec<SyncNames>,
+    /// `ALTER SYSTEM` has emptied the names, whatever the daemon has loaded.
+    pub overridden: bool,
     pub admitted: BTreeSet<Incarnation>,
     pub slots: BTreeSet<Incarnation>,
     pub senders: BTreeMap<u64, Sender>,
@@ -306,7 +312,7 @@ impl Run {
     /// it has, and one of the old ones and one of the new ones may together be enough for the smallest number.
     pub fn may_go_by(&self) -> SyncNames {
         let all = || self.sync_before.iter().chain([&self.sync]);
-        if all().any(|names| *names == SyncNames::Alone) {
+        if self.overridden || all().any(|names| *names == SyncNames::Alone) {
             return SyncNames::Alone;
         }
         let sets = all().filter_map(|names| match names {

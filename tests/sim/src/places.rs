@@ -100,7 +100,12 @@ impl World {
         let streams = run.receiver.as_ref().is_some_and(|receiver| receiver.streaming);
         let named = |is_so: bool| is_so.then(|| SETTING.to_string()).into_iter().collect();
         let (waiting, higher) = (named(run.places != asked(cluster)), named(run.places > asked(cluster)));
-        (run.is_primary() || streams).then_some(SettingsSeen { loaded: true, waiting, higher, refused: None })
+        (run.is_primary() || streams).then_some(SettingsSeen {
+            loaded: true,
+            waiting,
+            higher,
+            ..SettingsSeen::default()
+        })
     }
 
     /// A standby that stands for want of places is ended, and started next.

@@ -107,6 +107,7 @@ impl World {
             target_timeline: None,
             sync: if alone { SyncNames::Alone } else { SyncNames::Nobody },
             sync_before: Vec::new(),
+            overridden: false,
             admitted: BTreeSet::new(),
             slots: BTreeSet::new(),
             senders: BTreeMap::new(),

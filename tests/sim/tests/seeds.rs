@@ -1,6 +1,7 @@
 //! Seeds that run with every `cargo test`: a fixed range, and each one that has ever shown a bug.
 
 use pgstead_sim::lost_hosts::run_lost_seed;
+use pgstead_sim::overrides::run_overrides_seed;
 use pgstead_sim::places::run_settings_seed;
 use pgstead_sim::regions::run_region_seed;
 use pgstead_sim::run::{Course, run_moving_seed, run_seed};
@@ -67,6 +68,12 @@ fn clusters_write_on_without_a_zone_or_a_region() {
 #[test]
 fn clusters_whose_settings_change_hold() {
     hold("--settings", run_settings_seed, 1..=40);
+}
+
+/// `ALTER SYSTEM` empties the leader's sync set, and the leader often dies soon after.
+#[test]
+fn overridden_sync_sets_are_repaired_and_lose_no_row_once_recorded() {
+    hold("--overrides", run_overrides_seed, 1..=40);
 }
 
 /// The number of members changes all the while.

@@ -107,6 +107,7 @@ pub(crate) fn record() -> ClusterRecord {
         takes_place: None,
         aside: None,
         unproven: None,
+        overrides: Default::default(),
         restored: None,
     }
 }
@@ -151,6 +152,7 @@ pub(crate) fn seen(member: MemberId, promised: u64, postgres: PostgresSeen) -> M
         refusing: None,
         working: None,
         oldest_log: None,
+        overrides: None,
         settings: None,
         fetched: None,
         slots: None,

@@ -574,7 +574,7 @@ impl Backend for Fake {
         Err(Rejected::Conflict { why: "this node has no disks, and so no backups".into() })
     }
 
-    fn metrics(&self) -> String {
+    async fn metrics(&self) -> String {
         let panic = self.state().panic.clone();
         if let Some(text) = panic {
             panic!("{text}");

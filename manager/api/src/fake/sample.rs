@@ -144,6 +144,7 @@ pub fn observations(record: &Record) -> Observations {
         refusing: None,
         working: None,
         oldest_log: None,
+        overrides: None,
         settings: None,
         fetched: None,
         slots: None,

@@ -31,6 +31,12 @@ pub struct DifferenceView {
     pub after: Option<String>,
     /// It takes effect only when members are restarted.
     pub needs_restart: bool,
+    /// `before` is not in the spec: pgstead derives it from the memory size.
+    #[serde(default)]
+    pub before_is_derived: bool,
+    /// The same for `after`.
+    #[serde(default)]
+    pub after_is_derived: bool,
 }
 
 /// What a change would do. Empty if the cluster already matches the request.
@@ -70,12 +76,16 @@ async fn check_update(
 fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<Vec<DifferenceView>, Problem> {
     let fields = |spec: &ClusterSpec| match serde_json::to_value(spec) {
         Ok(Value::Object(mut fields)) => {
-            if let Some(Value::Object(settings)) = fields.remove("settings") {
-                fields.extend(settings.into_iter().map(|(name, value)| (format!("settings.{name}"), value)));
-            }
+            fields.remove("settings");
+            let settings = spec.effective_settings().into_iter();
+            fields.extend(settings.map(|(name, value)| (format!("settings.{name}"), value.into())));
             Ok(fields)
         }
         _ => Err(Problem::new(Code::Internal, "a spec must be an object")),
+    };
+    let specs = (before, after);
+    let is_derived = |spec: &ClusterSpec, fields: &Map<String, Value>, name: &String| {
+        fields.contains_key(name) && name.strip_prefix("settings.").is_some_and(|name| spec.setting(name).is_none())
     };
     let (before, after): (Map<String, Value>, Map<String, Value>) = (fields(before)?, fields(after)?);
     let said = |fields: &Map<String, Value>, name: &String| match fields.get(name) {
@@ -91,8 +101,10 @@ fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<Vec<Differen
         before: said(&before, name),
         after: said(&after, name),
         needs_restart: false,
+        before_is_derived: is_derived(specs.0, &before, name),
+        after_is_derived: is_derived(specs.1, &after, name),
     });
-    Ok(each.filter(|one| one.before != one.after).collect())
+    Ok(each.filter(|one| (&one.before, one.before_is_derived) != (&one.after, one.after_is_derived)).collect())
 }
 
 /// Restarts every member in the next maintenance window, standbys first, one at a time.

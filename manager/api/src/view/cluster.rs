@@ -2,6 +2,7 @@
 //! member is at, and what would be lost if the leader were lost now.
 
 use super::backups::{ProtectionView, RestoredView, protection};
+use super::durability;
 use super::losses::{LossView, losses};
 use super::spec_schema::SpecSchema;
 use super::world::{cluster_named, cluster_ref, member_name, member_ref};
@@ -112,6 +113,9 @@ pub struct ClusterSummary {
     pub members_well: Option<u32>,
     pub members: u32,
     pub rpo: RpoView,
+    /// The codes of its findings of severity `error`. A cluster that serves its clients can have some, such as failing backups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub errors: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -219,6 +223,10 @@ impl ClusterView {
         let members: Vec<MemberView> =
             cluster.members.values().map(|member| MemberView::new(world, cluster, member)).collect();
         let (health, why) = judge(world, cluster, &members);
+        let mut findings = finding::of_cluster(world, cluster);
+        if matches!(health, Health::Degraded | Health::WritesWait | Health::NoLeader) {
+            finding::ensure_explained(world, cluster, &why, &mut findings);
+        }
         Self {
             id: cluster.id,
             name: cluster.spec.name.clone(),
@@ -262,7 +270,7 @@ impl ClusterView {
             forced: cluster.forced.iter().map(|forced| ForcedView::new(cluster, forced)).collect(),
             operation: operation(cluster),
             observed: world.observed.is_some(),
-            findings: finding::of_cluster(world, cluster),
+            findings,
         }
     }
 
@@ -289,6 +297,7 @@ impl ClusterSummary {
             leader: cluster.leader().map(member_ref),
             members_well: world.observed.map(|_| count(members.iter().filter(|member| member.is_well()))),
             members: count(members.iter()),
+            errors: finding::error_codes(world, cluster),
             rpo: RpoView::new(world, cluster),
         }
     }
@@ -355,6 +364,9 @@ impl SyncSetView {
 impl RpoView {
     fn new(world: &World<'_>, cluster: &ClusterRecord) -> Self {
         let of = |state, text: String| Self { state, text };
+        if let Some(why) = durability::at_risk(world, cluster) {
+            return of(RpoState::Unbounded, format!("not 0: {why}"));
+        }
         let Some(config) = cluster.config().filter(|_| cluster.is_confirmed()) else {
             return of(
                 RpoState::WritesWait,
@@ -380,6 +392,9 @@ impl RpoView {
                 RpoState::SingleCopy,
                 "everything, if the node's disk is lost: this cluster has one member and so one copy".to_string(),
             );
+        }
+        if durability::is_unconfirmed(world, cluster) {
+            return of(RpoState::Unknown, "not known: the leader has not loaded the recorded sync set".to_string());
         }
         match streaming(world, cluster) {
             Some(streaming) if streaming >= needed => {
@@ -491,6 +506,9 @@ fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> 
     if let Some(why) = writes::refused(world, cluster, primary) {
         return (Health::WritesWait, why);
     }
+    if let Some(why) = durability::at_risk(world, cluster) {
+        return (Health::Degraded, why);
+    }
     if set.needed < cluster.spec.needed() {
         let text = match set.needed {
             0 => format!("{leader} commits without a standby: none is there to receive the commits"),
@@ -505,6 +523,13 @@ fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> 
     let troubled: Vec<String> = members.iter().filter_map(trouble).collect();
     if !troubled.is_empty() {
         return (Health::Degraded, format!("{leader} leads; in trouble: {}", troubled.join(", ")));
+    }
+    if set.needed > 0 && durability::is_unconfirmed(world, cluster) {
+        return (Health::Degraded, format!("{leader} has not loaded the recorded sync set"));
+    }
+    if let Some(found) = finding::first_with(world, cluster, &["replay_stalled", "replay_delayed", "settings_refused"])
+    {
+        return (Health::Degraded, found.message.clone());
     }
     let (survive, place) = (cluster.spec.survive, |member: &MemberView| world.record.place_of(member.node.id));
     if let Some(home) = members.iter().find(|member| member.role == Role::Leader).and_then(place)

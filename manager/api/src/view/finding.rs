@@ -73,6 +73,26 @@ pub(super) fn of_cluster(world: &World<'_>, cluster: &ClusterRecord) -> Vec<Find
     no_quorum(world).into_iter().chain(seen_of_cluster(world, cluster)).collect()
 }
 
+/// The codes of a cluster's errors, each once. A lost quorum concerns all clusters, and is shown with the nodes.
+pub(super) fn error_codes(world: &World<'_>, cluster: &ClusterRecord) -> Vec<String> {
+    let errors = seen_of_cluster(world, cluster).into_iter().filter(|finding| finding.severity == Severity::Error);
+    errors.map(|finding| finding.code).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+}
+
+/// A finding about the cluster with one of these codes, from the controller or from a fresh report.
+pub(super) fn first_with<'a>(world: &World<'a>, cluster: &ClusterRecord, codes: &[&str]) -> Option<&'a Finding> {
+    let of_members = cluster.members.keys().filter_map(|id| world.fresh(*id)).flat_map(|seen| &seen.report.findings);
+    let mut all = world.observed?.findings.iter().chain(of_members);
+    all.find(|finding| finding.cluster == Some(cluster.id) && codes.contains(&finding.code.as_str()))
+}
+
+/// Adds the reason for a bad health as a finding, unless a warning or an error is there already.
+pub(super) fn ensure_explained(world: &World<'_>, cluster: &ClusterRecord, why: &str, findings: &mut Vec<FindingView>) {
+    if findings.iter().all(|finding| finding.severity == Severity::Info) {
+        findings.insert(0, FindingView::new(world, &Finding::warning("not_healthy", why).on_cluster(cluster.id)));
+    }
+}
+
 fn seen_of_cluster(world: &World<'_>, cluster: &ClusterRecord) -> Vec<FindingView> {
     let Some(observed) = world.observed else { return vec![not_observed(world)] };
     let about = |finding: &&Finding| {

@@ -19,6 +19,9 @@ pub struct SwitchoverCheckView {
     pub to: Option<MemberRef>,
     /// How far the target is behind.
     pub lag_bytes: Option<u64>,
+    /// How far the target's replay is behind.
+    #[serde(default)]
+    pub replay_lag_bytes: Option<u64>,
     /// All findings. Errors block the switchover, warnings block it unless overruled, and other findings do not.
     pub findings: Vec<FindingView>,
 }
@@ -33,6 +36,8 @@ impl SwitchoverCheckView {
             from: reference(checked.from),
             to: reference(checked.to),
             lag_bytes: checked.lag.map(|lag| lag.0),
+            replay_lag_bytes: (checked.to.and_then(|id| cluster.members.get(&id)))
+                .and_then(|target| super::MemberView::new(world, cluster, target).observed?.replay_lag_bytes),
             findings: checked.findings.iter().map(|finding| FindingView::new(world, finding)).collect(),
         }
     }

@@ -66,6 +66,12 @@ pub struct MemberObserved {
     pub lag_bytes: Option<u64>,
     /// How far its replay is behind the leader's flushed WAL.
     pub replay_lag_bytes: Option<u64>,
+    /// The full version of the running Postgres, such as `17.2`; `null` if unknown.
+    #[serde(default)]
+    pub postgres_running: Option<String>,
+    /// The version that is installed on its host, which its next start runs; `null` if unknown.
+    #[serde(default)]
+    pub postgres_installed: Option<String>,
     /// The epoch that it has promised.
     #[schema(value_type = u64)]
     pub promised_epoch: Epoch,
@@ -203,6 +209,7 @@ impl MemberObserved {
         if let DataSeen::Foreign { why: reason } = &report.data {
             why = Some(reason.clone());
         }
+        let versions = report.settings.as_ref().and_then(|settings| settings.versions.as_ref());
         let stale = !is_fresh(seen);
         let lag =
             if stale { Lag::default() } else { Lag::of(world, cluster, member, state, flushed_lsn, replayed_lsn) };
@@ -223,6 +230,8 @@ impl MemberObserved {
             replayed_lsn,
             lag_bytes: lag.flush,
             replay_lag_bytes: lag.replay,
+            postgres_running: versions.map(|versions| versions.running.clone()),
+            postgres_installed: versions.map(|versions| versions.installed.clone()),
             promised_epoch: report.promised,
             access: access.map(|access| match access {
                 ClientAccess::Holding => Access::Holding,

@@ -5,6 +5,7 @@
 mod backups;
 mod cluster;
 mod connection;
+mod durability;
 mod finding;
 mod io_limits;
 mod leaders;

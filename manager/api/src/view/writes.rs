@@ -31,9 +31,7 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
         ));
     }
     let observed = world.observed?;
-    let waits =
-        |finding: &&pgstead_types::Finding| finding.cluster == Some(cluster.id) && finding.code == "commits_wait";
-    if let Some(finding) = observed.findings.iter().find(waits) {
+    if let Some(finding) = super::finding::first_with(world, cluster, &["commits_wait", "login_fails"]) {
         return Some(finding.message.clone());
     }
     if cluster.spec.setting("default_transaction_read_only").is_some_and(settings::is_on) {

@@ -171,7 +171,8 @@ fn differences(all: &[DifferenceView]) -> String {
     let line = |one: &DifferenceView| {
         let name = one.name.strip_prefix("settings.").unwrap_or(&one.name);
         let restart = if one.needs_restart { " (takes effect when members are restarted)" } else { "" };
-        format!("  {name}: {} -> {}{restart}", said(&one.before), said(&one.after))
+        let [from, to] = [one.before_is_derived, one.after_is_derived].map(|is| if is { " (derived)" } else { "" });
+        format!("  {name}: {}{from} -> {}{to}{restart}", said(&one.before), said(&one.after))
     };
     all.iter().map(line).collect::<Vec<_>>().join("\n")
 }

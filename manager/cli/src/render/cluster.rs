@@ -15,15 +15,20 @@ pub fn clusters(all: &[ClusterSummary], width: u16) -> String {
     }
     let row = |one: &ClusterSummary| {
         let well = one.members_well.map_or_else(|| "?".to_string(), |well| well.to_string());
+        let (errors, codes) = match one.errors.len() {
+            0 => (String::new(), String::new()),
+            1 => (", 1 error".to_string(), format!("; error: {}", one.errors.join(", "))),
+            count => (format!(", {count} errors"), format!("; errors: {}", one.errors.join(", "))),
+        };
         vec![
             one.name.clone(),
-            words(&one.health),
+            format!("{}{errors}", words(&one.health)),
             or_dash(one.leader.as_ref().map(|leader| leader.name.clone())),
             format!("{well}/{}", one.members),
             rpo_word(one.rpo.state).to_string(),
             one.epoch.to_string(),
             one.postgres_major.to_string(),
-            one.why.clone(),
+            format!("{}{codes}", one.why),
         ]
     };
     let head = ["name", "health", "leader", "well", "loss now", "epoch", "pg", "why"];
@@ -125,6 +130,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if has_source && view.spec.setting("max_logical_replication_workers").is_none() {
         facts.push(("subscriptions", super::backups::no_subscription_workers(&view.name)));
     }
+    facts.extend(memory(&view.spec).map(|text| ("memory", text)));
     if let Some(scheduled) = &view.scheduled {
         let to = scheduled.to.as_deref().unwrap_or("the closest standby");
         facts.push((
@@ -182,6 +188,16 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     parts.join("\n\n")
 }
 
+/// The memory size, and the settings that are derived from it.
+fn memory(spec: &ClusterSpec) -> Option<String> {
+    let size = spec.memory.or(spec.memory_default)?;
+    let origin = if spec.memory.is_some() { "for each member" } else { "chosen by pgstead, and not a limit" };
+    let derived = spec.effective_settings().into_iter().filter(|(name, _)| spec.setting(name).is_none());
+    let derived: Vec<String> = derived.map(|(name, value)| format!("{name} = {value}")).collect();
+    let derived = if derived.is_empty() { String::new() } else { format!("; derived: {}", derived.join(", ")) };
+    Some(format!("{size}, {origin}{derived}"))
+}
+
 /// What is asked of the nodes of members, where anything is.
 fn placed(spec: &ClusterSpec) -> Option<String> {
     let regions: Vec<&str> = spec.regions.iter().map(String::as_str).collect();
@@ -205,11 +221,19 @@ pub fn members(all: &[MemberView], width: u16) -> String {
         row.extend(member_row(one));
         row
     });
-    table(&["cluster", "member", "node", "role", "state", "behind", "sync", "doing"], rows.collect(), width)
+    table(
+        &["cluster", "member", "node", "role", "state", "behind", "replay", "sync", "pg", "doing"],
+        rows.collect(),
+        width,
+    )
 }
 
 fn of_one_cluster(all: &[MemberView], width: u16) -> String {
-    table(&["member", "node", "role", "state", "behind", "sync", "doing"], all.iter().map(member_row).collect(), width)
+    table(
+        &["member", "node", "role", "state", "behind", "replay", "sync", "pg", "doing"],
+        all.iter().map(member_row).collect(),
+        width,
+    )
 }
 
 fn member_row(one: &MemberView) -> Vec<String> {
@@ -223,9 +247,19 @@ fn member_row(one: &MemberView) -> Vec<String> {
         },
         seen.map_or_else(|| "?".to_string(), state),
         size(seen.and_then(|seen| seen.lag_bytes)),
+        size(seen.and_then(|seen| seen.replay_lag_bytes)),
         if one.in_sync_set { "yes" } else { "-" }.to_string(),
+        or_dash(seen.and_then(version)),
         seen.and_then(|seen| seen.working.as_ref()).map_or_else(|| "-".to_string(), working),
     ]
+}
+
+fn version(seen: &MemberObserved) -> Option<String> {
+    let running = seen.postgres_running.as_ref()?;
+    Some(match seen.postgres_installed.as_ref().filter(|installed| *installed != running) {
+        Some(installed) => format!("{running} ({installed} installed)"),
+        None => running.clone(),
+    })
 }
 
 fn state(seen: &MemberObserved) -> String {

@@ -14,6 +14,7 @@ pub fn switchover_check(view: &SwitchoverCheckView, width: u16) -> String {
     let facts = vec![
         ("switchover", format!("{} to {}", name(&view.from), name(&view.to))),
         ("behind", size(view.lag_bytes)),
+        ("to replay", size(view.replay_lag_bytes)),
         ("verdict", verdict.to_string()),
     ];
     let mut parts = vec![pairs(facts, width)];

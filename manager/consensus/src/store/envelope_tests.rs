@@ -442,3 +442,10 @@ fn a_snapshot_survives_its_stored_form() {
     let read = serde_json::from_str::<StoredSnapshot>(&text).unwrap().into_raft().unwrap();
     assert_eq!(read.snapshot, several.snapshot);
 }
+
+#[test]
+fn overrides_are_stored_as_they_always_were() {
+    let stored = r#"{"change":"note_overrides","member":"00000000-0000-0000-0000-000000000007","seen":{"number":2,"found":{"names":["fsync"],"commits_at_risk":true}}}"#;
+    let change: ClusterChange = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&change).unwrap(), stored);
+}

@@ -95,6 +95,7 @@ pub(crate) fn world() -> World {
         takes_place: None,
         aside: None,
         unproven: None,
+        overrides: Default::default(),
         restored: None,
     };
     let now = Tick::from_millis(100_000);
@@ -137,6 +138,7 @@ impl World {
             refusing: None,
             working: None,
             oldest_log: None,
+            overrides: None,
             settings: None,
             fetched: None,
             slots: None,

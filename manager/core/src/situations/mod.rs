@@ -12,6 +12,7 @@ pub mod members;
 pub mod moving;
 pub mod new_epoch;
 pub mod objects;
+pub mod overrides;
 pub mod promotion;
 pub mod record_behind;
 pub mod restart;

@@ -6,7 +6,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, Unproven};
 use pgstead_types::report::{MemberReport, StandbySeen};
-use pgstead_types::settings::SettingsSeen;
+use pgstead_types::settings::{self, SettingsSeen};
 use pgstead_types::{Finding, OperationId, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,7 +36,45 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
         }
         plan.findings.extend(waiting(cluster, &reports));
     }
+    for member in cluster.members.values() {
+        let seen = observed.fresh(cluster, member.id, policy).and_then(|report| report.settings.as_ref());
+        let found =
+            seen.into_iter().flat_map(|seen| refused(member, seen).into_iter().chain(outdated(cluster, member, seen)));
+        plan.findings.extend(found.map(|finding| finding.on_cluster(cluster.id).on_member(member.id)));
+    }
+    plan.findings.extend(delayed(cluster));
     plan
+}
+
+/// The settings were settled by a reload, so the record no longer has the earlier ones to go back to.
+fn refused(member: &MemberRecord, seen: &SettingsSeen) -> Option<Finding> {
+    let text = format!(
+        "{} does not start with the cluster's settings, and runs with earlier ones: {}. A new member, a fork or a restore \
+         may not start at all; correct the setting with `pgstead cluster update --set` or `--unset`",
+        member.name,
+        seen.refused.as_ref()?
+    );
+    Some(Finding::error("settings_refused", text))
+}
+
+fn outdated(cluster: &ClusterRecord, member: &MemberRecord, seen: &SettingsSeen) -> Option<Finding> {
+    let versions = seen.versions.as_ref().filter(|both| both.running != both.installed && cluster.restart.is_none())?;
+    let text = format!(
+        "{} runs Postgres {}, and its host has {} installed; `pgstead cluster restart {}` restarts the members one by one",
+        member.name, versions.running, versions.installed, cluster.spec.name
+    );
+    Some(Finding::info("restart_needed", text))
+}
+
+/// The API refuses this setting, but a stored spec may have it.
+fn delayed(cluster: &ClusterRecord) -> Option<Finding> {
+    let text = format!(
+        "recovery_min_apply_delay = {} delays every standby. A restarted standby does not stream for that long, so \
+         commits and failovers may wait; remove it with `pgstead cluster update {} --unset recovery_min_apply_delay`",
+        settings::apply_delay(&cluster.spec.settings)?,
+        cluster.spec.name
+    );
+    Some(Finding::error("replay_delayed", text).on_cluster(cluster.id))
 }
 
 /// What a member's node says of the present settings.
@@ -151,6 +189,27 @@ mod tests {
         let mut world = changed([waits.clone(), refused(), waits]).restart(&["a", "b", "c"], Some("b"));
         let back = ClusterChange::RevertSettings { member: member("b"), why: "no memory".to_string() };
         assert_eq!(world.decide().change, Some(back));
+    }
+
+    #[test]
+    fn settled_settings_that_do_harm_have_a_finding() {
+        let three = || world().leader("a").standby("b", lag(0)).standby("c", lag(0));
+        assert_eq!(three().report("b", |report| report.settings = refused()).findings(), ["settings_refused"]);
+        let mut delayed = three().recorded(|record| {
+            record.spec.settings.insert("recovery_min_apply_delay".into(), "1h".into());
+        });
+        assert_eq!(delayed.findings(), ["replay_delayed"]);
+    }
+
+    #[test]
+    fn a_newer_installed_version_needs_a_restart() {
+        let running = |running: &str| {
+            let versions = Some(settings::PostgresVersions { running: running.into(), installed: "17.10".into() });
+            let seen = Some(SettingsSeen { loaded: true, versions, ..SettingsSeen::default() });
+            world().leader("a").standby("b", lag(0)).report("b", |report| report.settings = seen).findings()
+        };
+        assert_eq!(running("17.2"), ["restart_needed"]);
+        assert!(running("17.10").is_empty());
     }
 
     #[test]

@@ -45,7 +45,7 @@ impl SwitchoverCheck {
 }
 
 /// What a member that has just begun to follow, or a report under way, mends within seconds.
-const PASSES: [&str; 12] = [
+const PASSES: [&str; 13] = [
     "leader_not_seen",
     "no_leader",
     "no_spare",
@@ -57,6 +57,7 @@ const PASSES: [&str; 12] = [
     "target_does_not_count",
     "target_lags",
     "target_not_streaming",
+    "target_replay_lags",
     "too_few_members",
 ];
 
@@ -80,7 +81,13 @@ fn lag(primary: &PrimarySeen, member: &MemberRecord) -> Option<Bytes> {
     Some(primary.flushed.bytes_since(sender.flushed?))
 }
 
-/// The same of one that another standby feeds.
+/// WAL that a standby has on disk and has not replayed. Its promotion has to replay all of it first.
+fn unreplayed(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> Option<Bytes> {
+    let standby = observed.fresh(cluster, member, policy)?.as_standby()?;
+    Some(standby.position?.lsn.bytes_since(standby.replayed))
+}
+
+/// How far a standby is behind that another standby feeds.
 fn fed_lag(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -104,9 +111,11 @@ pub fn closest_standby(cluster: &ClusterRecord, observed: &Observed, policy: &Po
         .values()
         .filter(|member| Some(member.id) != leader && member.standing != Standing::Leaving && streams(primary, member));
     let unfit = software::passed_over(cluster, observed);
-    let closest =
-        standbys.filter_map(|member| Some((unfit.contains(&member.id), lag(primary, member)?, member.id))).min();
-    closest.map(|(_, _, id)| id)
+    let replay_lags = |id| unreplayed(cluster, observed, policy, id).is_some_and(|bytes| bytes > LAG_MAX);
+    let ranked = standbys.filter_map(|member| {
+        Some((unfit.contains(&member.id), replay_lags(member.id), lag(primary, member)?, member.id))
+    });
+    ranked.min().map(|(.., id)| id)
 }
 
 pub fn check_switchover(
@@ -214,6 +223,10 @@ fn target(
             }
             Some(_) => {}
         }
+    }
+    if let Some(bytes) = unreplayed(cluster, observed, policy, member.id).filter(|bytes| *bytes > LAG_MAX) {
+        let text = format!("{} has {bytes} of WAL to replay, and clients would wait until it has done so", member.name);
+        check.findings.push(about(Finding::warning("target_replay_lags", text)));
     }
     if let Some(relay) = cluster.relay_of(member.id) {
         // Whatever is planned sends it to the leader, and there it counts before the leader lets go.
@@ -386,5 +399,18 @@ mod tests {
         let world = world().leader("a").standby("b", lag(0)).with_primary(|primary| primary.senders.clear());
         let check = check_switchover(&world.record, &world.observed, &world.policy, None);
         assert_eq!(codes(&check), ["no_target"]);
+    }
+
+    #[test]
+    fn a_standby_with_much_to_replay_is_passed_over_and_named() {
+        use crate::observed::testing::{at, lag, member, world};
+        let world = world().leader("a").standby("b", lag(0)).standby("c", lag(10)).on_standby("b", |standby| {
+            standby.position = Some(at(2, standby.replayed.0 + LAG_MAX.0 + 1));
+        });
+        let check = |to| check_switchover(&world.record, &world.observed, &world.policy, to);
+        assert_eq!(check(None).to, Some(member("c")));
+        let named = check(Some(member("b")));
+        assert!(named.findings.iter().any(|finding| finding.code == "target_replay_lags"), "{named:?}");
+        assert!(!named.is_clear(Overrule::Nothing) && named.is_clear(Overrule::Warnings));
     }
 }

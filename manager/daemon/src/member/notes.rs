@@ -2,7 +2,7 @@
 
 use crate::host::files;
 use pgstead_types::report::{PromiseAnswer, SetBy};
-use pgstead_types::settings::Settings;
+use pgstead_types::settings::{OverridesSeen, Settings};
 use pgstead_types::{Bytes, Epoch, Incarnation, MemberId, OperationId, Position, SnapshotId};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -50,6 +50,9 @@ pub struct Noted {
     /// Settings with which it did not start, though it did with the ones before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<RefusedSettings>,
+    /// The last settings from outside the spec that were removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overrides: Option<OverridesSeen>,
 }
 
 /// Settings that keep Postgres from starting on this node.

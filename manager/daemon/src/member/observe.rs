@@ -1,7 +1,7 @@
 //! One look at a member: its volume, its data, its Postgres, and the node's notes. Nothing else is remembered.
 
 use super::notes::Notes;
-use super::{at_rest, given_up};
+use super::{at_rest, given_up, overrides};
 use pgstead_replication::Instance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{DataSeen, LeaseSeen, MemberReport, PostgresSeen};
@@ -34,6 +34,8 @@ impl Observer {
             }
             Default::default()
         });
+        // Before the probe, which then reports no sync set if the set was overridden.
+        let overrides = overrides::observe(instance, cluster, self.member, &data, notes).await;
         let postgres = instance.probe().await;
         let receiving = matches!(&postgres, PostgresSeen::Standby(standby) if standby.receiver.is_some());
         self.receiver = match (receiving, self.receiver) {
@@ -69,6 +71,7 @@ impl Observer {
             working: None,
             oldest_log,
             settings: None,
+            overrides,
             slots: None,
             objects: None,
             session: self.session,

@@ -1,16 +1,22 @@
-//! A standby that has fewer places than its new leader, for sessions or locks: Postgres stops replaying there, for good, and could not lead
-//! either. Its next start gives it as many.
+//! Watches a standby that has WAL on disk and does not replay it. If `max_connections` or a similar setting is lower than on its
+//! leader, Postgres has stopped replaying for good, and a restart repairs that. Any other cause gets a finding.
 
 use pgstead_replication::Instance;
+use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
-use pgstead_types::{Lsn, Tick};
+use pgstead_types::{Finding, Lsn, Tick};
 use std::time::Duration;
 
 /// So long it has replayed nothing of what it has. A query on a standby may hold it up for longer: then it is looked at in vain.
 const STANDS: Duration = Duration::from_secs(2);
 
+/// Twice the default of `max_standby_streaming_delay`, for which a query may hold up replay.
+const STALLED: Duration = Duration::from_secs(60);
+
 #[derive(Default)]
 pub struct ReplayWatch {
+    /// `pg_wal_replay_pause()` has stopped replay at the position in `at`.
+    paused: bool,
     /// How far it had replayed, and since when.
     at: Option<(Lsn, Tick)>,
 }
@@ -26,12 +32,51 @@ impl ReplayWatch {
         };
         match self.at {
             Some((at, since)) if at == standby.replayed => {
-                now.since(since) >= STANDS && instance.lacks_places().await.unwrap_or(false)
+                if now.since(since) < STANDS {
+                    return false;
+                }
+                let needs_start = instance.lacks_places().await.unwrap_or(false);
+                self.paused = !needs_start && instance.is_replay_paused().await.unwrap_or(false);
+                needs_start
             }
             _ => {
-                self.at = Some((standby.replayed, now));
+                (self.at, self.paused) = (Some((standby.replayed, now)), false);
                 false
             }
         }
+    }
+
+    /// Only for a standby that streams: without its leader, the last record on disk may stay incomplete.
+    pub fn finding(&self, cluster: &ClusterRecord, seen: &MemberReport, now: Tick) -> Option<Finding> {
+        let standby =
+            seen.as_standby().filter(|standby| standby.receiver.is_some_and(|receiver| receiver.streaming))?;
+        let why = self.why_stalled(standby.replayed, now)?;
+        let text = format!(
+            "{} receives WAL but does not replay it, so its clients read old data: {why}",
+            cluster.members.get(&seen.member)?.name
+        );
+        Some(Finding::warning("replay_stalled", text).on_cluster(cluster.id).on_member(seen.member))
+    }
+
+    fn why_stalled(&self, replayed: Lsn, now: Tick) -> Option<&'static str> {
+        let (_, since) = self.at.filter(|(at, _)| *at == replayed)?;
+        if self.paused {
+            return Some("replay is paused; run `SELECT pg_wal_replay_resume()` there as the superuser");
+        }
+        (now.since(since) >= STALLED).then_some("look for a long query there, and at max_standby_streaming_delay")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replay_that_stands_for_a_minute_is_stalled_until_it_moves() {
+        let since = Tick::from_millis(0);
+        let watch = ReplayWatch { at: Some((Lsn(7), since)), paused: false };
+        assert_eq!(watch.why_stalled(Lsn(7), since + STALLED / 2), None);
+        assert!(watch.why_stalled(Lsn(7), since + STALLED).is_some());
+        assert_eq!(watch.why_stalled(Lsn(8), since + STALLED), None);
     }
 }

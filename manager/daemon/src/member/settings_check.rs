@@ -1,8 +1,9 @@
 //! Postgres settings are asked of the Postgres that is to run with them, on its own node, before they are recorded.
 
 use super::instances::Instances;
+use crate::network::pki;
 use pgstead_replication::RunAs;
-use pgstead_replication::instance::{PostgresAt, SettingsRefused};
+use pgstead_replication::instance::{PostgresAt, ServerTls, SettingsRefused};
 use pgstead_types::settings::Settings;
 use pgstead_types::{Bytes, MemberId};
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,9 @@ pub struct SettingsQuestion {
     /// On that node, if the cluster is there already.
     pub member: Option<MemberId>,
     pub settings: Settings,
+    /// The database in which `member` tries the settings in a session. Earlier builds do not send it.
+    #[serde(default)]
+    pub database: Option<String>,
 }
 
 /// A Postgres starts with them.
@@ -28,6 +32,9 @@ pub struct SettingsAnswer {
     /// What it would ask for. Nodes of an earlier version do not say.
     #[serde(default)]
     pub shared_memory: Option<Bytes>,
+    /// For each setting of a library that the running member has loaded: whether it needs a restart. `None` if no member was asked.
+    #[serde(default)]
+    pub of_libraries: Option<BTreeMap<String, bool>>,
 }
 
 /// The Postgres installations of this node.
@@ -62,7 +69,8 @@ impl SettingsCheck {
             None => None,
         };
         let postgres = PostgresAt { bin_dir, major, run_as: self.run_as };
-        let checked = postgres.check_settings(&asked.settings, &self.scratch, control).await;
+        let tls = throwaway_certificate().map_err(|error| format!("the settings could not be checked: {error}"))?;
+        let checked = postgres.check_settings(&asked.settings, &self.scratch, control, tls).await;
         let checked = checked.map_err(|why| match why {
             SettingsRefused::Refused(said) => format!("Postgres {major} refuses the settings: {said}"),
             SettingsRefused::Failed(error) => {
@@ -74,9 +82,32 @@ impl SettingsCheck {
                 "Postgres would need {} of shared memory, but the host has {memory}; lower shared_buffers",
                 checked.shared_memory
             )),
-            _ => Ok(SettingsAnswer { at_start: checked.at_start, shared_memory: Some(checked.shared_memory) }),
+            _ => Ok(SettingsAnswer {
+                at_start: checked.at_start,
+                shared_memory: Some(checked.shared_memory),
+                of_libraries: self.check_in_session(asked).await?,
+            }),
         }
     }
+
+    /// Gives [`SettingsAnswer::of_libraries`]. A member that is down refuses nothing: the change may be its repair.
+    async fn check_in_session(&self, asked: &SettingsQuestion) -> Result<Option<BTreeMap<String, bool>>, String> {
+        let Some(instance) = asked.member.and_then(|member| self.instances.get(member).ok()) else { return Ok(None) };
+        let Ok(contexts) = instance.setting_contexts().await else { return Ok(None) };
+        if let Some(database) = &asked.database
+            && let Some(why) = instance.refusal_in_session(database, &asked.settings, &contexts).await
+        {
+            return Err(format!("Postgres {} refuses the settings in a session of {database}: {why}", asked.major));
+        }
+        let of_libraries = contexts.into_iter().filter(|(name, _)| name.contains('.'));
+        Ok(Some(of_libraries.map(|(name, context)| (name, context == "postmaster")).collect()))
+    }
+}
+
+fn throwaway_certificate() -> Result<ServerTls, pki::PkiError> {
+    let ca = pki::make_ca("pgstead settings check")?;
+    let server = pki::make_server(&ca, "settings-check", &["localhost".to_string()].into())?;
+    Ok(ServerTls { ca_pem: ca.cert_pem, cert_pem: server.cert_pem, key_pem: server.key_pem })
 }
 
 pub fn memory_of_host() -> Option<Bytes> {

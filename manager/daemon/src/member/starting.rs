@@ -4,6 +4,7 @@
 use super::at_rest;
 use super::execute::{ExecuteError, Executor};
 use super::notes::{Notes, RefusedSettings};
+use super::versions::VersionWatch;
 use pgstead_replication::instance::{InstanceConfig, StartAs, own_words};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::Tick;
@@ -71,6 +72,7 @@ pub struct SettingsWatch {
     /// What waits for a restart, by the files of this generation, and what of that runs higher than it is asked for.
     waiting: Option<(u64, BTreeSet<String>, BTreeSet<String>)>,
     asked: Option<Tick>,
+    versions: VersionWatch,
 }
 
 impl SettingsWatch {
@@ -88,8 +90,9 @@ impl SettingsWatch {
         let asked = cluster.spec.effective_settings();
         let refused = notes.get().refused.as_ref().filter(|refused| refused.settings == asked);
         let refused = refused.map(|refused| refused.why.clone());
+        let versions = self.versions.look(instance).await;
         if refused.is_some() {
-            return Some(SettingsSeen { refused, ..SettingsSeen::default() });
+            return Some(SettingsSeen { refused, versions, ..SettingsSeen::default() });
         }
         let loaded = instance.presents_config();
         let generation = instance.generation();
@@ -112,7 +115,7 @@ impl SettingsWatch {
         }
         // What it said by older files is no word on the present ones.
         let (known, waiting, higher) = self.waiting.clone()?;
-        (known == generation).then_some(SettingsSeen { loaded, waiting, higher, refused: None })
+        (known == generation).then_some(SettingsSeen { loaded, waiting, higher, refused: None, versions })
     }
 }
 

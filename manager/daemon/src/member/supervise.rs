@@ -120,6 +120,7 @@ async fn task(
         settings: SettingsWatch::default(),
         objects: ObjectsWatch::default(),
         replay: Default::default(),
+        logins: Default::default(),
         asks: context.asks.of(member.id),
         refusing: Refusing::found(&notes, Tick::now()),
         notes,

@@ -54,6 +54,7 @@ pub struct MemberTask {
     pub(super) settings: starting::SettingsWatch,
     pub(super) objects: objects::ObjectsWatch,
     pub(super) replay: replay::ReplayWatch,
+    pub(super) logins: super::logins::LoginWatch,
     pub(super) growth: growth::Growth,
     pub(super) limiter: Limiter,
     /// Leaders that ask this member to obey no election for a while.
@@ -244,6 +245,9 @@ impl MemberTask {
         let done = self.reports.look_of(self.member);
         seen.objects = self.objects.look(&self.instance, cluster, &seen, &done).await;
         seen.settings = self.settings.look(&self.instance, cluster, &self.notes, &seen).await;
+        let login = self.logins.look(&self.instance, cluster, &seen).await;
+        let stalled = self.replay.finding(cluster, &seen, Tick::now());
+        seen.findings.extend(login.into_iter().chain(stalled));
         seen.volume_size = self.growth.size(Part::Data);
         seen.wal_volume_size = self.growth.size(Part::Wal);
         if let Some(member) = cluster.members.get(&self.member) {

@@ -19,6 +19,8 @@ const STUCK: Duration = Duration::from_secs(120);
 /// Starts that were not ordered, within this time, are a loop.
 const LOOP_STARTS: usize = 5;
 const LOOP_WINDOW: Duration = Duration::from_secs(600);
+/// The loop is over once Postgres has answered for this long. The starts stay counted, so one more crash brings it back.
+const LOOP_OVER: Duration = Duration::from_secs(30);
 /// A Postgres that has answered nothing for so long hangs. A host that is merely overloaded answers now and then.
 const HUNG: Duration = Duration::from_secs(30);
 /// Between two counts of wrong checksums.
@@ -39,6 +41,8 @@ pub struct Watch {
     /// Recovery of this data was stuck. That Postgres was ended since has not changed it.
     stuck: Option<(Incarnation, String)>,
     starts: VecDeque<Tick>,
+    /// When Postgres first answered after its last start that was not ordered.
+    answers_since: Option<Tick>,
     /// The last end of Postgres was ordered here.
     ended_by_us: bool,
     checksums_at: Option<Tick>,
@@ -76,6 +80,7 @@ impl Watch {
     /// Postgres is about to be started.
     pub fn note_start(&mut self) {
         if !std::mem::take(&mut self.ended_by_us) {
+            self.answers_since = None;
             self.starts.push_back(Tick::now());
             if self.starts.len() > LOOP_STARTS {
                 self.starts.pop_front();
@@ -93,10 +98,10 @@ impl Watch {
     ) -> Vec<Trouble> {
         let now = Tick::now();
         let mut troubles = Vec::new();
-        let lately = self.starts.iter().filter(|at| now.since(**at) < LOOP_WINDOW).count();
-        if lately >= LOOP_STARTS {
-            troubles.push(Trouble::CrashLoop { starts: lately as u32 });
+        if seen.as_primary().is_some() || seen.as_standby().is_some() {
+            self.answers_since.get_or_insert(now);
         }
+        troubles.extend(self.crash_loop(now));
         troubles.extend(self.answers(seen, now));
         troubles.extend(self.stream(instance, seen, now, source).await);
         troubles.extend(self.recovery(instance, seen, now).await);
@@ -105,6 +110,12 @@ impl Watch {
             troubles.extend(self.storage.look(instance, now).await);
         }
         troubles
+    }
+
+    fn crash_loop(&self, now: Tick) -> Option<Trouble> {
+        let lately = self.starts.iter().filter(|at| now.since(**at) < LOOP_WINDOW).count();
+        let is_over = self.answers_since.is_some_and(|since| now.since(since) >= LOOP_OVER);
+        (lately >= LOOP_STARTS && !is_over).then_some(Trouble::CrashLoop { starts: lately as u32 })
     }
 
     fn answers(&mut self, seen: &MemberReport, now: Tick) -> Option<Trouble> {
@@ -258,5 +269,22 @@ impl Storage {
             _ => {}
         }
         (self.failures >= STORAGE_FAILURES).then(|| Trouble::Unwritable { why: self.why.clone() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crash_loop_ends_when_postgres_stays_up_and_returns_with_the_next_crash() {
+        let mut watch = Watch::default();
+        (0..LOOP_STARTS).for_each(|_| watch.note_start());
+        let up = Tick::now();
+        watch.answers_since = Some(up);
+        assert!(watch.crash_loop(up + LOOP_OVER / 2).is_some());
+        assert_eq!(watch.crash_loop(up + LOOP_OVER), None);
+        watch.note_start();
+        assert!(watch.crash_loop(up + LOOP_OVER).is_some());
     }
 }

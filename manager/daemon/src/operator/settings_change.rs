@@ -4,12 +4,46 @@ use super::context::NodeBackend;
 use crate::member::settings_check::{SettingsAnswer, SettingsQuestion};
 use pgstead_api::backend::Rejected;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::settings::{RestartWhen, Settings, changed};
+use pgstead_types::settings::{RestartWhen, Settings, apply_delay, changed};
+use pgstead_types::software::{self, SoftwareUsed};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{MemberId, NodeId};
 use std::collections::BTreeSet;
 
+/// Refuses a new `recovery_min_apply_delay`. A stored spec that has one can still be changed in other ways.
+pub(crate) fn refuse_apply_delay(before: &Settings, after: &Settings) -> Result<(), Rejected> {
+    match apply_delay(after) {
+        Some(delay) if apply_delay(before) != Some(delay) => Err(Rejected::Invalid {
+            why:
+                "recovery_min_apply_delay cannot be set: it would delay every standby, and commits would wait after a \
+                  standby's restart. To go back in time, use a backup repository and `pgstead cluster restore --at`"
+                    .to_string(),
+        }),
+        _ => Ok(()),
+    }
+}
+
 impl NodeBackend {
+    /// Refuses a newly preloaded library that the host of any member lacks. Postgres checks only the leader's host.
+    fn check_libraries(&self, cluster: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
+        let libraries = &SoftwareUsed::of_new(spec).libraries - &SoftwareUsed::of_new(&cluster.spec).libraries;
+        let used = SoftwareUsed { libraries, ..SoftwareUsed::default() };
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        // The leader's answer is current, while a host's list may be 30 s old.
+        let standbys = cluster.members.values().filter(|member| Some(member.id) != cluster.leadership.leader());
+        for member in standbys {
+            let host = view.observed.nodes.get(&member.node).and_then(|seen| seen.report.software.as_ref());
+            if let Some(lacks) = host.and_then(|host| software::named(&host.lacks(cluster.postgres_major, &used))) {
+                let why = format!(
+                    "the host of {} lacks {lacks}. Install the package there first; pgstead detects it within 30 s",
+                    member.name
+                );
+                return Err(Rejected::Conflict { why });
+            }
+        }
+        Ok(())
+    }
+
     /// Refuses settings with which Postgres would not start on that node, with Postgres' own words. A node of an earlier build, or one that
     /// is away, is not asked: this one answers for it, if it has that Postgres.
     pub(crate) async fn check_settings(
@@ -19,7 +53,7 @@ impl NodeBackend {
         major: u16,
         spec: &ClusterSpec,
     ) -> Result<SettingsAnswer, Rejected> {
-        let answer = self.ask_about_settings(node, member, major, &spec.effective_settings()).await?;
+        let answer = self.ask_about_settings(node, member, major, spec).await?;
         match (spec.memory, answer.shared_memory) {
             // The kernel would hold it below that for good, and it would crawl.
             (Some(memory), Some(shared)) if shared >= memory.0 => Err(Rejected::Invalid {
@@ -37,10 +71,15 @@ impl NodeBackend {
         node: NodeId,
         member: Option<MemberId>,
         major: u16,
-        settings: &Settings,
+        spec: &ClusterSpec,
     ) -> Result<SettingsAnswer, Rejected> {
         let invalid = |why: String| Rejected::Invalid { why };
-        let question = SettingsQuestion { major, member, settings: settings.clone() };
+        let question = SettingsQuestion {
+            major,
+            member,
+            settings: spec.effective_settings(),
+            database: Some(spec.database.clone()),
+        };
         if node != self.consensus.node() {
             let body = serde_json::to_vec(&question).map_err(|error| Rejected::Internal { why: error.to_string() })?;
             match self.ask_node(node, "/internal/settings", body).await {
@@ -60,7 +99,8 @@ impl NodeBackend {
                 ),
             });
         }
-        self.settings.check(&SettingsQuestion { member: None, ..question }).await.map_err(invalid)
+        let member = member.filter(|_| node == self.consensus.node());
+        self.settings.check(&SettingsQuestion { member, ..question }).await.map_err(invalid)
     }
 
     /// Of the settings that the spec would change, those that take effect only when members are restarted.
@@ -69,6 +109,7 @@ impl NodeBackend {
         cluster: &ClusterRecord,
         spec: &ClusterSpec,
     ) -> Result<BTreeSet<String>, Rejected> {
+        refuse_apply_delay(&cluster.spec.settings, &spec.settings)?;
         // What changed before and still waits is changed as well.
         let before = cluster.unproven.as_ref();
         let before =
@@ -82,8 +123,17 @@ impl NodeBackend {
         let member = asked.and_then(|member| cluster.members.get(&member));
         let member = member.ok_or_else(|| Rejected::Conflict { why: "the cluster has no members".into() })?;
         let answer = self.check_settings(member.node, Some(member.id), cluster.postgres_major, spec).await?;
-        // What a library says of its own settings only a running Postgres knows.
-        let at_start = |name: &&str| answer.at_start.contains(&name.to_ascii_lowercase()) || name.contains('.');
+        self.check_libraries(cluster, spec)?;
+        let loads_others = differences.iter().any(|one| one.name.eq_ignore_ascii_case("shared_preload_libraries"));
+        let at_start = |name: &&str| {
+            let name = name.to_ascii_lowercase();
+            match &answer.of_libraries {
+                _ if !name.contains('.') => answer.at_start.contains(&name),
+                // An unknown name may belong to a library that the restart loads.
+                Some(known) => known.get(&name).copied().unwrap_or(loads_others),
+                None => true,
+            }
+        };
         Ok(differences.iter().map(|one| one.name).filter(at_start).map(str::to_string).collect())
     }
 

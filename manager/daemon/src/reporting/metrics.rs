@@ -1,12 +1,14 @@
 //! Prometheus' text format, made when it is asked for, from the record and the controller's view: a deleted cluster leaves
 //! no series behind, and nothing is counted twice.
 
+use super::health_metrics;
 use crate::controller::View;
+use pgstead_api::view::World;
 use pgstead_consensus::Leadership;
 use pgstead_core::Connection;
 use pgstead_types::backups::ArchiveSeen;
-use pgstead_types::record::{ClusterRecord, Drilled, Record};
-use pgstead_types::report::{MemberReport, PostgresSeen};
+use pgstead_types::record::{ClusterRecord, Drilled, Lifecycle};
+use pgstead_types::report::MemberReport;
 use pgstead_types::storage::PoolState;
 use pgstead_types::{NodeId, Tick};
 use std::fmt::Write;
@@ -42,14 +44,8 @@ const BACKUPS: [(&str, &str, OfArchive); 7] = [
 ];
 
 /// One line per series, families together, as the format wants.
-pub fn render(
-    node: NodeId,
-    record: &Record,
-    raft: Leadership,
-    has_quorum: bool,
-    view: Option<&View>,
-    now: Tick,
-) -> String {
+pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Option<&View>, now: Tick) -> String {
+    let (node, record) = (world.answering, world.record);
     let mut text = String::new();
     let mut family = |name: &str, help: &str, lines: Vec<(String, f64)>| {
         if lines.is_empty() {
@@ -76,12 +72,14 @@ pub fn render(
     family("pgstead_record_revision", "Revision of the record on this node.", vec![(here, record.revision as f64)]);
     // The cluster of a drill never has a leader, which must not raise an alert.
     let clusters = || record.clusters.values().filter(|cluster| !cluster.is_drill());
+    // Nor is a leader or a streaming standby expected of a cluster that is deleted or still being restored.
+    let in_service = || clusters().filter(|c| c.lifecycle == Lifecycle::Active && c.restoring().is_none());
     let label = |cluster: &ClusterRecord| format!("cluster=\"{}\"", cluster.spec.name);
     family("pgstead_cluster_epoch", "The cluster's epoch.", clusters().map(|c| (label(c), c.epoch.0 as f64)).collect());
     family(
         "pgstead_cluster_confirmed",
         "Whether the current epoch has a confirmed leader.",
-        clusters().map(|c| (label(c), flag(c.is_confirmed()))).collect(),
+        in_service().map(|c| (label(c), flag(c.is_confirmed()))).collect(),
     );
     family(
         "pgstead_cluster_sync_replicas_needed",
@@ -113,11 +111,27 @@ pub fn render(
         family(name, help, archives.iter().filter_map(line).collect());
     }
 
+    for (name, help, lines) in health_metrics::families(world, clusters()) {
+        family(name, help, lines);
+    }
+
     let mut streaming = Vec::new();
+    for cluster in in_service() {
+        // The last report of a node that is gone no longer holds.
+        let streams = |member| {
+            let receiver = |report: &MemberReport| report.as_standby()?.receiver;
+            reports(cluster, view).any(|(_, report, is_here)| {
+                report.member == member && is_here && receiver(report).is_some_and(|receiver| receiver.streaming)
+            })
+        };
+        for member in cluster.members.values().filter(|member| Some(member.id) != cluster.leadership.leader()) {
+            streaming.push((format!("{},member=\"{}\"", label(cluster), member.name), flag(streams(member.id))));
+        }
+    }
     let mut lag = Vec::new();
     let (mut lease, mut refusing) = (Vec::new(), Vec::new());
     for cluster in clusters() {
-        for (name, report, is_here) in reports(cluster, view) {
+        for (name, report, _) in reports(cluster, view) {
             let labels = format!("{},member=\"{name}\"", label(cluster));
             if let Some(seen) = report.lease {
                 lease.push((labels.clone(), seen.remaining_ms as f64 / 1000.0));
@@ -125,21 +139,13 @@ pub fn render(
             if let Some(seen) = report.refusing {
                 refusing.push((labels.clone(), seen.remaining_ms as f64 / 1000.0));
             }
-            match &report.postgres {
-                PostgresSeen::Standby(standby) => {
-                    // What a node that is gone has said last is not so any more.
-                    let on = is_here && standby.receiver.is_some_and(|receiver| receiver.streaming);
-                    streaming.push((labels, flag(on)));
+            if let Some(primary) = report.as_primary() {
+                for sender in &primary.senders {
+                    let (Some(life), Some(flushed)) = (sender.incarnation, sender.flushed) else { continue };
+                    let Some(member) = cluster.members.get(&life.member) else { continue };
+                    let labels = format!("{},member=\"{}\"", label(cluster), member.name);
+                    lag.push((labels, primary.flushed.bytes_since(flushed).0 as f64));
                 }
-                PostgresSeen::Primary(primary) => {
-                    for sender in &primary.senders {
-                        let (Some(life), Some(flushed)) = (sender.incarnation, sender.flushed) else { continue };
-                        let Some(member) = cluster.members.get(&life.member) else { continue };
-                        let labels = format!("{},member=\"{}\"", label(cluster), member.name);
-                        lag.push((labels, primary.flushed.bytes_since(flushed).0 as f64));
-                    }
-                }
-                PostgresSeen::Down { .. } | PostgresSeen::Starting | PostgresSeen::Unresponsive { .. } => {}
             }
         }
     }

@@ -166,6 +166,7 @@ impl ClusterRecord {
             }
             ClusterChange::SettlePasswords => self.settle_passwords(),
             ClusterChange::RevertSettings { member, why } => self.revert_settings(*member, why, outcome),
+            ClusterChange::NoteOverrides { member, seen } => self.note_overrides(*member, seen, outcome),
             ClusterChange::SettleSettings { settings } => self.settle_settings(*settings),
             ClusterChange::RestartMember { member } => {
                 let restart = self.restart.as_mut().ok_or_else(|| conflict("no restart is under way"))?;

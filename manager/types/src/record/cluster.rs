@@ -84,6 +84,29 @@ pub struct ClusterRecord {
     /// The spec's Postgres settings have changed, and not every member was started with the new ones yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproven: Option<Unproven>,
+    #[serde(default, skip_serializing_if = "OverridesNoted::is_empty")]
+    pub overrides: OverridesNoted,
+}
+
+/// What the record knows of settings that were changed outside the spec.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct OverridesNoted {
+    /// The last number that was recorded for each member.
+    pub numbers: BTreeMap<MemberId, u32>,
+    /// The epoch whose leader may hold acknowledged commits alone because of an override.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_risk_in: Option<Epoch>,
+}
+
+impl OverridesNoted {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// 0 if nothing was recorded for the member.
+    pub fn number_of(&self, member: MemberId) -> u32 {
+        self.numbers.get(&member).copied().unwrap_or(0)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

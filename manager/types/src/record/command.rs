@@ -269,6 +269,11 @@ pub enum ClusterChange {
         member: MemberId,
         why: String,
     },
+    /// A member's node has removed settings that were changed outside the spec. Needs [`super::SAFEGUARDS`].
+    NoteOverrides {
+        member: MemberId,
+        seen: crate::settings::OverridesSeen,
+    },
     /// Every member runs with the settings of that revision.
     SettleSettings {
         settings: u64,

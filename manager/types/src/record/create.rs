@@ -112,6 +112,7 @@ impl Record {
             takes_place: None,
             aside: None,
             unproven: None,
+            overrides: Default::default(),
         };
         let neighbours = self.neighbours(&record);
         record.configs[0].sync_set.members.retain(|life| !neighbours.contains(&life.member));

@@ -22,6 +22,7 @@ mod neighbours;
 mod operations;
 mod operator;
 mod outcome;
+mod overrides;
 mod passwords;
 mod pending;
 mod place;
@@ -48,6 +49,7 @@ pub use refusal::Refusal;
 pub use repository::{Drilled, Proven, RepositoryRecord, Restored};
 pub use secrets::ClusterSecrets;
 
+pub use cluster::OverridesNoted;
 pub use command::{ClusterChange, Command, NewCluster};
 pub use leadership::LogFetch;
 pub use leadership::Recovered;

@@ -3,7 +3,7 @@
 use super::Record;
 
 /// One check for each kind of such state.
-const CHECKS: &[fn(&Record) -> bool] = &[];
+const CHECKS: &[fn(&Record) -> bool] = &[Record::has_overrides];
 
 impl Record {
     /// True if the record holds state of the form [`super::SAFEGUARDS`].

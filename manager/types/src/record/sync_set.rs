@@ -89,6 +89,7 @@ impl ClusterRecord {
         let before = std::mem::replace(&mut config.sync_set, set.clone());
         config.target = None;
         config.degraded &= set.needed < self.spec.needed();
+        self.overrides.at_risk_in = None;
         let left: Vec<String> = before
             .members
             .difference(&set.members)

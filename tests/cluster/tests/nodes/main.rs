@@ -12,6 +12,7 @@ mod drills;
 mod failover;
 mod faults;
 mod forks;
+mod health;
 mod hosts;
 mod https;
 mod io_limits;

@@ -38,7 +38,7 @@ async fn settings_take_effect_at_once_or_by_the_restart_that_was_asked_for() -> 
 
     let asked = ["--set", "work_mem=64MB", "--set", "max_connections=150"];
     let dry = update(&[&asked[..], &["--dry-run"]].concat()).await?.output()?;
-    ensure!(dry.contains("work_mem: default -> 64MB\n") || dry.ends_with("work_mem: default -> 64MB"), "{dry}");
+    ensure!(dry.lines().any(|line| line.contains(" work_mem: ") && line.ends_with("-> 64MB")), "{dry}");
     ensure!(dry.contains("max_connections: default -> 150 (takes effect when members are restarted)"), "{dry}");
     let refused = update(&["--set", "work_mem=64QB"]).await?;
     ensure!(
@@ -142,6 +142,8 @@ async fn settings_that_postgres_refuses_make_no_cluster() -> anyhow::Result<()> 
         ("max_connection=100", "unrecognized configuration parameter \"max_connection\""),
         ("timezone=Europe/Berln", "invalid value for parameter \"TimeZone\": \"Europe/Berln\""),
         ("shared_preload_libraries=pg_nowhere", "lacks software"),
+        ("ssl_ciphers=HIHG", "could not set the cipher list"),
+        ("recovery_min_apply_delay=1h", "cannot be set"),
         ("superuser_reserved_connections=200", "must be less than max_connections"),
     ] {
         let refused = create(setting).await?;

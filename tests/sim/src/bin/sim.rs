@@ -1,6 +1,7 @@
 //! Runs many seeds on all cores, counts what happened in them, and says what never did.
 
 use pgstead_sim::lost_hosts::run_lost_seed;
+use pgstead_sim::overrides::run_overrides_seed;
 use pgstead_sim::places::run_settings_seed;
 use pgstead_sim::regions::run_region_seed;
 use pgstead_sim::run::{Course, run_moving_seed, run_seed};
@@ -25,6 +26,8 @@ struct Wanted {
     settings: bool,
     /// The courses in which zones and regions are lost.
     regions: bool,
+    /// The courses in which `ALTER SYSTEM` empties the sync set.
+    overrides: bool,
 }
 
 fn wanted() -> Result<Wanted, String> {
@@ -40,6 +43,7 @@ fn wanted() -> Result<Wanted, String> {
         lost: false,
         settings: false,
         regions: false,
+        overrides: false,
     };
     while let Some(argument) = arguments.next() {
         let mut number = || {
@@ -53,12 +57,13 @@ fn wanted() -> Result<Wanted, String> {
             "--verbose" => wanted.verbose = true,
             "--moving" => wanted.moving = true,
             "--regions" => wanted.regions = true,
+            "--overrides" => wanted.overrides = true,
             "--lost" => wanted.lost = true,
             "--settings" => wanted.settings = true,
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --settings, --regions"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --settings, --overrides, --regions"
                 ));
             }
         }
@@ -76,6 +81,7 @@ fn main() -> ExitCode {
     };
     let run = match () {
         () if wanted.regions => run_region_seed,
+        () if wanted.overrides => run_overrides_seed,
         () if wanted.lost => run_lost_seed,
         () if wanted.settings => run_settings_seed,
         () if wanted.moving => run_moving_seed,
@@ -117,7 +123,8 @@ fn main() -> ExitCode {
             }
         }
     });
-    let shows_all = !(wanted.until_failed || wanted.moving || wanted.lost || wanted.settings || wanted.regions);
+    let shows_all =
+        !(wanted.until_failed || wanted.moving || wanted.lost || wanted.settings || wanted.regions || wanted.overrides);
     let complaints = if shows_all { tally.complaints() } else { Vec::new() };
     summary(&tally);
     for complaint in &complaints {

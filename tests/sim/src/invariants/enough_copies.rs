@@ -16,7 +16,7 @@ pub fn note(world: &mut World) {
 
 pub fn check(world: &mut World) -> Result<(), String> {
     let Some(cluster) = world.cluster().filter(|cluster| cluster.lifecycle == Lifecycle::Active) else { return Ok(()) };
-    if world.checks.copies_vary {
+    if world.checks.copies_vary || cluster.has_commits_at_risk() {
         return Ok(());
     }
     let wanted = usize::from(cluster.spec.needed()) + 1;

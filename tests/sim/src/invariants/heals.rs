@@ -31,7 +31,7 @@ pub fn unsettled(world: &World) -> Option<String> {
         SyncNames::Alone => config.sync_set.needed == 0,
         SyncNames::Nobody => false,
     };
-    if !loaded || !run.sync_before.is_empty() {
+    if !loaded || !run.sync_before.is_empty() || run.overridden {
         return Some("the sync set in Postgres is not the recorded one".into());
     }
     let kind_is_wanted = config.asynchronous == cluster.spec.is_asynchronous();

@@ -12,6 +12,7 @@ mod one_leader_per_epoch;
 mod one_link;
 mod only_copy;
 mod outside_the_area;
+mod rpo_zero_is_true;
 mod set_covers_senders;
 
 use crate::wal::Wal;
@@ -23,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use heals::{final_state, unsettled};
 pub use no_row_lost::lost_rows;
 pub use outside_the_area::acknowledging_outside;
+pub use rpo_zero_is_true::{Window, acknowledging_unnoticed};
 
 #[derive(Default)]
 pub struct Checks {
@@ -42,6 +44,8 @@ pub struct Checks {
     asked: Option<(u8, u8, Durability)>,
     /// Rows whose loss a person has accepted.
     pub forgiven: BTreeSet<u64>,
+    /// Epochs whose leader had its sync set overridden before the record could know.
+    pub windows: BTreeMap<Epoch, Window>,
     revision: u64,
     events: u64,
     /// The last epoch whose reason was counted.
@@ -67,6 +71,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
         left_before_forgetting::check(world)?;
         history_is_whole::check(world)?;
         enough_copies::note(world);
+        rpo_zero_is_true::check(world)?;
         world.spring_traps();
     }
     never_streams_older::check(world)?;

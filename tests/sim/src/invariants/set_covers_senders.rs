@@ -10,6 +10,9 @@ pub fn check(world: &World) -> Result<(), String> {
         let Some(run) = machine.run.as_ref().filter(|run| run.is_primary()) else { continue };
         let config = cluster.configs.iter().find(|config| Some(config.epoch) == run.serving);
         let Some(config) = config.filter(|config| config.leader.member == member_id(n)) else { continue };
+        if world.checks.windows.contains_key(&config.epoch) {
+            continue; // The record cannot know yet; see `rpo_zero_is_true`.
+        }
         let covered = match run.may_go_by() {
             SyncNames::Nobody => true,
             SyncNames::Alone => config.sync_set.needed == 0,

@@ -127,7 +127,12 @@ fn restarts_for_connections(higher: Option<bool>, remaining: &[&str]) -> World {
     });
     let revision = world.record.revision;
     let of = |is_so: bool| is_so.then(|| "max_connections".to_string()).into_iter().collect();
-    let said = higher.map(|higher| SettingsSeen { loaded: true, waiting: of(true), higher: of(higher), refused: None });
+    let said = higher.map(|higher| SettingsSeen {
+        loaded: true,
+        waiting: of(true),
+        higher: of(higher),
+        ..SettingsSeen::default()
+    });
     world.report("a", |report| (report.settings, report.revision) = (said, revision))
 }
 

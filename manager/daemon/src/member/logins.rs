@@ -1,0 +1,82 @@
+//! Checks on the leader that an application can log in. pgstead's own sessions use another database and ignore the settings
+//! that can break a login, so the probe would not notice.
+
+use pgstead_replication::Instance;
+use pgstead_replication::instance::LoginTried;
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::report::{ClientAccess, MemberReport};
+use pgstead_types::{Finding, Tick};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+/// Each login costs the leader a process, a TLS handshake and a SCRAM exchange.
+const LOGIN_EVERY: Duration = Duration::from_secs(15);
+/// While logins fail, so that the finding clears soon after the repair.
+const FAILED_LOGIN_EVERY: Duration = Duration::from_secs(3);
+/// Each refusal of the owner's password is a line in the server log, and may look like an attack.
+const REFUSED_OWNER_EVERY: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub struct LoginWatch {
+    /// Gives the result, and whether the owner's role was refused.
+    attempt: Option<JoinHandle<(LoginTried, bool)>>,
+    /// When the last attempt began, and the generation of the configuration then.
+    last: Option<(Tick, u64)>,
+    owner_refused_at: Option<Tick>,
+    failure: Option<String>,
+}
+
+impl LoginWatch {
+    /// Never waits for a login: it runs beside the member's task.
+    pub async fn look(
+        &mut self,
+        instance: &Arc<Instance>,
+        cluster: &ClusterRecord,
+        seen: &MemberReport,
+    ) -> Option<Finding> {
+        let primary = seen.as_primary().filter(|primary| primary.epoch == Some(cluster.epoch));
+        if !primary.is_some_and(|primary| primary.access == ClientAccess::Open) {
+            *self = Self::default();
+            return None;
+        }
+        let now = Tick::now();
+        if let Some(attempt) = self.attempt.take_if(|attempt| attempt.is_finished())
+            && let Ok((tried, owner_refused)) = attempt.await
+        {
+            self.owner_refused_at = owner_refused.then_some(now).or(self.owner_refused_at);
+            match tried {
+                LoginTried::Works => self.failure = None,
+                LoginTried::Fails(why) => self.failure = Some(why),
+                LoginTried::RoleRefused | LoginTried::Unknown => {}
+            }
+        }
+        let every = if self.failure.is_some() { FAILED_LOGIN_EVERY } else { LOGIN_EVERY };
+        let generation = instance.generation();
+        if self.attempt.is_none() && self.last.is_none_or(|(at, of)| of != generation || now.since(at) >= every) {
+            self.last = Some((now, generation));
+            self.attempt = Some(self.begin(instance, cluster, now));
+        }
+        let text = format!(
+            "clients cannot log in to database {}: {}. Correct the setting, or restore the database's name or access",
+            cluster.spec.database,
+            self.failure.as_ref()?
+        );
+        Some(Finding::error("login_fails", text).on_cluster(cluster.id).on_member(seen.member))
+    }
+
+    /// Applications may use other roles than the owner. So if the owner is refused, the superuser checks the database.
+    fn begin(&self, instance: &Arc<Instance>, cluster: &ClusterRecord, now: Tick) -> JoinHandle<(LoginTried, bool)> {
+        let (instance, database) = (Arc::clone(instance), cluster.spec.database.clone());
+        let (owner, password) = (cluster.spec.owner.clone(), cluster.secrets.owner_password.clone());
+        let tries_owner = self.owner_refused_at.is_none_or(|at| now.since(at) >= REFUSED_OWNER_EVERY);
+        tokio::spawn(async move {
+            let as_owner =
+                if tries_owner { Some(instance.try_login(&database, &owner, &password).await) } else { None };
+            match as_owner {
+                Some(tried @ (LoginTried::Works | LoginTried::Fails(_))) => (tried, false),
+                other => (instance.try_local_login(&database).await, other == Some(LoginTried::RoleRefused)),
+            }
+        })
+    }
+}

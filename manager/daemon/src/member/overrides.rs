@@ -1,0 +1,60 @@
+//! Removes a member's settings from outside the spec at each look, and reports them until the record has them.
+
+use super::notes::Notes;
+use crate::error_chain::chain;
+use pgstead_replication::Instance;
+use pgstead_replication::instance::Server;
+use pgstead_types::MemberId;
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::report::DataSeen;
+use pgstead_types::settings::{Overrides, OverridesSeen};
+
+/// The overrides that the record lacks. Also looks while Postgres is down: a leader may crash just after `ALTER SYSTEM`.
+pub async fn observe(
+    instance: &Instance,
+    cluster: &ClusterRecord,
+    member: MemberId,
+    data: &DataSeen,
+    notes: &mut Notes,
+) -> Option<OverridesSeen> {
+    if matches!(data, DataSeen::Present(_)) {
+        let runs = instance.guard_status().await.ok().flatten().is_some_and(|status| status.postmaster.is_some());
+        if let Err(error) = instance.remove_overrides(if runs { Server::Running } else { Server::Stopped }).await {
+            tracing::warn!(cluster = %cluster.spec.name, %member, error = %chain(&error), "cannot undo ALTER SYSTEM");
+        }
+    }
+    let recorded = cluster.overrides.number_of(member);
+    let Some(found) = instance.overrides() else {
+        return notes.get().overrides.clone().filter(|noted| noted.number > recorded);
+    };
+    tracing::warn!(cluster = %cluster.spec.name, %member, settings = %found.listed(), "removed settings that are not in the spec");
+    let next = numbered(notes.get().overrides.as_ref(), recorded, found);
+    let saved = notes.change(|noted| noted.overrides = Some(next.clone())).map_err(|error| error.to_string());
+    if let Err(error) = saved.and_then(|()| instance.forget_overrides().map_err(|error| chain(&error))) {
+        tracing::error!(cluster = %cluster.spec.name, %member, %error, "cannot save which settings were removed");
+    }
+    (next.number > recorded).then_some(next)
+}
+
+/// Includes the earlier overrides if the record does not have them yet.
+fn numbered(noted: Option<&OverridesSeen>, recorded: u32, mut found: Overrides) -> OverridesSeen {
+    let unrecorded = noted.filter(|noted| noted.number > recorded);
+    if let Some(earlier) = unrecorded {
+        found.merge(earlier.found.clone());
+    }
+    OverridesSeen { number: unrecorded.map_or(recorded, |earlier| earlier.number).saturating_add(1), found }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_harmless_override_does_not_hide_an_unrecorded_risk() {
+        let of = |name: &str, commits_at_risk| Overrides { names: [name.to_string()].into(), commits_at_risk };
+        let risky = numbered(None, 4, of("synchronous_standby_names", true));
+        let both = numbered(Some(&risky), 4, of("work_mem", false));
+        assert_eq!((risky.number, both.number, both.found.names.len(), both.found.commits_at_risk), (5, 6, 2, true));
+        assert_eq!(numbered(Some(&both), 6, of("jit", false)), OverridesSeen { number: 7, found: of("jit", false) });
+    }
+}

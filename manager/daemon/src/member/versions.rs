@@ -1,0 +1,46 @@
+//! Keeps the running and the installed version of a member's Postgres, and reads each again only when it may have changed.
+
+use pgstead_replication::{Instance, InstanceError};
+use pgstead_types::Tick;
+use pgstead_types::settings::PostgresVersions;
+use std::time::{Duration, SystemTime};
+
+/// After a failure, for example while a package upgrade replaces the program.
+const ASK_AGAIN: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub struct VersionWatch {
+    /// With the generation of the configuration, which every start increases.
+    running: Option<(u64, String)>,
+    /// With the modification time of the program.
+    installed: Option<(Option<SystemTime>, String)>,
+    failed_at: Option<Tick>,
+}
+
+impl VersionWatch {
+    pub async fn look(&mut self, instance: &Instance) -> Option<PostgresVersions> {
+        let now = Tick::now();
+        if self.failed_at.is_some_and(|at| now.since(at) < ASK_AGAIN) {
+            return None;
+        }
+        let read = self.read(instance).await;
+        self.failed_at = read.is_err().then_some(now);
+        read.inspect_err(|error| tracing::debug!(%error, "cannot read the version of Postgres")).ok()
+    }
+
+    async fn read(&mut self, instance: &Instance) -> Result<PostgresVersions, InstanceError> {
+        let generation = instance.generation();
+        let running = match &self.running {
+            Some((of, version)) if *of == generation => version.clone(),
+            _ => instance.running_version().await?,
+        };
+        self.running = Some((generation, running.clone()));
+        let modified = tokio::fs::metadata(instance.server_program()).await.and_then(|file| file.modified()).ok();
+        let installed = match &self.installed {
+            Some((of, version)) if *of == modified => version.clone(),
+            _ => instance.installed_version().await?,
+        };
+        self.installed = Some((modified, installed.clone()));
+        Ok(PostgresVersions { running, installed })
+    }
+}

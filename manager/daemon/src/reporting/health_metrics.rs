@@ -1,0 +1,72 @@
+//! The metrics that repeat the API's judgement of a cluster, so that an alert and `pgstead cluster show` always agree.
+
+use pgstead_api::view::{ClusterView, Health, RpoState, World};
+use pgstead_types::record::{ClusterRecord, Lifecycle};
+use pgstead_types::{Severity, settings};
+use std::collections::BTreeMap;
+
+/// The name, the help text, and the labels and value of each series.
+type Family = (&'static str, &'static str, Vec<(String, f64)>);
+
+const HEALTHS: [(Health, &str); 7] = [
+    (Health::Healthy, "healthy"),
+    (Health::Degraded, "degraded"),
+    (Health::WritesWait, "writes_wait"),
+    (Health::NoLeader, "no_leader"),
+    (Health::Creating, "creating"),
+    (Health::Deleted, "deleted"),
+    (Health::Deleting, "deleting"),
+];
+
+/// Empty unless `world` has the controller's observations.
+pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a ClusterRecord>) -> [Family; 6] {
+    let [mut health, mut writable, mut rpo_zero, mut findings, mut replay_lag, mut versions] =
+        [const { Vec::new() }; 6];
+    for cluster in clusters.filter(|_| world.observed.is_some()) {
+        let view = ClusterView::new(world, cluster);
+        let label = format!("cluster=\"{}\"", view.name);
+        health.extend(HEALTHS.map(|(one, word)| (format!("{label},health=\"{word}\""), f64::from(one == view.health))));
+        if is_meant_to_commit(cluster) {
+            writable.push((label.clone(), f64::from(matches!(view.health, Health::Healthy | Health::Degraded))));
+            rpo_zero.push((label.clone(), f64::from(matches!(view.rpo.state, RpoState::Zero | RpoState::WritesWait))));
+        }
+        let mut counts: BTreeMap<String, f64> = BTreeMap::new();
+        for finding in &view.findings {
+            let severity = match finding.severity {
+                Severity::Info => "info",
+                Severity::Warning => "warning",
+                Severity::Error => "error",
+            };
+            *counts.entry(format!("{label},code=\"{}\",severity=\"{severity}\"", finding.code)).or_default() += 1.0;
+        }
+        findings.extend(counts);
+        for member in &view.members {
+            let Some(seen) = &member.observed else { continue };
+            let labels = format!("{label},member=\"{}\"", member.name);
+            replay_lag.extend(seen.replay_lag_bytes.map(|bytes| (labels.clone(), bytes as f64)));
+            if let (Some(running), Some(installed)) = (&seen.postgres_running, &seen.postgres_installed) {
+                versions.push((format!("{labels},running=\"{running}\",installed=\"{installed}\""), 1.0));
+            }
+        }
+    }
+    [
+        ("pgstead_cluster_health", "1 for the cluster's present health, and 0 for the others.", health),
+        ("pgstead_cluster_writable", "Whether clients can log in and their commits are acknowledged.", writable),
+        ("pgstead_cluster_rpo_zero", "Whether the loss of the leader would lose no acknowledged commit.", rpo_zero),
+        ("pgstead_finding", "Findings about the cluster with this code and severity.", findings),
+        (
+            "pgstead_member_replay_lag_bytes",
+            "WAL that the leader has on disk and the standby has not replayed.",
+            replay_lag,
+        ),
+        ("pgstead_member_postgres_info", "The running and the installed version of Postgres; always 1.", versions),
+    ]
+}
+
+/// False if the cluster takes no writes on purpose, which must not raise an alert.
+fn is_meant_to_commit(cluster: &ClusterRecord) -> bool {
+    cluster.lifecycle == Lifecycle::Active
+        && (cluster.creating.is_none() || cluster.is_confirmed())
+        && cluster.aside.is_none()
+        && !cluster.spec.setting("default_transaction_read_only").is_some_and(settings::is_on)
+}

@@ -1,0 +1,127 @@
+//! Logs in without the options that protect pgstead's own sessions: as an application does, and with settings that are about
+//! to be recorded. `postgres -C` checks neither a session's libraries nor names in the catalog.
+
+use super::own_sessions::{self, Who};
+use super::sql::{STATEMENT_TIME_MAX, Sql};
+use super::{Instance, InstanceError, hba};
+use pgstead_types::Secret;
+use pgstead_types::settings::Settings;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio_postgres::config::SslMode;
+use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::{Config, NoTls, Socket};
+
+/// Shown in `pg_stat_activity` and in the server log.
+const APPLICATION_NAME: &str = "pgstead_login_check";
+
+/// The contexts of the settings that a superuser's startup packet may set.
+const SESSION_CONTEXTS: [&str; 4] = ["user", "superuser", "backend", "superuser-backend"];
+
+/// The result of one login.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LoginTried {
+    Works,
+    /// The role or its password was not accepted. Other roles may still log in.
+    RoleRefused,
+    /// Postgres' own message.
+    Fails(String),
+    /// No answer, no free connection, or a shutdown. Other checks report these.
+    Unknown,
+}
+
+async fn log_in<T: MakeTlsConnect<Socket>>(options: &mut Config, tls: T) -> LoginTried {
+    options.application_name(APPLICATION_NAME);
+    let error = match tokio::time::timeout(STATEMENT_TIME_MAX, options.connect(tls)).await {
+        Ok(Ok((client, connection))) => {
+            // Without a client the connection sends Terminate and ends, so the server logs no broken connection.
+            drop(client);
+            let _ = tokio::time::timeout(STATEMENT_TIME_MAX, connection).await;
+            return LoginTried::Works;
+        }
+        Ok(Err(error)) => error,
+        Err(_) => return LoginTried::Unknown,
+    };
+    let Some(error) = error.as_db_error() else { return LoginTried::Unknown };
+    match error.code().code().get(..2) {
+        // Invalid authorization.
+        Some("28") => LoginTried::RoleRefused,
+        // Connection exception, insufficient resources, operator intervention.
+        Some("08" | "53" | "57") => LoginTried::Unknown,
+        _ => LoginTried::Fails(
+            error.detail().map_or_else(|| error.message().into(), |detail| format!("{}; {detail}", error.message())),
+        ),
+    }
+}
+
+impl Instance {
+    /// Logs in on the members' port, with TLS and a password.
+    pub async fn try_login(&self, database: &str, role: &str, password: &Secret) -> LoginTried {
+        let config = self.config();
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(config.tls.ca_pem.as_bytes()).flatten());
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let Ok(builder) = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()
+        else {
+            return LoginTried::Unknown;
+        };
+        let tls = builder.with_root_certificates(roots).with_no_client_auth();
+        let mut options = Config::new();
+        options.host(&config.listen_host).port(config.port).ssl_mode(SslMode::Require);
+        options.dbname(database).user(role).password(password.expose());
+        log_in(&mut options, tokio_postgres_rustls::MakeRustlsConnect::new(tls)).await
+    }
+
+    /// Logs in as the superuser through the socket. The settings of the cluster and of the database apply.
+    pub async fn try_local_login(&self, database: &str) -> LoginTried {
+        self.log_in_locally(database, "").await
+    }
+
+    async fn log_in_locally(&self, database: &str, startup_options: &str) -> LoginTried {
+        let config = self.config();
+        let mut options = Config::new();
+        options.host_path(&config.run_dir).port(config.port).ssl_mode(SslMode::Disable);
+        options.dbname(database).user(hba::OWN_SUPERUSER).options(startup_options);
+        match log_in(&mut options, NoTls).await {
+            LoginTried::RoleRefused => log_in(options.user(hba::SUPERUSER), NoTls).await,
+            tried => tried,
+        }
+    }
+
+    /// The context of each setting that the running Postgres knows, including those of its libraries. Names are in lower case.
+    pub async fn setting_contexts(&self) -> Result<BTreeMap<String, String>, InstanceError> {
+        let sql = Sql::connect(&self.config()).await?;
+        let rows = sql.values("list the settings", "SELECT lower(name) || ' ' || context FROM pg_settings").await?;
+        let pair = |row: String| row.split_once(' ').map(|(name, context)| (name.to_string(), context.to_string()));
+        Ok(rows.into_iter().flatten().filter_map(pair).collect())
+    }
+
+    /// Postgres' message if a session in `database` refuses one of the settings that differ from the present ones.
+    pub async fn refusal_in_session(
+        &self,
+        database: &str,
+        settings: &Settings,
+        contexts: &BTreeMap<String, String>,
+    ) -> Option<String> {
+        let config = self.config();
+        let is_for_sessions = |name: &str| {
+            contexts.get(&name.to_ascii_lowercase()).is_some_and(|context| SESSION_CONTEXTS.contains(&context.as_str()))
+        };
+        let tried: Vec<String> = settings
+            .iter()
+            .filter(|(name, value)| config.settings.get(*name) != Some(*value) && is_for_sessions(name))
+            .map(|(name, value)| own_sessions::option(name, &value.replace('\t', " ")))
+            .collect();
+        if tried.is_empty() {
+            return None;
+        }
+        // pgstead's own options come first, so that a present value which breaks logins does not block its correction.
+        let own = own_sessions::options(config.major, Who::Superuser);
+        let LoginTried::Fails(why) = self.log_in_locally(database, &format!("{own} {}", tried.join(" "))).await else {
+            return None;
+        };
+        (self.log_in_locally(database, &own).await == LoginTried::Works).then_some(why)
+    }
+}

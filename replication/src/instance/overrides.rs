@@ -1,0 +1,144 @@
+//! Finds and removes settings that were changed outside the spec. Postgres 15 and 16 cannot refuse `ALTER SYSTEM`, and its
+//! file wins over `postgresql.conf`. The daemon reports what was found; the controller decides what follows.
+
+use super::applied::{Applied, SyncNames};
+use super::sql::Sql;
+use super::{Instance, InstanceError, on_disk, sync_names};
+use crate::files::{self, Survives};
+use pgstead_types::settings::Overrides;
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::sync::PoisonError;
+
+/// The file that `ALTER SYSTEM` writes, in the data directory.
+pub(super) const AUTO_CONF: &str = "postgresql.auto.conf";
+
+const SYNC_NAMES: &str = "synchronous_standby_names";
+
+/// Passed on the postmaster's command line, which wins over every file. Roles and sessions can still set `synchronous_commit`.
+const PINNED: [(&str, &str); 4] =
+    [("fsync", "on"), ("full_page_writes", "on"), ("synchronous_commit", "on"), ("restart_after_crash", "off")];
+
+/// Postgres' limit for the name of a setting.
+const NAME_BYTES_MAX: usize = 63;
+
+/// Whether a postmaster may be running on the data.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Server {
+    Running,
+    Stopped,
+}
+
+pub(super) fn pinned_arguments() -> impl Iterator<Item = String> {
+    PINNED.into_iter().flat_map(|(name, value)| ["-c".to_string(), format!("{name}={value}")])
+}
+
+fn names_in(text: &str) -> BTreeSet<String> {
+    let name = |line: &str| -> String {
+        let letters = line.trim_start().chars().take_while(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.'));
+        letters.take(NAME_BYTES_MAX).map(|c| c.to_ascii_lowercase()).collect()
+    };
+    text.lines().map(name).filter(|name| !name.is_empty()).collect()
+}
+
+/// True if these settings can change when a commit is acknowledged. No names means that any setting may have been set and
+/// reset. `synchronous_commit` counts because a postmaster that an earlier build started has no pinned settings.
+fn affect_commits(names: &BTreeSet<String>) -> bool {
+    let affects = |name: &String| name == SYNC_NAMES || name == "synchronous_commit" || name.starts_with("include");
+    names.is_empty() || names.iter().any(affects)
+}
+
+impl Instance {
+    /// Empties `postgresql.auto.conf`, and keeps its names for [`Instance::overrides`]. Afterwards the configuration counts as
+    /// not loaded, so the next steps reload it.
+    pub async fn remove_overrides(&self, server: Server) -> Result<(), InstanceError> {
+        let config = self.config();
+        let (path, owner) = (config.data_dir.join(AUTO_CONF), config.owner());
+        let found = on_disk("empty", &path.clone(), move || {
+            let bytes = match files::read_plain(&path) {
+                Ok(bytes) if bytes.is_empty() => return Ok(None),
+                Ok(bytes) => bytes,
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+                // A link, for example. Postgres follows it, so it may have set anything.
+                Err(_) => Vec::new(),
+            };
+            files::replace(&path, b"", owner, Survives::Processes)?;
+            Ok(Some(names_in(&String::from_utf8_lossy(&bytes))))
+        })
+        .await?;
+        match found {
+            // `initdb` leaves a file with only comments. Every start empties it.
+            Some(names) if server == Server::Running || !names.is_empty() => self.note_overrides(names),
+            _ => Ok(()),
+        }
+    }
+
+    /// The overrides that were removed since [`Instance::forget_overrides`].
+    pub fn overrides(&self) -> Option<Overrides> {
+        self.applied.lock().unwrap_or_else(PoisonError::into_inner).overrides.clone()
+    }
+
+    /// The caller has saved them.
+    pub fn forget_overrides(&self) -> Result<(), InstanceError> {
+        self.change_applied(|applied| applied.overrides = None)
+    }
+
+    fn note_overrides(&self, names: BTreeSet<String>) -> Result<(), InstanceError> {
+        self.change_applied(|applied| {
+            let waits = matches!(&applied.wanted.sync_names, SyncNames::Set(set) if set.needed > 0);
+            // A reboot empties the run directory, and then nothing says whether this member led.
+            let may_have_led = waits || applied.generation == 0;
+            let commits_at_risk = may_have_led && affect_commits(&names);
+            applied.set_overridden |= waits && commits_at_risk;
+            applied.presented = None;
+            applied.overrides.get_or_insert_default().merge(Overrides { names, commits_at_risk });
+        })
+    }
+
+    /// True if a session has the `synchronous_standby_names` that pgstead wrote last.
+    pub(super) async fn runs_wanted_set(&self, sql: &Sql) -> Result<bool, InstanceError> {
+        let running = sql.value("read the sync set", "SHOW synchronous_standby_names").await?;
+        Ok(running.unwrap_or_default() == sync_names::render(&self.wanted().sync_names))
+    }
+
+    /// True if the sync set was overridden. It then counts as unknown to every WAL sender, so the caller loads it in full.
+    /// The caller holds `changing`.
+    pub(super) async fn begin_set_repair(&self, sql: &Sql) -> Result<bool, InstanceError> {
+        self.remove_overrides(Server::Running).await?;
+        if self.applied().sync_set().is_some() && !self.runs_wanted_set(sql).await? {
+            self.note_overrides([SYNC_NAMES.to_string()].into())?;
+            self.change_applied(|applied| applied.set_overridden = true)?;
+        }
+        if !self.applied().set_overridden {
+            return Ok(false);
+        }
+        self.change_applied(|applied| (applied.set_overridden, applied.senders_pending) = (false, true))?;
+        Ok(true)
+    }
+
+    fn change_applied(&self, change: impl FnOnce(&mut Applied)) -> Result<(), InstanceError> {
+        let config = self.config();
+        let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut applied);
+        applied.save(&config).map_err(InstanceError::file("write", &config.run_file("applied.json")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_are_taken_from_the_file() {
+        let names = names_in("# Do not edit\nwork_mem = '9MB'\n  Primary_Conninfo 'password=secret'\n\na.b=1\n");
+        assert_eq!(Vec::from_iter(&names), ["a.b", "primary_conninfo", "work_mem"]);
+        assert!(!affect_commits(&names));
+    }
+
+    #[test]
+    fn a_file_that_hides_its_settings_may_have_affected_commits() {
+        for text in ["# Do not edit\n", "include 'other.conf'\n", "synchronous_standby_names = ''\n"] {
+            assert!(affect_commits(&names_in(text)), "{text}");
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! "Healthy" and "RPO 0" are shown only while they are true: under `ALTER SYSTEM`, broken logins and paused replay.
+
+use crate::support::{Bed, LATER, SOON, session};
+use anyhow::{Context, ensure};
+use pgstead_api::view::{Health, RpoState};
+use rustix::process::Signal;
+use std::time::Duration;
+use tokio_postgres::{Client, NoTls};
+
+/// The superuser on a member's socket. Its commits wait for no standby.
+async fn superuser(bed: &Bed, node: usize, database: &str) -> anyhow::Result<Client> {
+    let socket = bed.node(node).data_dir().join("run").join(bed.member_on("app", node).await?.id.short());
+    let mut options = tokio_postgres::Config::new();
+    options.host_path(socket).port(bed.connection("app").await?.direct.port).user("postgres").dbname(database);
+    let (client, connection) = options.options("-c synchronous_commit=local").connect(NoTls).await?;
+    tokio::spawn(connection);
+    Ok(client)
+}
+
+/// Waits until the controller, which is one of `nodes`, has a series that begins like this.
+async fn metric(bed: &Bed, nodes: &[usize], series: &str) -> anyhow::Result<String> {
+    let found = async || {
+        let mut all = String::new();
+        for node in nodes {
+            let answer = crate::https::send(bed, *node, None, "GET /metrics HTTP/1.1", b"").await;
+            all.push_str(&answer.map_err(|error| error.to_string())?.text);
+        }
+        all.lines().find(|line| line.starts_with(series)).map(str::to_string).ok_or(all)
+    };
+    bed.wait_for(&format!("the metrics have {series}"), SOON, found).await
+}
+
+async fn event(bed: &Bed, kind: &str, naming: &str) -> anyhow::Result<()> {
+    let client = bed.client()?;
+    let found = async || {
+        let events = client.events(Some(0), Some("app"), Duration::ZERO).await.map_err(|error| error.to_string())?;
+        let is_there = events.events.iter().any(|event| event.kind == kind && event.message.contains(naming));
+        if is_there { Ok(()) } else { Err(format!("{events:?}")) }
+    };
+    bed.wait_for(&format!("an event {kind} names {naming}"), SOON, found).await
+}
+
+async fn shows(bed: &Bed, client: &Client, setting: &str, is_wanted: impl Fn(&str) -> bool) -> anyhow::Result<()> {
+    let shown = async || {
+        let row = client.query_one(&format!("SHOW {setting}"), &[]).await.map_err(|error| error.to_string())?;
+        let value: String = row.get(0);
+        if is_wanted(&value) { Ok(()) } else { Err(value) }
+    };
+    bed.wait_for(&format!("{setting} is as wanted"), SOON, shown).await
+}
+
+/// Runs `ALTER SYSTEM` and reloads. False from Postgres 17 on, which refuses the statement.
+async fn alter_system(root: &Client, change: &str) -> anyhow::Result<bool> {
+    let altered = root.batch_execute(&format!("ALTER SYSTEM SET {change}")).await;
+    if altered.as_ref().is_err_and(|error| error.as_db_error().is_some_and(|db| db.message().contains("not allowed"))) {
+        return Ok(false);
+    }
+    altered?;
+    root.batch_execute("SELECT pg_reload_conf()").await?;
+    Ok(true)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alter_system_is_undone_and_no_failover_loses_the_commits_made_under_it() -> anyhow::Result<()> {
+    let mut bed = Bed::with_cluster(3).await?;
+    let leader = bed.leader_node("app").await?;
+    let root = superuser(&bed, leader, "app").await?;
+    root.batch_execute("CREATE TABLE t (n int); GRANT SELECT ON t TO PUBLIC").await?;
+    if !alter_system(&root, "work_mem = '77MB'").await? {
+        return Ok(());
+    }
+    event(&bed, "settings_overridden", "work_mem").await?;
+    shows(&bed, &root, "work_mem", |value| value != "77MB").await?;
+    let source = root.query_one("SELECT source FROM pg_settings WHERE name = 'fsync'", &[]).await?;
+    ensure!(source.get::<_, &str>(0) == "command line", "a file could turn fsync off");
+
+    // With healthy standbys the risk passes automatically.
+    alter_system(&root, "synchronous_standby_names = ''").await?;
+    event(&bed, "durability_restored", "a commit needs 1").await?;
+    shows(&bed, &root, "synchronous_standby_names", |value| value.starts_with("ANY 1")).await?;
+    let before = bed.wait_healthy("app", SOON).await?;
+    ensure!(before.rpo.state == RpoState::Zero, "{:?}", before.rpo);
+
+    let senders: Vec<_> = bed.processes(leader).into_iter().filter(|process| process.role() == "walsender").collect();
+    ensure!(senders.len() >= 2 && senders.iter().all(|sender| sender.signal(Signal::STOP)), "{senders:?}");
+    alter_system(&root, "synchronous_standby_names = ''").await?;
+    // This session never waits, so the row is on one disk however quickly the node undoes the change.
+    root.batch_execute("INSERT INTO t VALUES (1)").await?;
+    bed.finding("app", "commits_at_risk").await?;
+    let view = bed.client()?.cluster("app").await?;
+    ensure!(view.rpo.state == RpoState::Unbounded && view.health != Health::Healthy, "{:?} {}", view.rpo, view.why);
+    metric(&bed, &[1, 2, 3], "pgstead_cluster_rpo_zero{cluster=\"app\"} 0").await?;
+
+    bed.kill_node(leader)?;
+    let missing = bed.finding("app", "promise_missing").await?;
+    ensure!(missing.contains("knows which commits were acknowledged"), "{missing}");
+    ensure!(bed.client()?.cluster("app").await?.epoch == before.epoch, "an election has begun without the leader");
+    metric(&bed, &bed.others(leader), "pgstead_cluster_writable{cluster=\"app\"} 0").await?;
+
+    bed.start_daemon(leader)?;
+    bed.leader_after("app", before.epoch).await?;
+    let after = bed.wait_healthy("app", LATER).await?;
+    ensure!(after.rpo.state == RpoState::Zero, "{:?}", after.rpo);
+    bed.standby_has_one_row("t").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn paused_replay_and_a_dead_former_leader_show_in_findings_and_metrics() -> anyhow::Result<()> {
+    let mut bed = Bed::with_cluster(3).await?;
+    let leader = bed.leader_node("app").await?;
+    let standby = bed.others(leader)[0];
+    let name = bed.member_on("app", standby).await?.name;
+    let paused = superuser(&bed, standby, "postgres").await?;
+    paused.batch_execute("SELECT pg_wal_replay_pause()").await?;
+    let writer = session(&bed.read_write("app").await?).await?;
+    writer.batch_execute("CREATE TABLE filler AS SELECT generate_series(1, 10000)").await?;
+    let stalled = bed.finding_on("app", standby, "replay_stalled").await?;
+    ensure!(stalled.contains("pg_wal_replay_resume"), "{stalled}");
+    bed.health("app", Health::Degraded).await?;
+    let all = [1, 2, 3];
+    let lag =
+        metric(&bed, &all, &format!("pgstead_member_replay_lag_bytes{{cluster=\"app\",member=\"{name}\"}}")).await?;
+    ensure!(lag.rsplit(' ').next().context("no value")?.parse::<u64>()? > 100_000, "{lag}");
+    metric(&bed, &all, "pgstead_finding{cluster=\"app\",code=\"replay_stalled\",severity=\"warning\"} 1").await?;
+    metric(&bed, &all, "pgstead_cluster_health{cluster=\"app\",health=\"degraded\"} 1").await?;
+    paused.batch_execute("SELECT pg_wal_replay_resume()").await?;
+    bed.wait_healthy("app", SOON).await?;
+
+    let former = bed.member_on("app", leader).await?.name;
+    bed.kill_node(leader)?;
+    bed.leader_leaves("app", leader).await?;
+    let series = format!("pgstead_member_streaming{{cluster=\"app\",member=\"{former}\"}} 0");
+    metric(&bed, &bed.others(leader), &series).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settings_that_lock_clients_out_are_refused_and_a_failing_login_is_not_healthy() -> anyhow::Result<()> {
+    let bed = Bed::with_cluster(1).await?;
+    let update = async |args: &[&str]| bed.pgstead(&[&["cluster", "update", "app"], args].concat()).await;
+    for (setting, said) in [
+        ("session_preload_libraries=auto_explian", "auto_explian"),
+        ("local_preload_libraries=auto_explain", "plugins/auto_explain"),
+        ("default_table_access_method=haep", "haep"),
+        ("default_text_search_config=pg_catalog.englsh", "englsh"),
+        ("ssl_crl_file=/nope", "revocation list"),
+        ("ssl_max_protocol_version=TLSv1.1", "protocol version"),
+        ("recovery_min_apply_delay=1h", "cannot be set"),
+    ] {
+        let refused = update(&["--set", setting]).await?;
+        ensure!(refused.code != Some(0) && refused.stderr.contains(said), "{setting}: {refused:?}");
+    }
+    ensure!(bed.client()?.cluster("app").await?.spec.settings.is_empty(), "something was recorded");
+
+    let library = ["--set", "session_preload_libraries=auto_explain", "--set", "auto_explain.log_analyze=on"];
+    let done = update(&library).await?.output()?;
+    ensure!(!done.contains("restart"), "{done}");
+    let dry = update(&["--memory", "1234MB", "--dry-run"]).await?.output()?;
+    ensure!(dry.contains("-> 308MB (derived) (takes effect when members are restarted)"), "{dry}");
+
+    let root = superuser(&bed, 1, "postgres").await?;
+    let version: String = root.query_one("SHOW server_version", &[]).await?.get(0);
+    let version = version.split(' ').next().context("no version")?;
+    let labels = format!("cluster=\"app\",member=\"app-1\",running=\"{version}\",installed=\"{version}\"");
+    metric(&bed, &[1], &format!("pgstead_member_postgres_info{{{labels}}} 1")).await?;
+
+    // Only the owner's own login can find the first of these.
+    root.batch_execute("ALTER ROLE app SET session_preload_libraries = 'auto_explian'").await?;
+    // A reload makes the node log in at once.
+    update(&["--unset", "auto_explain.log_analyze"]).await?.output()?;
+    let fails = bed.finding("app", "login_fails").await?;
+    ensure!(fails.contains("auto_explian"), "{fails}");
+    root.batch_execute("ALTER DATABASE app RENAME TO app_old; ALTER ROLE app RESET ALL").await?;
+    let client = bed.client()?;
+    let names_the_database = async || {
+        let view = client.cluster("app").await.map_err(|error| error.to_string())?;
+        let is_so = view.health == Health::WritesWait && view.why.contains("\"app\" does not exist");
+        if is_so { Ok(()) } else { Err(view.why) }
+    };
+    bed.wait_for("the health names the missing database", SOON, names_the_database).await?;
+    let listed = bed.pgstead(&["cluster", "list"]).await?.output()?;
+    ensure!(listed.contains("login_fails"), "{listed}");
+    root.batch_execute("ALTER DATABASE app_old RENAME TO app").await?;
+    bed.wait_healthy("app", SOON).await.map(drop)
+}
