@@ -39,6 +39,18 @@ groups:
           summary: "Cluster {{ $labels.cluster }} has no leader and takes no writes."
           description: "`pgstead cluster show {{ $labels.cluster }}` gives the reason."
 
+      - alert: PgsteadClusterNotWritable
+        # PgsteadClusterWithoutLeader covers an election that does not end.
+        expr: >-
+          max by (cluster) (pgstead_cluster_writable) == 0
+          unless on (cluster) (pgstead_cluster_confirmed == 0 and on (instance) pgstead_raft_leader == 1)
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} acknowledges no commits, or its clients cannot log in."
+          description: "`pgstead cluster show {{ $labels.cluster }}` gives the reason."
+
       - alert: PgsteadClusterDegraded
         expr: max by (cluster) (pgstead_cluster_degraded and on (instance) pgstead_raft_leader == 1) == 1
         for: 1m
@@ -81,6 +93,33 @@ groups:
         annotations:
           summary: "Standby {{ $labels.member }} of cluster {{ $labels.cluster }} is {{ $value | humanize1024 }}B of WAL behind."
 
+      - alert: PgsteadStandbyReplayLag
+        expr: max by (cluster, member) (pgstead_member_replay_lag_bytes) > 1e9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Standby {{ $labels.member }} of cluster {{ $labels.cluster }} has {{ $value | humanize1024 }}B of WAL to replay."
+          description: "Its clients read old data, and a failover to it would take longer."
+
+      - alert: PgsteadStandbyReplayStalled
+        expr: max by (cluster) (pgstead_finding{code="replay_stalled"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A standby of cluster {{ $labels.cluster }} has stopped replaying WAL."
+          description: "Its clients read old data. `pgstead cluster show {{ $labels.cluster }}` names it."
+
+      - alert: PgsteadErrorFinding
+        expr: max by (cluster, code) (pgstead_finding{severity="error"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has the error {{ $labels.code }}."
+          description: "`pgstead cluster show {{ $labels.cluster }}` has the message."
+
       - alert: PgsteadFindings
         expr: max by (cluster) (pgstead_cluster_findings) > 0
         for: 15m
@@ -91,7 +130,11 @@ groups:
           description: "`pgstead cluster show {{ $labels.cluster }}` lists them. Some only inform."
 
       - alert: PgsteadBackupsBehind
-        expr: time() - max by (cluster, repository) (pgstead_backup_restorable_until_timestamp_seconds) > 60
+        # Measured at the scrape: time() would add the age of the sample, which is up to one scrape interval.
+        expr: >-
+          min by (cluster, repository) (
+            timestamp(pgstead_backup_restorable_until_timestamp_seconds) - pgstead_backup_restorable_until_timestamp_seconds
+          ) > 60
         for: 5m
         labels:
           severity: critical

@@ -1,0 +1,41 @@
+# Run with: promtool test rules packaging/prometheus/pgstead.rules.test.yml
+rule_files:
+  - pgstead.rules.yml
+evaluation_interval: 10s
+tests:
+  - name: the age of a sample does not count as a lag of the backups
+    interval: 2m
+    input_series:
+      - series: 'pgstead_backup_restorable_until_timestamp_seconds{cluster="current", repository="r"}'
+        values: "-3+120x10"
+      - series: 'pgstead_backup_restorable_until_timestamp_seconds{cluster="behind", repository="r"}'
+        values: "0x10"
+    promql_expr_test:
+      # The last scrape was 110 s ago. Not even a pending alert may exist for "current".
+      - expr: count by (cluster) (ALERTS{alertname="PgsteadBackupsBehind"})
+        eval_time: 11m50s
+        exp_samples:
+          - labels: '{cluster="behind"}'
+            value: 1
+
+  - name: a cluster that takes no writes raises one critical alert
+    interval: 10s
+    input_series:
+      - series: 'pgstead_raft_leader{instance="a"}'
+        values: "1x12"
+      - series: 'pgstead_cluster_confirmed{instance="a", cluster="waits"}'
+        values: "1x12"
+      - series: 'pgstead_cluster_writable{instance="a", cluster="waits"}'
+        values: "0x12"
+      - series: 'pgstead_cluster_confirmed{instance="a", cluster="elects"}'
+        values: "0x12"
+      - series: 'pgstead_cluster_writable{instance="a", cluster="elects"}'
+        values: "0x12"
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 1m
+        exp_samples:
+          - labels: '{alertname="PgsteadClusterNotWritable", cluster="waits"}'
+            value: 1
+          - labels: '{alertname="PgsteadClusterWithoutLeader", cluster="elects"}'
+            value: 1
