@@ -7,6 +7,7 @@ use crate::repository::Archive;
 use crate::store::Listing;
 use crate::wal::chain::Chain;
 use crate::wal::piece::{Alive, Piece, Run, Span, calc_runs};
+use crate::wal::tablespaces::{TablespaceMark, cut_at_marks};
 use crate::work::each;
 use pgstead_types::backups::{Moment, RecoveryWindow, Restorable};
 use pgstead_types::{BackupId, Bytes, Lsn, Timeline};
@@ -38,6 +39,8 @@ pub struct Catalog {
     /// That of the greatest timeline: only confirmed leaders write one, and timelines only grow.
     pub(crate) chain: Chain,
     pub(crate) runs: Vec<Run>,
+    /// Those on the chain, in the order of the WAL.
+    pub(crate) tablespaces: Vec<TablespaceMark>,
     pub(crate) objects: Listing,
     pub(crate) going: BTreeMap<String, Noted>,
 }
@@ -51,7 +54,7 @@ impl Catalog {
         }
         // In the reverse order of writing: whatever a listed object needs was there before it.
         let mut objects = Listing::new();
-        for folder in ["verified", "backups", "drafts", "packs", "alive", "wal", "chain"] {
+        for folder in ["verified", "backups", "drafts", "packs", "alive", "wal", "tablespaces", "chain"] {
             objects.append(&mut archive.list(folder)?);
         }
         let within = |folder: &'static str| objects.keys().filter(move |name| name.starts_with(folder));
@@ -62,8 +65,19 @@ impl Catalog {
         let verified =
             within("verified/").next_back().map(|name| if_intact(archive.get_json(name))).transpose()?.flatten();
         let names: Vec<String> = within("backups/").cloned().collect();
-        let mut catalog =
-            Self { backups: Vec::new(), unreadable: Vec::new(), verified, chain, runs: Vec::new(), objects, going };
+        let mut tablespaces: Vec<_> = within("tablespaces/").filter_map(|name| TablespaceMark::parse(name)).collect();
+        tablespaces.retain(|mark| chain.contains(mark.end));
+        tablespaces.sort();
+        let mut catalog = Self {
+            backups: Vec::new(),
+            unreadable: Vec::new(),
+            verified,
+            chain,
+            runs: Vec::new(),
+            tablespaces,
+            objects,
+            going,
+        };
 
         let pieces =
             catalog.objects.keys().filter(|name| !catalog.is_damaged(name)).filter_map(|name| Piece::parse(name));
@@ -100,7 +114,23 @@ impl Catalog {
     /// The newest backup, if the WAL leads from it to the newest state.
     pub fn current(&self) -> Option<&Manifest> {
         let end = self.wal_end();
-        self.good().next_back().filter(|backup| self.run_of(backup).is_some_and(|run| run.to == end))
+        let newest = self.good().next_back().filter(|backup| self.tablespace_after(backup).is_none());
+        newest.filter(|backup| self.run_of(backup).is_some_and(|run| run.to == end))
+    }
+
+    /// Whether the WAL creates a tablespace after the newest backup. No later moment can be restored then.
+    pub fn ends_at_tablespace(&self) -> bool {
+        self.good().next_back().is_some_and(|backup| self.tablespace_after(backup).is_some())
+    }
+
+    /// Where the first record begins that a restore of this backup must not replay.
+    fn tablespace_after(&self, backup: &Manifest) -> Option<Lsn> {
+        self.tablespaces.iter().find(|mark| mark.end.lsn > backup.start).map(|mark| mark.begin)
+    }
+
+    /// The runs, cut in front of each record that creates a tablespace.
+    pub(crate) fn replayable_runs(&self) -> Vec<Run> {
+        self.runs.iter().flat_map(|run| cut_at_marks(run, &self.tablespaces)).collect()
     }
 
     /// Where the WAL is known to have come to, also if its last pieces are damaged or gone.
@@ -122,14 +152,15 @@ impl Catalog {
         }
     }
 
-    /// Oldest first. Between two ranges the WAL has expired or was lost.
+    /// Oldest first. Between two ranges the WAL has expired, was lost, or creates a tablespace.
     pub fn restorable(&self) -> Vec<Restorable> {
-        self.runs.iter().filter_map(|run| self.times_of(run)).collect()
+        self.replayable_runs().iter().filter_map(|run| self.times_of(run)).collect()
     }
 
     /// The two ends of the newest gap between restorable times, if it lies within the window.
     pub fn gap(&self, window: RecoveryWindow, now: Moment) -> Option<(Moment, Moment)> {
-        let [.., before, after] = self.restorable()[..] else { return None };
+        let stored: Vec<_> = self.runs.iter().filter_map(|run| self.times_of(run)).collect();
+        let [.., before, after] = stored[..] else { return None };
         (now.since(after.from) < window.0).then_some((before.until, after.from))
     }
 
@@ -162,13 +193,20 @@ impl Catalog {
         self.objects.keys().filter_map(|name| Piece::parse(name))
     }
 
-    /// The last sign of the present leader. A deposed one may go on writing them, and knows nothing of newer commits.
+    /// A deposed leader may go on writing signs of life, and knows nothing of newer commits. So a sign counts only if its timeline
+    /// goes on behind it: the writer still led the cluster then.
+    fn signs_of_life(&self) -> impl Iterator<Item = Alive> {
+        let names = self.objects.range("alive/".to_string().."alive0".to_string());
+        let signs = names.filter_map(|(name, _)| Alive::parse(name));
+        signs.filter(|alive| self.chain.at(alive.end.lsn).0 == alive.end.timeline)
+    }
+
     pub(crate) fn alive(&self) -> Option<Alive> {
-        self.objects
-            .keys()
-            .filter_map(|name| Alive::parse(name))
-            .filter(|alive| alive.end.timeline == self.chain.timeline)
-            .max()
+        self.signs_of_life().max()
+    }
+
+    pub(crate) fn alive_in(&self, run: &Run) -> Option<Alive> {
+        self.signs_of_life().filter(|alive| (run.from..=run.to).contains(&alive.end.lsn)).max()
     }
 
     pub(crate) fn good_in<'a>(&'a self, run: &'a Run) -> impl DoubleEndedIterator<Item = &'a Manifest> {
@@ -179,8 +217,9 @@ impl Catalog {
         let (first, last) = (self.good_in(run).next()?, self.good_in(run).next_back()?);
         // The last stamp, not the greatest: a clock that once ran ahead proves nothing about later commits.
         let stamp = run.spans.iter().rev().filter(|span| span.to == span.piece.to).find_map(|span| span.piece.times);
-        let alive = self.alive().filter(|alive| (run.from..=run.to).contains(&alive.end.lsn));
-        let until = stamp.map(|(_, last)| last).max(alive.map(|alive| alive.at)).unwrap_or_default().max(last.finished);
+        let alive = self.alive_in(run).map(|alive| alive.at);
+        let cut = self.tablespaces.iter().filter(|mark| mark.begin == run.to).map(|mark| mark.until).max();
+        let until = stamp.map(|(_, last)| last).max(alive).max(cut).unwrap_or_default().max(last.finished);
         Some(Restorable {
             from: self.good_in(run).map(|backup| backup.finished).fold(first.finished, Moment::min),
             until,
@@ -199,6 +238,9 @@ impl Catalog {
     /// Exactly the WAL that leads from a backup to `stop`.
     pub(crate) fn wal_for(&self, backup: &Manifest, stop: Lsn) -> Option<Vec<Span>> {
         let run = self.run_of(backup).filter(|run| (backup.end.lsn..=run.to).contains(&stop))?;
+        if self.tablespace_after(backup).is_some_and(|begin| begin < stop) {
+            return None;
+        }
         let cut = |span: &Span| Span { from: span.from.max(self.wal_begin(backup)), to: span.to.min(stop), ..*span };
         Some(run.spans.iter().map(cut).filter(|span| span.from < span.to).collect())
     }
@@ -209,6 +251,9 @@ impl Catalog {
         }
         if !self.chain.contains(backup.end) {
             return Some("a failover has abandoned the end of its WAL".to_string());
+        }
+        if self.tablespace_after(backup).is_some_and(|begin| begin < backup.end.lsn) {
+            return Some("a tablespace was created while it was taken".to_string());
         }
         self.run_of(backup)
             .is_none()

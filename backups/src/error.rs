@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 
 pub type Result<T> = std::result::Result<T, Error>;
 
+/// In the text of every error that blames the member that was read. Errors reach the leader's node as text.
+pub const DAMAGED_MEMBER: &str = "this member's data is damaged";
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(
@@ -36,9 +39,13 @@ pub enum Error {
         error: io::Error,
     },
     #[error(
-        "block {block} of {path} has a wrong checksum, so this member's data is damaged; replace the member with `pgstead member move`, after a switchover if it is the leader"
+        "block {block} of {path} has a wrong checksum, so {DAMAGED_MEMBER}; replace the member with `pgstead member move`, after a switchover if it is the leader"
     )]
     Corrupt { path: String, block: u64 },
+    #[error(
+        "block {block} of {path} is missing or all zeros, although the last backup has it and no WAL record removes it, so {DAMAGED_MEMBER}; replace the member with `pgstead member move`, after a switchover if it is the leader. If no member has the block, restore the cluster, or accept the loss with `pgstead backup create --full --member`"
+    )]
+    Lost { path: String, block: u64 },
     #[error("another restore is writing into {folder}; wait for it to end")]
     InUse { folder: PathBuf },
     /// The text says why, and what to do.

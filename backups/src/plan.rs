@@ -143,7 +143,8 @@ impl Search<'_> {
         let catalog = self.catalog;
         let outside = || self.refuse(&format!("{time} cannot be restored"));
         let has_it = |run: &&Run| catalog.times_of(run).is_some_and(|range| (range.from..=range.until).contains(&time));
-        let run = catalog.runs.iter().rfind(has_it).ok_or_else(outside)?;
+        let runs = catalog.replayable_runs();
+        let run = runs.iter().rfind(has_it).ok_or_else(outside)?;
         let backup = catalog.good_in(run).rfind(|backup| backup.finished <= time).ok_or_else(outside)?;
         // From the first backup on: a later one may have been stamped by a clock that went back.
         let begin = catalog.good_in(run).find(|backup| backup.finished <= time).unwrap_or(backup).end.lsn;
@@ -211,6 +212,11 @@ impl Search<'_> {
         let mut ranges = self.catalog.restorable();
         ranges.sort_by_key(|range| range.from.distance(near).min(range.until.distance(near)));
         let nearest: Vec<String> = ranges.iter().take(RANGES_SHOWN).map(ToString::to_string).collect();
+        let first_start = self.catalog.good().next().map(|backup| backup.start);
+        let why = match self.catalog.tablespaces.iter().rfind(|mark| Some(mark.end.lsn) > first_start) {
+            Some(mark) => format!("{why} (no restore replays the CREATE TABLESPACE at {})", mark.begin),
+            None => why.to_string(),
+        };
         Error::Refused(match nearest.is_empty() {
             true => {
                 "the repository has no complete backup of this cluster; `pgstead backup create` takes one".to_string()

@@ -66,6 +66,7 @@ fn calc_unneeded(
         needed.extend(catalog.wal_for(backup, backup.end.lsn).iter().flatten().map(|span| span.piece.name()));
     }
     needed.extend(catalog.alive().map(|alive| alive.name()));
+    needed.extend(catalog.replayable_runs().iter().filter_map(|run| catalog.alive_in(run)).map(|alive| alive.name()));
     // A backup may be under way, or about to resume.
     needed.extend(catalog.drafts().flat_map(|(name, pack)| [name.clone(), pack.name()]));
     let used = used_pieces(catalog);

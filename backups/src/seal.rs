@@ -14,8 +14,8 @@ const SALT_BYTES: usize = 16;
 pub const TAG_BYTES: usize = 16;
 /// Higher levels cost much more time than they save space on pages.
 const LEVEL: i32 = 1;
-/// Above the largest WAL record and the index of the largest database.
-const PLAIN_BYTES_MAX: u64 = 4 << 30;
+/// Above the largest WAL record. A backup with a larger index fails.
+pub const PLAIN_BYTES_MAX: u64 = 4 << 30;
 
 thread_local! {
     static COMPRESSOR: RefCell<Compressor<'static>> = RefCell::new(Compressor::new(LEVEL).expect("the level is valid"));

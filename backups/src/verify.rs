@@ -7,6 +7,7 @@ use crate::error::{Result, if_intact};
 use crate::pace::Pace;
 use crate::repository::{Archive, json};
 use crate::wal::piece::Piece;
+use crate::wal::tablespaces::mark_tablespaces;
 use crate::work::{Progress, each};
 use pgstead_types::Bytes;
 use pgstead_types::backups::Moment;
@@ -64,7 +65,7 @@ fn find_damaged(archive: &Archive, catalog: &Catalog, progress: &Progress) -> Re
     };
     let packs =
         each(&batches, |batch| judge(batch.whole.pack.name(), of_batch(batch), batch.read(archive, |(), _| Ok(()))))?;
-    let wal = each(&pieces, |piece| judge(piece.name(), of_piece(piece), piece.read(archive).map(drop)))?;
+    let wal = each(&pieces, |piece| judge(piece.name(), of_piece(piece), read_and_mark(archive, catalog, piece)))?;
     names.extend(packs.into_iter().chain(wal).flatten());
     Ok(names)
 }
@@ -73,4 +74,22 @@ fn store(archive: &Archive, catalog: &Catalog, result: &Noted) -> Result<()> {
     // Numbered, not dated: the last result must win whatever the clock says.
     let last = catalog.objects.keys().filter_map(|name| name.strip_prefix("verified/")?.parse::<u32>().ok()).max();
     archive.put(&format!("verified/{:010}", last.map_or(0, |last| last.saturating_add(1))), &json(result))
+}
+
+/// Marks the tablespace records in the WAL since the newest backup, and returns the catalog with the marks in it.
+pub fn find_tablespaces(archive: &Archive, catalog: &Catalog, progress: &Progress) -> Result<Catalog> {
+    let wal = catalog.current().and_then(|backup| catalog.wal_for(backup, catalog.wal_end()));
+    each(&wal.unwrap_or_default(), |span| {
+        progress.check()?;
+        if_intact(read_and_mark(archive, catalog, &span.piece))
+    })?;
+    Catalog::read(archive)
+}
+
+/// Version 0.2.0 has sent WAL without marks. The access key may be read-only, and restores are safe without a mark.
+fn read_and_mark(archive: &Archive, catalog: &Catalog, piece: &Piece) -> Result<()> {
+    if let Err(error) = mark_tablespaces(archive, piece, &piece.read(archive)?, catalog.chain.segment_size) {
+        tracing::warn!(cluster = %archive.cluster, %error, "cannot mark a CREATE TABLESPACE in the WAL");
+    }
+    Ok(())
 }

@@ -28,6 +28,7 @@ pub struct Changes {
     /// One bit for each block of an extent.
     blocks: BTreeMap<(Relation, u64), u128>,
     from: BTreeMap<Relation, u32>,
+    dropped: BTreeSet<Relation>,
     databases: BTreeSet<u32>,
 }
 
@@ -40,15 +41,29 @@ impl Changes {
         upto: Lsn,
         progress: &Progress,
     ) -> Result<Option<Self>> {
-        let (after, size) = (parent.start, upto.bytes_since(parent.start));
+        let size = upto.bytes_since(parent.start);
         let is_of_use =
             KNOWN_MAJORS.contains(&parent.postgres_major) && size <= parent.contents.size.max(WAL_ALWAYS_READ);
-        let Some(mut spans) = catalog.wal_for(parent, upto).filter(|_| is_of_use) else { return Ok(None) };
-        spans.retain(|span| span.to > after);
-        progress.begin(size);
+        match is_of_use && catalog.wal_for(parent, upto).is_some() {
+            true => Self::between(archive, catalog, parent.start, upto, progress),
+            false => Ok(None),
+        }
+    }
+
+    /// `None` unless every record between the two positions is there and understood.
+    pub fn between(
+        archive: &Archive,
+        catalog: &Catalog,
+        after: Lsn,
+        upto: Lsn,
+        progress: &Progress,
+    ) -> Result<Option<Self>> {
+        let Some(run) = catalog.runs.iter().find(|run| run.from <= after && upto <= run.to) else { return Ok(None) };
+        let spans: Vec<_> = run.spans.iter().filter(|span| span.to > after && span.from < upto).collect();
+        progress.begin(upto.bytes_since(after));
         let (changes, pace) = (Mutex::new(Self { after, upto, ..Self::default() }), Pace::new());
         let understood = each(&spans, |span| {
-            let span = Span { from: span.from.max(after), ..*span };
+            let span = Span { from: span.from.max(after), to: span.to.min(upto), piece: span.piece };
             pace.give_way(progress);
             progress.add(span.to.bytes_since(span.from).0)?;
             let found = if_intact(span.piece.read(archive))?
@@ -71,6 +86,10 @@ impl Changes {
                 let least = self.from.entry(relation).or_insert(block);
                 *least = block.min(*least);
             }
+            Touched::Dropped(relation) => {
+                self.from.insert(relation, 0);
+                self.dropped.insert(relation);
+            }
             Touched::Database(database) => self.databases.extend([database]),
         }
     }
@@ -80,6 +99,16 @@ impl Changes {
         let from = if self.databases.contains(&relation.database) { Some(&0) } else { self.from.get(&relation) };
         let tail = from.map_or(0, |from| u128::MAX.unbounded_shl(u64::from(*from).saturating_sub(first) as u32));
         tail | self.blocks.get(&(relation, first / BLOCKS_PER_EXTENT)).unwrap_or(&0)
+    }
+
+    /// Whether a record truncates this block, or drops or replaces its relation.
+    pub fn removes(&self, relation: Relation, block: u64) -> bool {
+        self.databases.contains(&relation.database)
+            || self.from.get(&relation).is_some_and(|from| u64::from(*from) <= block)
+    }
+
+    pub fn drops(&self, relation: Relation) -> bool {
+        self.dropped.contains(&relation)
     }
 
     /// Whether the record that ends there is among those that were read.

@@ -7,17 +7,20 @@ use super::files::{self, open_plain, unless_removed};
 use super::manifest::{Contents, EXTENT, Hashes, Index, Layer, Slice, all_pages, page_runs};
 use super::pack::Packer;
 use super::pages::{PAGE, last_change};
-use super::source::Source;
+use super::source::{Checked, Source};
+use super::vanished::Comparison;
 use crate::catalog::Catalog;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::pace::Pace;
 use crate::repository::{Archive, json};
+use crate::seal::PLAIN_BYTES_MAX;
 use crate::work::{self, Progress};
 use pgstead_types::{Bytes, Lsn};
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use twox_hash::XxHash3_64;
 
 const SLICE: usize = 32 * EXTENT;
@@ -60,6 +63,8 @@ pub fn copy(archive: &Archive, root: &Path, start: Lsn, reuse: Reuse, progress: 
         changes,
         trusts_changes: trusted.is_some(),
         spared_bytes: AtomicU64::new(0),
+        zeros: Mutex::default(),
+        torn_map: OnceLock::new(),
         unlogged_change: parent
             .and_then(|parent| parent.unlogged_change.clone())
             .map(OnceLock::from)
@@ -79,7 +84,22 @@ pub fn copy(archive: &Archive, root: &Path, start: Lsn, reuse: Reuse, progress: 
         index.slices.extend(slices);
         packer.stored.extend(packs);
     }
-    let frame = packer.add(&json(&index));
+    let vanished = match catalog.good().next_back() {
+        Some(last_good) => Comparison {
+            archive,
+            start,
+            index: &index,
+            zeros: &job.zeros.lock().unwrap_or_else(PoisonError::into_inner),
+            hash_of_zeros: job.hash(&[0; PAGE]),
+            changes: job.changes.as_ref(),
+            progress,
+        }
+        .find_vanished(last_good)?,
+        None => None,
+    };
+    let listed = json(&index);
+    check_index_size(Bytes(listed.len() as u64))?;
+    let frame = packer.add(&listed);
     packer.flush()?;
     let mut packs = packer.stored;
     let written = Bytes(packs.values().map(|size| size.0).sum());
@@ -94,7 +114,19 @@ pub fn copy(archive: &Archive, root: &Path, start: Lsn, reuse: Reuse, progress: 
         spared: Bytes(job.spared_bytes.load(Ordering::Relaxed)),
         sparing: trusted.map_or(0, |parent| parent.sparing + 1),
         unlogged_change: job.unlogged_change.get().cloned(),
+        torn_map: job.torn_map.get().cloned(),
+        vanished,
     })
+}
+
+pub(crate) fn check_index_size(size: Bytes) -> Result<()> {
+    match size.0 <= PLAIN_BYTES_MAX {
+        true => Ok(()),
+        false => Err(Error::Refused(format!(
+            "the backup's index has {size}, and a restore reads at most {}; `pgstead backup create --full` gives the smallest index",
+            Bytes(PLAIN_BYTES_MAX)
+        ))),
+    }
 }
 
 /// What the threads of a copy share.
@@ -111,6 +143,9 @@ struct Job<'a> {
     trusts_changes: bool,
     spared_bytes: AtomicU64,
     unlogged_change: OnceLock<String>,
+    /// The numbers of the pages of zeros within each slice that has any.
+    zeros: Mutex<BTreeMap<Part, BTreeSet<usize>>>,
+    torn_map: OnceLock<String>,
 }
 
 /// One extent of a file. `data` is valid only for the pages that were read.
@@ -151,8 +186,11 @@ impl Job<'_> {
                     continue;
                 }
                 changed |= 1 << number;
-                let was_torn = extent.source.ensure_intact(page, offset(number), self.progress)?;
-                extent.hashes[number] = if was_torn { self.hash(page) } else { hash };
+                let checked = extent.source.ensure_intact(page, offset(number), self.progress)?;
+                extent.hashes[number] = if checked == Checked::Intact { hash } else { self.hash(page) };
+                if checked == Checked::ZeroedMap {
+                    self.torn_map.get_or_init(|| extent.source.path.to_string());
+                }
                 if extent.untouched >> number & 1 == 1
                     && self.changes.as_ref().is_some_and(|changes| changes.covers(last_change(page)))
                 {
@@ -223,6 +261,11 @@ impl Copier<'_> {
             extents.push(self.store(Extent { source, offset, data, hashes, untouched }, layers)?);
             self.job.progress.add(data.len() as u64)?;
             self.job.pace.give_way(self.job.progress);
+        }
+        let empty = self.job.hash(&[0; PAGE]);
+        let zeros: BTreeSet<usize> = (0..hashes.len()).filter(|page| hashes[*page] == empty).collect();
+        if !zeros.is_empty() {
+            self.job.zeros.lock().unwrap_or_else(PoisonError::into_inner).insert(part.clone(), zeros);
         }
         let hashes = hashes.into_flattened();
         let hashes = match before.map(|slice| &slice.hashes) {

@@ -53,11 +53,15 @@ fn relation(path: &str) -> Option<(&str, &str, u32)> {
     Some((&path[..path.len() - name.len() + node.len()], fork, number.parse().ok()?))
 }
 
-/// The first block of a file whose checksums must be right. A crash may tear the free space map, and Postgres repairs it.
+/// The first block of a file whose checksums are checked. A crash may tear the free space map, and Postgres repairs it.
 pub fn first_block(path: &str) -> Option<u64> {
     relation(path)
         .filter(|(_, fork, _)| ["", "vm", "init"].contains(fork))
         .map(|(.., number)| u64::from(number) * BLOCKS_PER_FILE)
+}
+
+pub fn is_visibility_map(path: &str) -> bool {
+    relation(path).is_some_and(|(_, fork, _)| fork == "vm")
 }
 
 /// `None` for all but a main fork. The WAL does not name every change of the free space map and the visibility map.

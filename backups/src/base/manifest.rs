@@ -5,6 +5,7 @@ use super::pages::PAGE;
 use crate::error::{Error, Result};
 use crate::repository::Archive;
 use crate::seal::base64_text;
+use crate::wal::touched::Relation;
 use pgstead_types::backups::Moment;
 use pgstead_types::{BackupId, Bytes, Lsn, MemberId, Position};
 use serde::{Deserialize, Serialize};
@@ -58,9 +59,29 @@ pub struct Contents {
     /// A page that has changed although the WAL does not name it. Later backups inherit this, and read every page.
     #[serde(default)]
     pub unlogged_change: Option<String>,
+    /// A visibility map with a wrong checksum. The backup has zeros in place of that page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub torn_map: Option<String>,
+    /// From the copy to the publication, which checks it. No stored manifest has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) vanished: Option<Vanished>,
+}
+
+/// Pages of the last backup that a copy has not found. The WAL before `unread_from` does not explain that.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Vanished {
+    pub parent_start: Lsn,
+    pub unread_from: Lsn,
+    /// The first such block of each relation. A record that explains it also explains all later blocks.
+    pub blocks: Vec<(Relation, u64)>,
 }
 
 impl Contents {
+    /// Lets the backup be published although the member has lost pages.
+    pub fn accept_lost_pages(&mut self) {
+        self.vanished = None;
+    }
+
     pub(crate) fn read_index(&self, archive: &Archive) -> Result<Index> {
         serde_json::from_slice(&self.index.read(archive)?)
             .map_err(|error| Error::damaged(&self.index.pack.name(), error))

@@ -9,3 +9,4 @@ pub mod pack;
 pub mod pages;
 pub mod publish;
 mod source;
+mod vanished;

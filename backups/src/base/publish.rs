@@ -18,9 +18,15 @@ pub fn publish(archive: &Archive, manifest: &Manifest) -> Result<Catalog> {
     let catalog = Catalog::read(archive)?;
     judge(&catalog)?;
     each(&catalog.wal_for(manifest, manifest.end.lsn).unwrap_or_default(), |span| span.piece.read(archive).map(drop))?;
+    // An index that does not open would give a listed backup that never restores.
+    manifest.contents.read_index(archive)?;
+    let mut manifest = manifest.clone();
+    if let Some(vanished) = manifest.contents.vanished.take() {
+        vanished.check(archive, &catalog, manifest.end.lsn)?;
+    }
 
     let name = Manifest::name(manifest.id);
-    archive.put(&name, &json(manifest))?;
+    archive.put(&name, &json(&manifest))?;
     // This process may have been frozen for days since the last look. From now on retention sees the manifest.
     let catalog = Catalog::read(archive)?;
     if let Err(why) = judge(&catalog) {

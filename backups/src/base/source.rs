@@ -11,7 +11,18 @@ use std::time::Duration;
 
 /// A page that Postgres is writing can be read half old and half new. It is read again so often, with this pause.
 const TORN_READS_MAX: usize = 300;
+/// Zeros are always a valid page of a visibility map, so a backup gives up on one sooner.
+const MAP_READS_MAX: usize = 10;
 const TORN_PAUSE: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Checked {
+    Intact,
+    ReadAgain,
+    /// A crash can tear a page of the visibility map, because Postgres clears its bits without a page image in the WAL. Postgres reads
+    /// such a page as zeros, and leaves it on the disk (`visibilitymap.c`).
+    ZeroedMap,
+}
 
 pub struct Source<'a> {
     file: File,
@@ -46,12 +57,18 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Reads a page again until its checksum is right. Whether that was needed.
-    pub fn ensure_intact(&self, page: &mut [u8], offset: u64, progress: &Progress) -> Result<bool> {
-        let Some(block) = self.first_block.map(|first| first + offset / PAGE as u64) else { return Ok(false) };
+    /// Reads a page again until its checksum is right.
+    pub fn ensure_intact(&self, page: &mut [u8], offset: u64, progress: &Progress) -> Result<Checked> {
+        let Some(block) = self.first_block.map(|first| first + offset / PAGE as u64) else {
+            return Ok(Checked::Intact);
+        };
         for again in 0..TORN_READS_MAX {
             if is_intact(page, block) {
-                return Ok(again > 0);
+                return Ok(if again == 0 { Checked::Intact } else { Checked::ReadAgain });
+            }
+            if again == MAP_READS_MAX && files::is_visibility_map(self.path) {
+                page.fill(0);
+                return Ok(Checked::ZeroedMap);
             }
             progress.pause(TORN_PAUSE);
             progress.check()?;

@@ -1,5 +1,6 @@
 //! The data directory that a restore writes. One restore at a time has it.
 
+use crate::base::files::open_plain;
 use crate::base::manifest::EXTENT;
 use crate::error::{Error, Result};
 use crate::work::Progress;
@@ -99,6 +100,11 @@ impl<'a> Folder<'a> {
             let _ = rustix::fs::fadvise(&file, offset, NonZeroU64::new(bytes.len() as u64), Advice::DontNeed);
         }
         self.progress.add(bytes.len() as u64)
+    }
+
+    pub fn read(&self, name: &str, offset: u64, into: &mut [u8]) -> Result<()> {
+        let path = self.path(name)?;
+        open_plain(&path).and_then(|file| file.read_exact_at(into, offset)).map_err(Error::file("read", &path))
     }
 
     /// A small file, whole or not at all, and durably.

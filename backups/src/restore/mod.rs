@@ -4,15 +4,19 @@
 mod folder;
 mod journal;
 mod pages;
+mod replayed;
+mod settings;
 
 pub use journal::Unfinished;
+pub use settings::FetchedSettings;
 
-use crate::base::manifest::Index;
+use crate::base::manifest::{Index, Manifest};
 use crate::base::pack::Batch;
 use crate::catalog::Catalog;
 use crate::damage::{DETOURS_MAX, Damage, find_older};
 use crate::error::{Error, Result, if_intact};
 use crate::repository::Archive;
+use crate::wal::parameters::Parameters;
 use crate::wal::piece::Span;
 use crate::wal::records::{Kind, Record, Records};
 use crate::work::{Progress, each};
@@ -27,13 +31,46 @@ use std::time::Duration;
 ///
 /// [`Error::NeedsOlderBackup`] says that the backup is unusable, and that another one leads to the same `stop`.
 pub fn restore(archive: &Archive, backup: BackupId, stop: Position, into: &Path, progress: &Progress) -> Result<()> {
+    write_directory(archive, backup, stop, into, progress, &|_, _, _| Ok(()))
+}
+
+/// Like [`restore`], and writes a `postgresql.conf` with which plain Postgres can replay the WAL. `spec` is the cluster's spec at
+/// `stop`, if that is known; otherwise the backup's spec is used.
+pub fn fetch(
+    archive: &Archive,
+    backup: BackupId,
+    stop: Position,
+    spec: Option<&serde_json::Value>,
+    into: &Path,
+    progress: &Progress,
+) -> Result<FetchedSettings> {
+    write_directory(archive, backup, stop, into, progress, &|folder, backup, parameters| {
+        let settings = FetchedSettings::calc(spec.unwrap_or(&backup.spec), parameters);
+        folder.put("postgresql.conf", settings.render(stop.timeline).as_bytes()).map(|()| settings)
+    })
+}
+
+/// Runs while Postgres cannot start yet. It gets the parameters that the replay needs.
+type Configure<'a, T> = &'a dyn Fn(&Folder<'_>, &Manifest, Option<Parameters>) -> Result<T>;
+
+fn write_directory<T>(
+    archive: &Archive,
+    backup: BackupId,
+    stop: Position,
+    into: &Path,
+    progress: &Progress,
+    configure: Configure<'_, T>,
+) -> Result<T> {
     let (mut catalog, mut detours) = (Catalog::read(archive)?, 0);
     let flaw = catalog.backups.iter().find(|held| held.manifest.id == backup).and_then(|held| held.flaw.clone());
     if let Some((why, older)) = flaw.and_then(|why| Some((why, find_older(&catalog, backup, stop.lsn)?))) {
         return Err(Error::NeedsOlderBackup { why, older });
     }
     loop {
-        let Err(error) = restore_once(archive, &catalog, backup, stop, into, progress) else { return Ok(()) };
+        let error = match restore_once(archive, &catalog, backup, stop, into, progress, configure) {
+            Ok(configured) => return Ok(configured),
+            Err(error) => error,
+        };
         let Some(damage) = Damage::find(&catalog, &error) else { return Err(error) };
         // The parts of a merged piece stay for a day, so the same WAL may be there twice.
         let has_wal = damage.rest.backup(backup).is_ok_and(|backup| damage.rest.wal_for(backup, stop.lsn).is_some());
@@ -54,17 +91,18 @@ pub fn discard_unfinished(folder: &Path, progress: &Progress) -> Result<()> {
     folder.remove(journal::FILE)
 }
 
-fn restore_once(
+fn restore_once<T>(
     archive: &Archive,
     catalog: &Catalog,
     backup: BackupId,
     stop: Position,
     into: &Path,
     progress: &Progress,
-) -> Result<()> {
+    configure: Configure<'_, T>,
+) -> Result<T> {
     let (backup, chain) = (catalog.backup(backup)?, &catalog.chain);
     let wal = catalog.wal_for(backup, stop.lsn).filter(|_| chain.contains(stop));
-    let mut wal = wal.ok_or_else(|| {
+    let wal = wal.ok_or_else(|| {
         Error::Refused(format!(
             "the cluster's WAL does not lead from backup {} to {stop}; plan the restore again",
             backup.id
@@ -82,7 +120,17 @@ fn restore_once(
 
     let mut frames = pages::by_frame(&index);
     frames.retain(|frame, _| Step::Frame(*frame) >= begun.next);
-    wal.retain(|span| Step::Wal(span.to) > begun.next);
+    let (wal, written): (Vec<Span>, Vec<Span>) = wal.into_iter().partition(|span| Step::Wal(span.to) > begun.next);
+    let inspect = |span: &Span, bytes: &[u8]| replayed::inspect(bytes, span.from, backup.start, chain.segment_size);
+    // The attempt that wrote this WAL may have been made by an older build, and has noted no parameters.
+    let mut changes = each(&written, |span| {
+        let mut bytes = vec![0; span.to.bytes_since(span.from).0 as usize];
+        for part in chain.by_segment(span.from..span.to) {
+            let within = (part.start.0 - span.from.0) as usize..(part.end.0 - span.from.0) as usize;
+            folder.read(&segment(part.start), part.start.0 % chain.segment_size.0, &mut bytes[within])?;
+        }
+        inspect(span, &bytes)
+    })?;
     let sizes = frames.values().map(pages::Pages::size).chain(wal.iter().map(|span| span.to.bytes_since(span.from)));
     progress.begin(Bytes(sizes.map(|size| size.0).sum()));
 
@@ -96,35 +144,42 @@ fn restore_once(
     };
     let write_wal = |span: &Span| {
         let bytes = span.piece.read(archive)?;
+        let within = (span.from.0 - span.piece.from.0) as usize..(span.to.0 - span.piece.from.0) as usize;
+        let changes = inspect(span, &bytes[within])?;
         for part in chain.by_segment(span.from..span.to) {
             let within = (part.start.0 - span.piece.from.0) as usize..(part.end.0 - span.piece.from.0) as usize;
             folder.write(&segment(part.start), part.start.0 % chain.segment_size.0, &bytes[within])?;
         }
-        journal.on_done(Step::Wal(span.from))
+        journal.on_done(Step::Wal(span.from)).map(|()| changes)
     };
-    if let Err(error) = each(&batches, write_pages).and_then(|_| each(&wal, write_wal)) {
-        if error.may_pass() {
-            journal.save_if_older(Duration::ZERO)?;
-        }
-        return Err(error);
+    match each(&batches, write_pages).and_then(|_| each(&wal, write_wal)) {
+        Ok(found) => changes.extend(found),
+        Err(error) if error.may_pass() => return journal.save_if_older(Duration::ZERO).and(Err(error)),
+        Err(error) => return Err(error),
     }
 
+    let changes: BTreeMap<Lsn, Parameters> = changes.into_iter().flatten().collect();
+    let parameters = Parameters::from_control_file(&backup.control).into_iter().chain(changes.into_values());
+    let configured = configure(&folder, backup, parameters.reduce(Parameters::followed_by))?;
     folder.put(&format!("pg_wal/{:08X}.history", stop.timeline.0), chain.history_file(stop.timeline).as_bytes())?;
     folder.put("backup_label", backup.label.as_bytes())?;
     folder.put("recovery.signal", &[])?;
     // The control file comes last, after a sync: without it Postgres does not start on a restore that was cut short.
     folder.sync()?;
     folder.remove(journal::FILE)?;
-    folder.put("global/pg_control", &backup.control)
+    folder.put("global/pg_control", &backup.control).map(|()| configured)
 }
 
 /// Whether a replay that has ended half-way can start over on the same files. `CREATE DATABASE ... STRATEGY file_copy` forbids that:
-/// the second replay would copy the template with its later changes.
+/// the second replay would copy the template with its later changes. An older build may also have fetched WAL that creates a tablespace.
 pub fn can_replay_again(archive: &Archive, backup: BackupId, stop: Position, progress: &Progress) -> Result<bool> {
     let catalog = Catalog::read(archive)?;
     let Ok(backup) = catalog.backup(backup) else { return Ok(false) };
     let Some(wal) = catalog.wal_for(backup, stop.lsn) else { return Ok(false) };
-    let copies = |record: Record| record.kind == Kind::CopyDatabase && (backup.start..=stop.lsn).contains(&record.end);
+    let copies = |record: Record| {
+        matches!(record.kind, Kind::CopyDatabase | Kind::CreateTablespace)
+            && (backup.start..=stop.lsn).contains(&record.end)
+    };
     let harmless = each(&wal, |Span { piece, .. }| {
         progress.check()?;
         let bytes = if_intact(piece.read(archive))?;

@@ -9,7 +9,7 @@ use pgstead_types::backups::Target;
 
 const PAGES: usize = 300;
 /// Tablespace, database and file of `TABLE`.
-const RELATION: [u32; 3] = [1663, 5, 16384];
+pub const RELATION: [u32; 3] = [1663, 5, 16384];
 
 fn bytes_of(numbers: &[u32]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
@@ -24,7 +24,7 @@ impl World {
         world
     }
 
-    fn put_page(&self, block: usize, page: &[u8]) {
+    pub fn put_page(&self, block: usize, page: &[u8]) {
         let file = std::fs::File::options().write(true).open(self.path(TABLE)).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, page, (block * PAGE) as u64).unwrap();
     }
@@ -34,7 +34,7 @@ impl World {
         self.record((10, 0), 0, &bytes_of(&[&[0][..], &RELATION, &[block as u32]].concat()));
     }
 
-    fn log(&mut self, kind: (u8, u8), data: &[&[u32]]) {
+    pub fn log(&mut self, kind: (u8, u8), data: &[&[u32]]) {
         let data = bytes_of(&data.concat());
         self.record(kind, 0, &[&[255, data.len() as u8][..], &data].concat());
     }

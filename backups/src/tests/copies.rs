@@ -1,8 +1,11 @@
 //! What a base backup stores, leaves out and refuses.
 
 use super::world::*;
-use crate::Error;
+use crate::base::copy::check_index_size;
 use crate::base::pages::PAGE;
+use crate::seal::PLAIN_BYTES_MAX;
+use crate::{Error, publish};
+use pgstead_types::Bytes;
 use pgstead_types::backups::Target;
 
 #[test]
@@ -44,6 +47,29 @@ fn a_flipped_bit_on_the_disk_fails_the_backup() {
     world.write(TABLE, &bytes);
     assert!(matches!(world.backup(), Err(Error::Corrupt { block: 2, .. })));
     assert_eq!(world.catalog().backups.len(), 1);
+}
+
+#[test]
+fn a_torn_page_of_the_visibility_map_is_stored_as_zeros() {
+    let (mut world, map, mut bytes) = (World::new(), "base/5/16384_vm", table(2, 0));
+    bytes[24] ^= 1;
+    world.write(map, &bytes);
+    assert_eq!(world.backup().unwrap().contents.torn_map.as_deref(), Some(map));
+    let (_, into) = world.restore(&Target::Latest).unwrap();
+    assert!(std::fs::read(into.path().join(map)).unwrap() == [vec![0; PAGE], page(1, 0)].concat());
+    world.write(map, &table(2, 0));
+    assert_eq!(world.backup().unwrap().contents.torn_map, None);
+}
+
+#[test]
+fn a_backup_whose_index_would_not_open_is_not_published() {
+    assert!(check_index_size(Bytes(PLAIN_BYTES_MAX + 1)).unwrap_err().to_string().contains("--full"));
+    let mut world = World::new();
+    let manifest = world.copy().unwrap();
+    let pack = world.archive.path(&manifest.contents.index.pack.name());
+    world.store.objects.lock().unwrap().get_mut(&pack).unwrap()[20] ^= 1;
+    assert!(matches!(publish(&world.archive, &manifest), Err(Error::Damaged { .. })));
+    assert!(world.catalog().backups.is_empty());
 }
 
 #[test]

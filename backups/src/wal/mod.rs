@@ -2,7 +2,9 @@
 
 pub mod chain;
 pub mod merge;
+pub mod parameters;
 pub mod piece;
 pub mod records;
 pub mod sender;
+pub mod tablespaces;
 pub mod touched;

@@ -80,7 +80,7 @@ impl Piece {
     }
 }
 
-fn numbers<const N: usize>(text: &str) -> Option<[u64; N]> {
+pub fn numbers<const N: usize>(text: &str) -> Option<[u64; N]> {
     text.split('-').map(|part| u64::from_str_radix(part, 16).ok()).collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The layouts are those of Postgres' `xlog_internal.h`, `xlogrecord.h` and `xact.h`, with pages of 8 KiB in little-endian order.
 
+use super::parameters::Parameters;
 use pgstead_types::backups::Moment;
 use pgstead_types::{Bytes, Lsn};
 
@@ -39,6 +40,10 @@ pub enum Kind {
     },
     /// A database is made of its template's files, as they are at that moment.
     CopyDatabase,
+    /// A tablespace is created outside of the data directory.
+    CreateTablespace,
+    /// The leader has started with other settings.
+    Parameters(Parameters),
     Other,
 }
 
@@ -46,7 +51,11 @@ impl Record {
     pub fn time(&self) -> Option<Moment> {
         match self.kind {
             Kind::Commit { at, .. } | Kind::Point { at, .. } => Some(at),
-            Kind::DropDatabase { .. } | Kind::CopyDatabase | Kind::Other => None,
+            Kind::DropDatabase { .. }
+            | Kind::CopyDatabase
+            | Kind::CreateTablespace
+            | Kind::Parameters(_)
+            | Kind::Other => None,
         }
     }
 }
@@ -153,9 +162,10 @@ impl<'a> Records<'a> {
             return Err(End::Invalid);
         }
         let time = |at| Ok(Moment(i64::from_le_bytes(field(main_data(body)?, at)?).saturating_add(POSTGRES_EPOCH_US)));
-        // The resource manager (0 is XLOG, 1 is Transaction, 4 is Database), and its kind of record.
+        // The resource manager (0 is XLOG, 1 is Transaction, 4 is Database, 5 is Tablespace), and its kind of record.
         Ok(match (header[17], header[16] & 0xf0) {
             (0, 0x40) => self.align(self.segment).map(|()| Kind::Other)?, // SWITCH
+            (0, 0x60) => Parameters::from_record(main_data(body)?).map_or(Kind::Other, Kind::Parameters),
             (0, 0x70) => {
                 let name: [u8; 64] = field(main_data(body)?, 8)?;
                 let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
@@ -163,6 +173,8 @@ impl<'a> Records<'a> {
             }
             (4, 0x00) => Kind::CopyDatabase,
             (4, 0x20) => Kind::DropDatabase { xid: u32::from_le_bytes(field(header, 4)?) },
+            // The path follows the tablespace's id. It is empty for one inside the data directory.
+            (5, 0x00) if main_data(body)?.get(4) != Some(&0) => Kind::CreateTablespace,
             (1, info) => match info & 0x70 {
                 0x00 => Kind::Commit { at: time(0)?, xid: Some(u32::from_le_bytes(field(header, 4)?)) },
                 0x10 => Kind::Commit { at: time(16)?, xid: None }, // PREPARE

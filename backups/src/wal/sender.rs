@@ -3,10 +3,12 @@
 
 use super::chain::Chain;
 use super::piece::{Alive, PIECE_BYTES, Piece, calc_runs};
-use super::records::{End, Records};
+use super::records::{End, Kind, Records};
+use super::tablespaces::mark_tablespaces;
 use crate::base::files::open_plain;
 use crate::error::{Error, Result, if_intact};
 use crate::repository::{Archive, json};
+use crate::work::Progress;
 use pgstead_types::backups::Moment;
 use pgstead_types::{Bytes, Lsn, Position, Timeline};
 use std::io::ErrorKind;
@@ -19,6 +21,7 @@ pub struct Sender {
     chain: Chain,
     sent: Lsn,
     skipped_at_first: Bytes,
+    last_tablespace: Option<Lsn>,
 }
 
 impl Sender {
@@ -49,12 +52,23 @@ impl Sender {
             chain,
             sent: sent.max(oldest),
             skipped_at_first: oldest.bytes_since(sent),
+            last_tablespace: None,
         })
     }
 
     /// Not zero if the archive's WAL did not reach the oldest segment on disk.
     pub fn skipped_at_first(&self) -> Bytes {
         self.skipped_at_first
+    }
+
+    /// Whether the archive's backups need WAL from before the oldest segment on disk. Another member may still have it.
+    pub fn would_leave_gap(&self) -> Result<bool> {
+        Ok(self.skipped_at_first > Bytes(0) && !self.archive.list("backups")?.is_empty())
+    }
+
+    /// The end of the last `CREATE TABLESPACE` record that this sender has sent. No earlier backup leads beyond it.
+    pub fn last_tablespace(&self) -> Option<Lsn> {
+        self.last_tablespace
     }
 
     /// No WAL before this is needed from Postgres any more.
@@ -71,10 +85,21 @@ impl Sender {
             let upto = limit.min(Lsn(self.sent.0 + size));
             let bytes = self.read(upto, flushed)?;
             let mut records = Records::new(&bytes, self.sent, self.chain.segment_size);
-            let piece = Piece::of(timeline, self.sent, &mut records);
+            let mut tablespace = None;
+            let watched = records.by_ref().inspect(|record| {
+                if record.kind == Kind::CreateTablespace {
+                    tablespace = Some(record.end);
+                }
+            });
+            let piece = Piece::of(timeline, self.sent, watched);
             if piece.to > piece.from {
-                put_over_damaged(&self.archive, &piece.name(), &bytes[..(piece.to.0 - piece.from.0) as usize])?;
-                self.sent = piece.to;
+                let bytes = &bytes[..(piece.to.0 - piece.from.0) as usize];
+                // The mark goes first, so that no plan sees the record without it.
+                if tablespace.is_some() {
+                    mark_tablespaces(&self.archive, &piece, bytes, self.chain.segment_size)?;
+                }
+                put_over_damaged(&self.archive, &piece.name(), bytes)?;
+                (self.sent, self.last_tablespace) = (piece.to, tablespace.or(self.last_tablespace));
                 return Ok(Some(Bytes(0)));
             }
             let is_gone = (bytes.len() as u64) < upto.0 - self.sent.0;
@@ -87,6 +112,23 @@ impl Sender {
             size *= 2;
         }
         Ok(None)
+    }
+
+    /// On a member other than the leader: sends the WAL from the archive's end to `leader_oldest`, where the leader's own WAL begins.
+    /// False if this member's WAL does not continue the archive's either. Nothing is sent then.
+    pub fn fill_gap(mut self, leader_oldest: Lsn, flushed: Lsn, progress: &Progress) -> Result<bool> {
+        if self.skipped_at_first > Bytes(0) {
+            return Ok(false);
+        }
+        progress.begin(leader_oldest.bytes_since(self.sent));
+        while self.sent < leader_oldest {
+            let from = self.sent;
+            if self.send(flushed)? != Some(Bytes(0)) {
+                return Err(Error::Refused(format!("this member's WAL is missing or damaged at {from}")));
+            }
+            progress.add(self.sent.bytes_since(from).0)?;
+        }
+        Ok(true)
     }
 
     fn skip(&mut self, flushed: Lsn) -> Result<Bytes> {

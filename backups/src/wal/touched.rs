@@ -2,19 +2,32 @@
 //!
 //! The layouts are those of Postgres' `xlogrecord.h`, `storage_xlog.h`, `dbcommands_xlog.h` and `xact.h`. Versions 15 to 18 agree on them.
 
+use serde::{Deserialize, Serialize};
+
 /// The names of a relation's folder and file. Shared catalogs have database 0. Backups have no tablespaces.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Relation {
     pub database: u32,
     pub file: u32,
+}
+
+impl Relation {
+    /// Of its first file, within the data directory.
+    pub fn path(self) -> String {
+        match self.database {
+            0 => format!("global/{}", self.file),
+            database => format!("base/{database}/{}", self.file),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Touched {
     /// One block of the main fork.
     Block(Relation, u32),
-    /// This block and all later ones: the relation is created, truncated or dropped.
+    /// This block and all later ones: the relation is created or truncated.
     From(Relation, u32),
+    Dropped(Relation),
     /// The database is created or dropped. Its files may be copies that the WAL does not hold.
     Database(u32),
 }
@@ -124,7 +137,7 @@ fn read_dropped(fields: &mut Fields<'_>, note: &mut impl FnMut(Touched)) -> Opti
     }
     if parts & PART_DROPPED != 0 {
         for _ in 0..fields.number()? {
-            note(Touched::From(fields.relation()?, 0));
+            note(Touched::Dropped(fields.relation()?));
         }
     }
     Some(())

@@ -30,6 +30,15 @@ impl Instance {
         .await
     }
 
+    /// The directory of a tablespace outside of the data directory, if there is one. It reads no catalog.
+    pub async fn tablespace(&self) -> Result<Option<PathBuf>, InstanceError> {
+        let links = self.config().data_dir.join("pg_tblspc");
+        on_disk("read", &links.clone(), move || {
+            Ok(std::fs::read_dir(links)?.flatten().filter_map(|link| std::fs::read_link(link.path()).ok()).min())
+        })
+        .await
+    }
+
     /// An error unless this is the primary of `timeline`.
     pub async fn flushed_as_primary(&self, timeline: Timeline) -> Result<Lsn, InstanceError> {
         let text = "SELECT pg_walfile_name(pg_current_wal_insert_lsn()) || ' ' || pg_current_wal_flush_lsn() WHERE NOT pg_is_in_recovery()";

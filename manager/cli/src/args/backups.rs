@@ -106,7 +106,7 @@ pub enum BackupCommands {
         /// Read from this member [default: a standby]
         #[arg(long)]
         member: Option<String>,
-        /// Read and store every page
+        /// Read and store every page. With --member it also accepts that this member has lost pages
         #[arg(long)]
         full: bool,
     },

@@ -8,7 +8,7 @@ use pgstead_backups::{Contents, Progress, Reuse};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::instance::BackupEnd;
 use pgstead_types::record::{ClusterRecord, RepositoryRecord};
-use pgstead_types::{BackupId, ClusterId, Incarnation, Lsn, NodeId};
+use pgstead_types::{BackupId, ClusterId, Incarnation, Lsn, MemberId, NodeId, Timeline};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -26,6 +26,8 @@ pub enum Call {
     Check(RepositoryRecord),
     /// To a member's node, answered by a `JobState<Copied>`.
     Copy(CopyAsked),
+    /// To a member's node, answered by a `JobState<bool>`: whether the member had the WAL.
+    Fill(FillAsked),
     /// To the leader's node, answered by how far each repository has the WAL.
     Sent(ClusterId),
     /// To the leader's node: sends all WAL now.
@@ -46,6 +48,20 @@ pub struct CopyAsked {
     /// A standby replays up to here first.
     pub after: Lsn,
     pub reuse: Reuse,
+}
+
+/// Send the WAL that the repository and the leader both lack.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FillAsked {
+    /// New for each attempt.
+    pub id: BackupId,
+    pub cluster: ClusterId,
+    pub member: MemberId,
+    pub repository: RepositoryRecord,
+    /// The leader's timeline, and both ends of the leader's WAL.
+    pub timeline: Timeline,
+    pub leader_oldest: Lsn,
+    pub flushed: Lsn,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

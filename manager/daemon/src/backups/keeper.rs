@@ -7,7 +7,9 @@ use pgstead_backups::{Archive, Catalog, Repository};
 use pgstead_replication::Instance;
 use pgstead_types::backups::{Moment, Restorable};
 use pgstead_types::record::{HistoryEntry, RepositoryRecord};
-use pgstead_types::{ClusterId, Lsn, MemberId, Position, Tick, WallTime};
+use pgstead_types::{ClusterId, Incarnation, Lsn, MemberId, Position, Tick, WallTime};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, watch};
@@ -34,7 +36,7 @@ pub struct Keeper {
 pub struct WalState {
     /// Slots may let go of the WAL before this.
     pub sent: Lsn,
-    /// The end of the last WAL that was gone before it could be sent.
+    /// The end of the last WAL that was gone before it could be sent, or that creates a tablespace.
     pub skipped: Lsn,
     /// The last round that has sent everything, and the last one that has also stored its time.
     pub complete: Option<Round>,
@@ -64,6 +66,12 @@ pub struct Held {
     pub source: Option<MemberId>,
     pub damage: Option<String>,
     pub unlogged_change: Option<String>,
+    pub torn_map: Option<String>,
+    /// The directory of a tablespace that the leader has now.
+    pub tablespace: Option<PathBuf>,
+    pub ends_at_tablespace: bool,
+    /// The members whose last backup has failed on their own data, each with the error.
+    pub damaged_members: BTreeMap<Incarnation, String>,
     pub backup_failure: Option<String>,
     pub upkeep_failure: Option<String>,
 }
@@ -120,6 +128,8 @@ impl Keeper {
                 (held.restorable, held.current, held.gap) = (restorable, current, gap);
                 (held.last_backup, held.source) = newest.map(|backup| (backup.finished, backup.member)).unzip();
                 held.unlogged_change = newest.and_then(|backup| backup.contents.unlogged_change.clone());
+                held.torn_map = newest.and_then(|backup| backup.contents.torn_map.clone());
+                held.ends_at_tablespace = catalog.ends_at_tablespace();
                 held.damage = flawed.or(damaged.into_iter().next());
             });
         };

@@ -4,6 +4,7 @@
 mod building;
 pub mod calls;
 mod copying;
+mod filling;
 pub mod jobs;
 mod keeper;
 mod restoring;

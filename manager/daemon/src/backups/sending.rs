@@ -1,12 +1,13 @@
 //! Sends a leader's WAL to one repository every few seconds. Nothing in Postgres waits for it.
 
+use super::filling;
 use super::keeper::{Keeper, Round};
 use super::spec_copy::SpecCopy;
 use super::thread::blocking;
 use backon::{ConstantBuilder, Retryable};
 use pgstead_backups::Sender;
 use pgstead_replication::InstanceError;
-use pgstead_types::{Bytes, Tick, WallTime};
+use pgstead_types::{Bytes, Lsn, Tick, WallTime};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ const SEND_EVERY: Duration = Duration::from_secs(3);
 const STAMP_EVERY: Duration = Duration::from_secs(60);
 /// A new sender writes the chain of timelines again, in case somebody has deleted it.
 const REOPEN_EVERY: Duration = Duration::from_hours(1);
+/// A member that may have WAL which the leader lacks is asked for so long. That is time for a former leader to come back. The
+/// repository gets no newer commits meanwhile.
+const FILL_PATIENCE: Duration = Duration::from_secs(60);
 
 struct Open {
     sender: Sender,
@@ -25,10 +29,11 @@ struct Open {
 }
 
 pub async fn run(keeper: Arc<Keeper>) {
-    let (mut open, mut stamp_due) = (None, Tick::now());
+    let (mut open, mut stamp_due, mut gap_since) = (None, Tick::now(), None);
     loop {
         let begun = Tick::now();
-        match send_all(&keeper, open.take(), begun, &mut stamp_due).await {
+        watch_tablespaces(&keeper).await;
+        match send_all(&keeper, open.take(), begun, &mut stamp_due, &mut gap_since).await {
             Ok(kept) => open = Some(kept),
             Err(error) => {
                 let error = format!("{error:#}");
@@ -40,6 +45,45 @@ pub async fn run(keeper: Arc<Keeper>) {
         }
         if tokio::time::timeout((begun + SEND_EVERY).since(Tick::now()), keeper.send_now.notified()).await.is_ok() {
             stamp_due = begun;
+        }
+    }
+}
+
+/// Also while the repository is away. A backup is tried as soon as the last tablespace is gone.
+async fn watch_tablespaces(keeper: &Keeper) {
+    let Ok(found) = keeper.instance.tablespace().await else { return };
+    keeper.held.send_modify(|held| {
+        if held.tablespace.is_some() != found.is_some() {
+            keeper.look_now.notify_one();
+        }
+        held.tablespace = found;
+    });
+}
+
+/// `gap_since` is the time since which the repository has answered, and the members have failed to fill the gap.
+async fn open_without_gap(
+    keeper: &Keeper,
+    cluster_name: String,
+    flushed: Lsn,
+    gap_since: &mut Option<Tick>,
+) -> anyhow::Result<Open> {
+    let mut since = gap_since.take();
+    let opened = open(keeper, cluster_name.clone()).await?;
+    let (has_gap, opened) = blocking(move || Ok((opened.sender.would_leave_gap()?, opened))).await?;
+    if !has_gap {
+        return Ok(opened);
+    }
+    // The slots of all members stay where they are meanwhile: this keeper has reported nothing as sent.
+    match filling::ask_members(keeper, opened.sender.sent().lsn, flushed, &mut since).await {
+        Ok(true) => open(keeper, cluster_name).await,
+        Ok(false) => Ok(opened),
+        Err(error) if since.is_some_and(|since| Tick::now().since(since) > FILL_PATIENCE) => {
+            tracing::warn!(cluster = %keeper.cluster, repository = %keeper.repository.name, "the WAL gets a gap: {error:#}");
+            Ok(opened)
+        }
+        Err(error) => {
+            *gap_since = since.or(Some(Tick::now()));
+            Err(error)
         }
     }
 }
@@ -59,7 +103,13 @@ async fn open(keeper: &Keeper, cluster_name: String) -> anyhow::Result<Open> {
     .await
 }
 
-async fn send_all(keeper: &Keeper, kept: Option<Open>, begun: Tick, stamp_due: &mut Tick) -> anyhow::Result<Open> {
+async fn send_all(
+    keeper: &Keeper,
+    kept: Option<Open>,
+    begun: Tick,
+    stamp_due: &mut Tick,
+    gap_since: &mut Option<Tick>,
+) -> anyhow::Result<Open> {
     let at = WallTime::now().into();
     // The question gives up quickly, because it shares its connection with the probe of the member.
     let patience = ConstantBuilder::new().with_delay(Duration::from_millis(200)).with_max_times(20);
@@ -71,7 +121,7 @@ async fn send_all(keeper: &Keeper, kept: Option<Open>, begun: Tick, stamp_due: &
     let mut open = match kept.filter(|open| open.cluster_name == name && begun.since(open.since) < REOPEN_EVERY) {
         Some(open) => open,
         None => {
-            let open = open(keeper, name).await?;
+            let open = open_without_gap(keeper, name, flushed, gap_since).await?;
             note_step(keeper, &open.sender, open.sender.skipped_at_first());
             open
         }
@@ -104,8 +154,9 @@ async fn send_all(keeper: &Keeper, kept: Option<Open>, begun: Tick, stamp_due: &
 fn note_step(keeper: &Keeper, sender: &Sender, skipped: Bytes) {
     keeper.wal.send_modify(|wal| {
         wal.sent = sender.sent().lsn;
-        if skipped > Bytes(0) && wal.sent > wal.skipped {
-            wal.skipped = wal.sent;
+        let broken_until = if skipped > Bytes(0) { wal.sent } else { sender.last_tablespace().unwrap_or_default() };
+        if broken_until > wal.skipped {
+            wal.skipped = broken_until;
             // Only a new backup makes later moments restorable.
             keeper.look_now.notify_one();
         }

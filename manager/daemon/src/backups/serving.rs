@@ -5,7 +5,7 @@ use super::keeper::Keeper;
 use super::state::Backups;
 use super::status::archive_view;
 use super::thread::blocking;
-use super::{copying, taking, upkeep};
+use super::{copying, filling, taking, upkeep};
 use anyhow::Context;
 use pgstead_api::backups::JobAsked;
 use pgstead_api::view::ArchiveView;
@@ -27,6 +27,9 @@ pub async fn serve(backups: &Backups, call: Call) -> anyhow::Result<Vec<u8>> {
                     copying::copy(backups.nodes.clone(), backups.instances.clone(), asked, progress)
                 })
                 .await,
+        ),
+        Call::Fill(asked) => to_vec(
+            &backups.fills.follow(asked.id, |progress| filling::fill(backups.instances.clone(), asked, progress)).await,
         ),
         Call::Sent(cluster) => {
             let keepers = backups.keepers().into_iter().filter(|keeper| keeper.cluster == cluster);

@@ -35,6 +35,7 @@ pub struct Backups {
     /// By cluster and name of the repository.
     pub(super) keepers: watch::Sender<BTreeMap<(ClusterId, String), Arc<Running>>>,
     pub(super) copies: Arc<Jobs<Copied>>,
+    pub(super) fills: Arc<Jobs<bool>>,
 }
 
 impl Backups {
@@ -48,6 +49,7 @@ impl Backups {
             instances,
             keepers: watch::Sender::default(),
             copies: Arc::new(Jobs::new()),
+            fills: Arc::new(Jobs::new()),
         }
     }
 

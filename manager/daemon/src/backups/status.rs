@@ -31,10 +31,13 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         tell(Finding::error("wal_late", text));
     }
     let mut restorable = held.restorable;
+    let is_stopped_by_tablespace = held.tablespace.is_some() || held.ends_at_tablespace;
     match &mut restorable {
         Some(range) if held.current.is_some_and(|end| end > wal.skipped) => {
             range.until = wal.complete.map_or(range.until, |round| round.at.max(range.until))
         }
+        // The finding below explains it.
+        Some(_) if is_stopped_by_tablespace => {}
         Some(range) => {
             let text = format!(
                 "the WAL in repository {name} has a gap after {}. Points in time between the gap and the next \
@@ -47,6 +50,32 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
             "no_backup_yet",
             format!("no complete backup is known in repository {name}; one starts automatically"),
         )),
+    }
+    if is_stopped_by_tablespace {
+        let advice = match &held.tablespace {
+            Some(directory) => format!("Move the tables out of {}, and drop that tablespace", directory.display()),
+            None => "The tablespace is gone".to_string(),
+        };
+        let text = format!(
+            "repository {name} can restore no point in time after a CREATE TABLESPACE, and backups fail while a \
+             tablespace exists. {advice}; a new backup then starts automatically"
+        );
+        tell(Finding::error("tablespace", text));
+    }
+    if let Ok(cluster) = keeper.nodes.cluster(keeper.cluster) {
+        for member in cluster.members.values() {
+            if let Some(why) = held.damaged_members.get(&member.current()) {
+                let text = format!("a backup of {} has failed: {why}", member.name);
+                tell(Finding::error("member_damaged", text).on_member(member.id));
+            }
+        }
+    }
+    if let Some(file) = &held.torn_map {
+        let text = format!(
+            "{file} has a page with a wrong checksum, which a crash can leave in a visibility map. No rows are lost, and \
+             the backup in repository {name} is complete. Run VACUUM (DISABLE_PAGE_SKIPPING) on that table"
+        );
+        tell(Finding::warning("torn_visibility_map", text));
     }
     if let Some((from, to)) = held.gap {
         tell(Finding::warning(

@@ -31,6 +31,7 @@ pub async fn supervise(backups: Backups, mut stop: watch::Receiver<bool>) {
         backups.slot_findings.send_modify(|all| all.retain(|id, _| members.iter().any(|(_, member)| member.id == *id)));
         ensure_keepers(&backups, &record, &members);
         backups.copies.forget_idle(ORPHANED_AFTER);
+        backups.fills.forget_idle(ORPHANED_AFTER);
         tokio::select! {
             () = crate::stop::stopped(&mut stop) => break,
             changed = watched.changed() => if changed.is_err() { break },

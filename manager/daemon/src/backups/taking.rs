@@ -4,7 +4,7 @@ use super::calls::{Call, Copied, CopyAsked};
 use super::keeper::Keeper;
 use super::thread::unless_stalled;
 use anyhow::{bail, ensure};
-use pgstead_backups::{Catalog, Manifest, Progress, Reuse, publish};
+use pgstead_backups::{Catalog, DAMAGED_MEMBER, Manifest, Progress, Reuse, publish};
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::{BackupId, Lsn, MemberId, WallTime};
 use std::time::Duration;
@@ -12,6 +12,13 @@ use uuid::Uuid;
 
 /// Longer than the checkpoint at the beginning of a copy may take.
 const STALL_TIME_MAX: Duration = Duration::from_mins(15);
+
+/// What to do if the member lacks pages of the last backup, and the WAL does not explain it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LostPages {
+    Refuse,
+    Accept,
+}
 
 /// The caller has the keeper's turn. Without `only`, a member that fails is followed by the next one.
 pub async fn take(
@@ -28,17 +35,29 @@ pub async fn take(
         cluster.members.values().filter(|member| only.is_none_or(|only| only == member.id)).collect();
     // Members differ in their hint bits, so a backup that reads every page stores least from the same source.
     sources.sort_by_key(|member| (member.id == keeper.promotion.leader, Some(member.id) != last));
+    // A full backup of a named member is the operator's way to go on after pages are lost on every member.
+    let losses = if only.is_some() && reuse == Reuse::Nothing { LostPages::Accept } else { LostPages::Refuse };
     let mut failures = Vec::new();
     for source in sources {
-        match take_from(keeper, &cluster, source, id, reuse, progress).await {
+        match take_from(keeper, &cluster, source, id, reuse, losses, progress).await {
             Ok(catalog) => {
                 tracing::info!(cluster = %cluster.spec.name, member = %source.name, repository = %keeper.repository.name, backup = %id, "a backup is complete");
-                keeper.held.send_modify(|held| held.backup_failure = None);
+                keeper.held.send_modify(|held| {
+                    held.backup_failure = None;
+                    held.damaged_members.remove(&source.current());
+                });
                 return Ok(catalog);
             }
             Err(error) => {
                 tracing::warn!(cluster = %cluster.spec.name, member = %source.name, "cannot take a backup: {error:#}");
-                failures.push(format!("from {}: {error:#}", source.name));
+                let why = format!("{error:#}");
+                failures.push(format!("from {}: {why}", source.name));
+                if why.contains(DAMAGED_MEMBER) {
+                    keeper.held.send_modify(|held| {
+                        held.damaged_members.retain(|known, _| known.member != source.id);
+                        held.damaged_members.insert(source.current(), why);
+                    });
+                }
             }
         }
     }
@@ -51,6 +70,7 @@ async fn take_from(
     source: &MemberRecord,
     id: BackupId,
     reuse: Reuse,
+    losses: LostPages,
     progress: &Progress,
 ) -> anyhow::Result<Catalog> {
     let begun = WallTime::now().into();
@@ -60,7 +80,10 @@ async fn take_from(
     let call =
         Call::Copy(CopyAsked { id: attempt, cluster: cluster.id, source: source.current(), repository, after, reuse });
     let copy = keeper.nodes.follow(source.node, &call, progress);
-    let Copied { contents, end } = unless_stalled(progress, STALL_TIME_MAX, copy).await?;
+    let Copied { mut contents, end } = unless_stalled(progress, STALL_TIME_MAX, copy).await?;
+    if losses == LostPages::Accept {
+        contents.accept_lost_pages();
+    }
     // A member with another history has positions that look right and files that are not.
     let timeline = keeper.promotion.timeline;
     ensure!(end.timelines == (timeline, timeline), "the member is not on the leader's timeline {timeline}");

@@ -3,7 +3,7 @@
 use super::keeper::Keeper;
 use super::taking;
 use super::thread::stoppable;
-use pgstead_backups::{Catalog, Progress, Reuse, expire, merge};
+use pgstead_backups::{Catalog, Progress, Reuse, expire, find_tablespaces, merge};
 use pgstead_types::backups::Moment;
 use pgstead_types::{BackupId, Tick, WallTime};
 use std::sync::Arc;
@@ -59,7 +59,14 @@ async fn ensure_backup(keeper: &Keeper, interval: Duration) -> anyhow::Result<Du
     };
     // A gap shows only when WAL behind it is there.
     let flushed = keeper.flush().await;
-    match left(keeper.look().await?) {
+    let mut catalog = keeper.look().await?;
+    // An older build has sent this tablespace's record without a mark.
+    if flushed.is_ok() && keeper.held.borrow().tablespace.is_some() && catalog.current().is_some() {
+        let archive = keeper.archive().await?;
+        let marked = stoppable(&Arc::default(), move |progress| find_tablespaces(&archive, &catalog, progress)).await?;
+        catalog = keeper.note(move || Ok(marked)).await?;
+    }
+    match left(catalog) {
         Some(left) => flushed.map(|_| left),
         None => {
             let id = BackupId::from_uuid(Uuid::now_v7());

@@ -1,0 +1,74 @@
+//! A leader that was built while a repository was away lacks the older unsent WAL. Another member has kept that WAL in its slot, and
+//! sends it to the repository before the leader goes on.
+
+use super::calls::{Call, FillAsked};
+use super::keeper::Keeper;
+use super::thread::{blocking, stoppable, unless_stalled};
+use crate::member::instances::Instances;
+use anyhow::ensure;
+use pgstead_backups::{Progress, Repository, Sender};
+use pgstead_types::{BackupId, Bytes, Lsn, Tick};
+use std::sync::Arc;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// Far longer than a store takes for one piece.
+const STALL_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// On the leader, whose own WAL begins at `oldest`. False if no member has the WAL before that. An error if one may have it.
+///
+/// Progress of a member clears `stuck_since`.
+pub async fn ask_members(
+    keeper: &Keeper,
+    oldest: Lsn,
+    flushed: Lsn,
+    stuck_since: &mut Option<Tick>,
+) -> anyhow::Result<bool> {
+    let (cluster, mut failures) = (keeper.nodes.cluster(keeper.cluster)?, Vec::new());
+    for member in cluster.members.values().filter(|member| member.id != keeper.promotion.leader) {
+        let call = Call::Fill(FillAsked {
+            id: BackupId::from_uuid(Uuid::now_v7()),
+            cluster: cluster.id,
+            member: member.id,
+            repository: keeper.repository.clone(),
+            timeline: keeper.promotion.timeline,
+            leader_oldest: oldest,
+            flushed,
+        });
+        let progress = Progress::default();
+        let filling = keeper.nodes.follow::<bool>(member.node, &call, &progress);
+        match unless_stalled(&progress, STALL_TIME_MAX, filling).await {
+            Ok(true) => {
+                tracing::info!(cluster = %cluster.spec.name, member = %member.name, repository = %keeper.repository.name, "a standby has sent the WAL that the leader lacks");
+                return Ok(true);
+            }
+            Ok(false) => {}
+            Err(error) => {
+                stuck_since.take_if(|_| progress.done().bytes > Bytes(0));
+                failures.push(format!("{}: {error:#}", member.name));
+            }
+        }
+    }
+    ensure!(
+        failures.is_empty(),
+        "the leader lacks the oldest unsent WAL, and waits for another member to send it ({})",
+        failures.join("; ")
+    );
+    Ok(false)
+}
+
+/// On a member's node. It reads only files, so the member's Postgres may be down.
+pub async fn fill(instances: Instances, asked: FillAsked, progress: Arc<Progress>) -> anyhow::Result<bool> {
+    let FillAsked { cluster, member, repository, timeline, leader_oldest, flushed, .. } = asked;
+    let wal = instances.get(member).map_err(anyhow::Error::msg)?.wal_on_disk().await?;
+    if wal.oldest >= leader_oldest {
+        return Ok(false);
+    }
+    let archive = blocking(move || Repository::open(&repository)).await?.archive(cluster);
+    // The history file of the leader's timeline keeps a former leader from sending its abandoned WAL.
+    stoppable(&progress, move |progress| {
+        let sender = Sender::open(archive, &wal.folder, timeline, wal.segment_size, wal.oldest)?;
+        sender.fill_gap(leader_oldest, flushed, progress)
+    })
+    .await
+}
