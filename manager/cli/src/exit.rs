@@ -4,6 +4,7 @@ use crate::args::Output;
 use crate::plain::shown;
 use pgstead_api::Code;
 use pgstead_api::client::{ClientError, ProfileError};
+use std::io::{Write, stderr};
 use std::process::ExitCode;
 
 /// For `--help`.
@@ -52,14 +53,16 @@ impl Failure {
 
     /// Says it on stderr.
     pub fn report(&self, output: Output) -> ExitCode {
-        match output {
-            _ if self.message.is_empty() => {}
-            Output::Table => eprintln!("error: {}", shown(&self.message)),
-            Output::Json => eprintln!(
+        // The exit code still tells a reader that has closed the pipe.
+        let _ = match output {
+            _ if self.message.is_empty() => Ok(()),
+            Output::Table => writeln!(stderr(), "error: {}", shown(&self.message)),
+            Output::Json => writeln!(
+                stderr(),
                 "{}",
                 serde_json::json!({ "error": { "exit": self.exit as u8, "code": self.code, "detail": self.message } })
             ),
-        }
+        };
         ExitCode::from(self.exit as u8)
     }
 }

@@ -1,5 +1,9 @@
 //! The `pgstead` binary: the daemon of a node, its guard and gateway, and the operator's commands.
 
+// First, so that its macros reach all other modules.
+#[macro_use]
+mod printing;
+
 mod backend;
 mod backups;
 mod controller;
@@ -151,7 +155,12 @@ fn main() -> ExitCode {
         Top::Operator(command) => return pgstead_cli::run(&command, &cli.global),
         Top::Node(NodeCommand::Operator(command)) => return pgstead_cli::run_node(&command, &cli.global),
         Top::Backup(BackupCommand::Operator(command)) => return pgstead_cli::run_backup(&command, &cli.global),
-        Top::Backup(BackupCommand::Fetch(args)) => backup::fetch::run(&args),
+        Top::Backup(BackupCommand::Fetch(args)) => match backup::fetch::run(&args, cli.global.output) {
+            Err(error) if cli.global.output == pgstead_cli::Output::Json => {
+                return pgstead_cli::Failure::failed(format!("{error:#}")).report(cli.global.output);
+            }
+            fetched => fetched,
+        },
         Top::Backup(BackupCommand::Expire(args)) => backup::expire::run(&args),
         Top::Drill(DrillCommand::Operator(command)) => return pgstead_drills::run(&command, &cli.global),
         Top::Drill(DrillCommand::Inject(args)) => inject::run(&args.config),
@@ -164,7 +173,7 @@ fn main() -> ExitCode {
         Top::Node(NodeCommand::Join { config, token }) => join(&config, token),
     };
     match result {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => printing::exit_code(),
         Err(error) => {
             eprintln!("pgstead: {error:#}");
             // By this the service manager knows that starting it again is of no use.

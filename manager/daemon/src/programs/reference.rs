@@ -3,14 +3,14 @@
 use anyhow::Context;
 use clap::Command;
 use clap_complete::Shell;
-use std::io::Write;
 use std::path::Path;
 
 pub fn print_completions(mut command: Command, shell: Shell) -> anyhow::Result<()> {
     // The generator panics if it cannot write.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "pgstead", &mut script);
-    std::io::stdout().write_all(&script).context("the output cannot be written")
+    print!("{}", String::from_utf8_lossy(&script));
+    Ok(())
 }
 
 pub fn write_manual(command: Command, directory: &Path) -> anyhow::Result<()> {

@@ -1,8 +1,8 @@
 //! `pgstead backup fetch`: a restore into a plain data directory, without a deployment. It writes nothing to the repository.
 
 use anyhow::{Context, ensure};
-use pgstead_backups::{Catalog, Plan, Progress, Unfinished, plan, restore};
-use pgstead_cli::{LocationArgs, TargetArgs};
+use pgstead_backups::{Catalog, FetchedSettings, Plan, Progress, Unfinished, fetch, plan};
+use pgstead_cli::{LocationArgs, Output, TargetArgs};
 use pgstead_types::Bytes;
 use pgstead_types::backups::Target;
 use std::fs;
@@ -28,7 +28,7 @@ pub struct FetchArgs {
     target: TargetArgs,
 }
 
-pub fn run(args: &FetchArgs) -> anyhow::Result<()> {
+pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
     let (into, shown) = (&args.into, args.into.display());
     let archive = super::archive::open(&args.location, &args.cluster)?;
     let target = args.target.body().target().map_err(anyhow::Error::msg)?.unwrap_or(Target::Latest);
@@ -46,31 +46,53 @@ pub fn run(args: &FetchArgs) -> anyhow::Result<()> {
         let _running = running;
         scope.spawn(move || {
             while ended.recv_timeout(TELL_EVERY) == Err(RecvTimeoutError::Timeout) {
-                eprintln!("{}", progress.done());
+                if output == Output::Table {
+                    eprintln!("{}", progress.done());
+                }
             }
         });
-        restore(&archive, backup, plan.stop, into, progress)
+        fetch(&archive, backup, plan.stop, into, progress)
     });
-    restored.with_context(|| {
+    let settings = restored.with_context(|| {
         format!("{shown} is incomplete; run the command again to resume, or empty the directory to start over")
     })?;
 
-    let prepared =
-        plan.backup.spec["settings"]["max_prepared_transactions"].as_str().and_then(|count| count.parse::<u32>().ok());
-    let settings = format!(
-        "# All WAL is in pg_wal. Subscriptions do not run, so they take no changes from the source's publishers.\n\
-         restore_command = 'exit 1'\nrecovery_target_timeline = '{}'\nhot_standby = off\nmax_logical_replication_workers = 0\n\
-         max_prepared_transactions = {}\nlisten_addresses = ''\ninclude_if_exists = 'pgstead.defaults.conf'\n",
-        plan.stop.timeline,
-        prepared.unwrap_or(0)
-    );
-    fs::write(into.join("postgresql.conf"), settings).context("cannot write postgresql.conf")?;
-    println!("{shown} has {} as it was at {}. Replay ends at {}.", args.cluster, plan.moment, plan.stop.lsn);
-    println!(
-        "Next, as the directory's owner and with Postgres {}: pg_ctl -D {shown} start",
-        plan.backup.postgres_major
-    );
+    // One write, so that a reader of the first line has not closed the pipe before the last one.
+    let text = match output {
+        Output::Table => describe(args, &plan, &settings),
+        Output::Json => format!(
+            "{:#}\n",
+            serde_json::json!({
+                "cluster": archive.cluster,
+                "directory": shown.to_string(),
+                "backup": backup,
+                "moment": plan.moment.to_string(),
+                "position": plan.stop.lsn,
+                "timeline": plan.stop.timeline,
+                "postgres_major": plan.backup.postgres_major,
+                "settings": settings.applied,
+                "settings_commented_out": settings.commented_out,
+            })
+        ),
+    };
+    print!("{text}");
     Ok(())
+}
+
+fn describe(args: &FetchArgs, plan: &Plan, settings: &FetchedSettings) -> String {
+    let shown = args.into.display();
+    let mut text =
+        format!("{shown} has {} as it was at {}. Replay ends at {}.\n", args.cluster, plan.moment, plan.stop.lsn);
+    if let Some(libraries) = settings.applied.get("shared_preload_libraries") {
+        text += &format!("Postgres will load these libraries, and start their background workers: {libraries}.\n");
+    }
+    if !settings.commented_out.is_empty() {
+        let names: Vec<&str> = settings.commented_out.keys().map(String::as_str).collect();
+        text += &format!("These settings of the cluster are only comments in postgresql.conf: {}.\n", names.join(", "));
+    }
+    let major = plan.backup.postgres_major;
+    text += &format!("Next, as the directory's owner and with Postgres {major}: pg_ctl -D {shown} start\n");
+    text
 }
 
 fn prepare(into: &Path, plan: &Plan) -> anyhow::Result<()> {

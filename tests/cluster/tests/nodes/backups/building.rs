@@ -2,7 +2,7 @@
 
 use crate::support::{Bed, LATER};
 
-async fn resize(bed: &Bed, members: usize) -> anyhow::Result<()> {
+pub(super) async fn resize(bed: &Bed, members: usize) -> anyhow::Result<()> {
     bed.typed(&format!("cluster update app --members {members}")).await?;
     let has_them = async || match bed.wait_healthy("app", LATER).await.map(|view| view.members.len()) {
         Ok(found) if found == members => Ok(()),

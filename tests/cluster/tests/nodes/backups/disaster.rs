@@ -1,20 +1,30 @@
 //! Every host is lost. What is left is a repository and its recovery key.
 
-use super::in_checkout;
 use super::s3::start_s3;
 use crate::support::Bed;
 use anyhow::ensure;
 use pgstead_cluster_tests::{postgres_user, run, run_postgres};
 use std::path::Path;
 
+/// The rows, whether they have commit timestamps, the replication origins, the time zone, and whether a library is loaded.
+const FOUND: &str = "select string_agg(id::text, ' ' order by id), count(pg_xact_commit_timestamp(xmin)) > 0, \
+    (select count(*) from pg_replication_origin_status), current_setting('timezone'), \
+    current_setting('pg_stat_statements.max') from t";
+/// Each needs a setting that the backup before them knows nothing of.
+const AFTER_THE_BACKUP: [&str; 3] = [
+    "begin; insert into t values (2); prepare transaction 'p'",
+    "commit prepared 'p'",
+    "select pg_replication_origin_create('o' || n), pg_replication_origin_advance('o' || n, '0/1') \
+     from generate_series(1, 11) n",
+];
+
 /// Starts a plain Postgres on a folder of the testbed, which ends it if this does not.
 async fn rows_in(bed: &Bed, name: &str) -> anyhow::Result<String> {
-    let (folder, (uid, gid)) = (bed.folder().join(name).display().to_string(), postgres_user().await?);
-    run(Path::new("chown"), &["-R", &format!("{uid}:{gid}"), &folder], &[]).await?.output()?;
+    let folder = bed.folder().join(name).display().to_string();
     std::fs::write(format!("{folder}/pg_hba.conf"), "local all all trust\n")?;
     run_postgres("pg_ctl", &["start", "-D", &folder, "-l", &format!("{folder}/log"), "-o", &format!("-k {folder}")])
         .await?;
-    let ask = ["-XAt", "-h", &folder, "-U", "postgres", "-c", "select id from t order by id", "app"];
+    let ask = ["-XAt", "-h", &folder, "-U", "postgres", "-c", FOUND, "app"];
     let answers = async || run_postgres("psql", &ask).await.map_err(|error| format!("{error:#}"));
     let rows = bed.wait_for("replay has ended", crate::support::SOON, answers).await?;
     run_postgres("pg_ctl", &["stop", "-D", &folder]).await?;
@@ -23,22 +33,27 @@ async fn rows_in(bed: &Bed, name: &str) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_deployment_a_fetch_and_the_script_each_restore_a_lost_one() -> anyhow::Result<()> {
-    let python = in_checkout("target/python/bin/python");
     let (mut s3, bucket) = start_s3()?;
     let credentials = "access_key_id = \"test\"\nsecret_access_key = \"very-secret\"\n";
 
-    let mut bed = Bed::with_backups(1, "", "").await?;
+    let settings = "--set timezone=Europe/Berlin --set work_mem=5MB --set shared_preload_libraries=pg_stat_statements";
+    let mut bed = Bed::with_backups(1, "", settings).await?;
     std::fs::write(bed.folder().join("s3"), credentials)?;
     bed.typed(&format!("repository add far {bucket}")).await?;
     bed.typed("cluster update app --repository near,far").await?;
     bed.insert(1).await?;
     bed.typed("backup create app").await?;
     bed.typed("backup verify app").await?;
-    bed.typed("cluster restart app").await?;
-    bed.insert(2).await?;
+    bed.typed("cluster update app --set max_prepared_transactions=2 --set track_commit_timestamp=on --restart now")
+        .await?;
+    let leader = bed.leader_node("app").await?;
+    for statement in AFTER_THE_BACKUP {
+        bed.as_superuser(leader, statement).await?;
+    }
+    let earlier = bed.insert(2).await?;
+    bed.insert(4).await?;
     bed.wait_protected("app").await?;
-    let (id, key) =
-        (bed.client()?.cluster("app").await?.id.to_string(), std::fs::read_to_string(bed.folder().join("key"))?);
+    let key = std::fs::read_to_string(bed.folder().join("key"))?;
     let told = [
         bed.typed("repository show far --output json").await?,
         bed.typed("events").await?,
@@ -48,15 +63,28 @@ async fn a_new_deployment_a_fetch_and_the_script_each_restore_a_lost_one() -> an
     ensure!(!told.contains("very-secret") && !told.contains(key.trim()), "a secret is shown: {told}");
     bed.kill_node(1)?;
 
-    bed.typed(&format!("backup fetch app {bucket} --into @/fetched")).await?;
-    bed.refuses(&format!("backup fetch app {bucket} --into @/fetched"), "not empty").await?;
-    let [script, near, into] =
-        [in_checkout("scripts/restore-backup.py"), bed.folder().join("near"), bed.folder().join("scripted")]
-            .map(|path| path.display().to_string());
-    pgstead_cluster_tests::run_with(&python, &[&script, &near, &id, &into], &[], &key).await?.output()?;
-    for folder in ["fetched", "scripted"] {
-        ensure!(rows_in(&bed, folder).await? == "1\n2\n", "{folder} has other rows");
+    let (uid, gid) = postgres_user().await?;
+    for folder in ["fetched", "scripted", "earlier"].map(|name| bed.folder().join(name)) {
+        std::fs::create_dir(&folder)?;
+        std::os::unix::fs::chown(&folder, Some(uid), Some(gid))?;
     }
+    let said = bed.typed(&format!("backup fetch app {bucket} --into @/fetched --output json")).await?;
+    ensure!(serde_json::from_str::<serde_json::Value>(&said)?["settings_commented_out"]["work_mem"] == "5MB", "{said}");
+    bed.refuses(&format!("backup fetch app {bucket} --into @/fetched"), "not empty").await?;
+    bed.run_script("scripted", &[]).await?.output()?;
+    let refusal = bed.run_script("earlier", &["--at", "2999-01-01T00:00:00Z"]).await?.stderr;
+    ensure!(refusal.starts_with("the WAL ends"), "{refusal}");
+    bed.run_script("earlier", &["--at", &earlier]).await?.output()?;
+    for (folder, rows) in [("fetched", "1 2 4"), ("scripted", "1 2 4"), ("earlier", "1 2")] {
+        let found = rows_in(&bed, folder).await?;
+        ensure!(found == format!("{rows}|t|11|Europe/Berlin|5000\n"), "{folder} has {found}");
+    }
+    // The reader has gone before the first byte is written.
+    let unread = "exec > >(:); wait $!; \"$0\" backup fetch app --url \"$1/near\" --recovery-key-file \"$1/key\" --into \"$1/unread\"";
+    let [binary, folder] = [bed.binary(), bed.folder()].map(|path| path.display().to_string());
+    let said = run(Path::new("bash"), &["-c", unread, &binary, &folder], &[]).await?;
+    ensure!(said.code == Some(1) && !said.stderr.contains("pipe"), "{}", said.stderr);
+    ensure!(bed.folder().join("unread/global/pg_control").exists());
     drop(bed);
 
     let bed = Bed::start(1).await?;
@@ -67,7 +95,7 @@ async fn a_new_deployment_a_fetch_and_the_script_each_restore_a_lost_one() -> an
     bed.typed(&format!("repository add old {bucket}")).await?;
     bed.typed("cluster restore app app").await?;
     bed.insert(3).await?;
-    bed.has_rows("app", "1 2 3").await?;
+    bed.has_rows("app", "1 2 3 4").await?;
     s3.wait()?;
     Ok(())
 }

@@ -6,15 +6,17 @@ mod crashes;
 mod disaster;
 mod gone;
 mod histories;
+mod lost_pages;
 mod outages;
 mod protected;
 mod restores;
 mod s3;
+mod tablespaces;
 
 use crate::support::{Bed, LATER, LONG_LEASE};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{ArchiveView, BackupView};
-use pgstead_cluster_tests::{Setup, run_postgres};
+use pgstead_cluster_tests::{Said, Setup, run_postgres, run_with};
 use std::path::PathBuf;
 
 impl Bed {
@@ -93,6 +95,16 @@ impl Bed {
     async fn take_backup(&self) -> anyhow::Result<BackupView> {
         let taken: Vec<ArchiveView> = serde_json::from_str(&self.typed("backup create app --output json").await?)?;
         taken.into_iter().flat_map(|archive| archive.backups).next().context("the backup is not shown")
+    }
+
+    /// Restores `app` from `near` into a directory of the testbed, with `scripts/restore-backup.py`.
+    async fn run_script(&self, into: &str, options: &[&str]) -> anyhow::Result<Said> {
+        let [script, near, into] =
+            [in_checkout("scripts/restore-backup.py"), self.folder().join("near"), self.folder().join(into)]
+                .map(|path| path.display().to_string());
+        let key = std::fs::read_to_string(self.folder().join("key"))?;
+        let args = [&[script.as_str(), near.as_str(), "app", into.as_str()], options].concat();
+        run_with(&in_checkout("target/python/bin/python"), &args, &[], &key).await
     }
 
     fn has_logged(&self, node: usize, text: &str) -> anyhow::Result<()> {

@@ -1,5 +1,6 @@
 //! A repository that is away while the cluster writes and fails over.
 
+use super::building::resize;
 use crate::support::{Bed, LATER};
 use anyhow::ensure;
 use std::fs::rename;
@@ -67,6 +68,27 @@ async fn the_next_leader_sends_the_wal_that_one_of_two_repositories_has_missed()
         bed.wait_true(node, &format!("select count(*) = 0 {SLOTS}")).await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_sends_the_wal_that_a_leader_built_during_the_outage_lacks() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(2, "", "--set wal_keep_size=0").await?;
+    resize(&bed, 1).await?;
+    let (near, away) = (bed.folder().join("near"), bed.folder().join("away"));
+    rename(&near, &away)?;
+    let during = bed.insert(1).await?;
+    let old = bed.leader_node("app").await?;
+    for _ in 0..2 {
+        bed.as_superuser(old, "select pg_switch_wal(); checkpoint").await?;
+    }
+    resize(&bed, 2).await?;
+    bed.lead_from(3 - old).await?;
+    bed.insert(2).await?;
+    put_back(&away, &near)?;
+    bed.wait_protected("app").await?;
+    bed.restores(&format!("--at {during}"), "1").await?;
+    bed.has_logged(3 - old, "has sent the WAL that the leader lacks")?;
+    bed.typed("backup verify app").await.map(drop)
 }
 
 /// A write that was under way when the folder went may have made another one.
