@@ -1,10 +1,10 @@
 //! `pgstead backup fetch`: a restore into a plain data directory, without a deployment. It writes nothing to the repository.
 
 use anyhow::{Context, ensure};
-use pgstead_backups::{Catalog, FetchedSettings, Plan, Progress, Unfinished, fetch, plan};
+use pgstead_backups::{Catalog, Error, FetchedSettings, Plan, Progress, Unfinished, discard_unfinished, fetch, plan};
 use pgstead_cli::{LocationArgs, Output, TargetArgs};
-use pgstead_types::Bytes;
 use pgstead_types::backups::Target;
+use pgstead_types::{BackupId, Bytes};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -26,21 +26,33 @@ pub struct FetchArgs {
     location: LocationArgs,
     #[command(flatten)]
     target: TargetArgs,
+    /// Start from this backup, with any target [default: the newest one before the target]
+    #[arg(long, value_name = "ID")]
+    from_backup: Option<BackupId>,
 }
 
 pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
     let (into, shown) = (&args.into, args.into.display());
     let archive = super::archive::open(&args.location, &args.cluster)?;
     let target = args.target.body().target().map_err(anyhow::Error::msg)?.unwrap_or(Target::Latest);
-    let plan = plan(&archive, &Catalog::read(&archive)?, &target)?;
+    let catalog = Catalog::read(&archive)?;
+    let mut plan = plan(&archive, &catalog, &target)?;
+    if let Some(backup) = args.from_backup {
+        plan = plan.starting_from(&catalog, backup)?;
+    }
+    // The newest spec says nothing about an earlier moment.
+    let spec = if target == Target::Latest { archive.newest_spec()? } else { None };
 
-    let backup = match Unfinished::find(into).filter(|begun| begun.cluster == archive.cluster) {
+    let progress = &Progress::default();
+    let mut backup = match Unfinished::find(into).filter(|begun| begun.cluster == archive.cluster) {
+        Some(begun) if args.from_backup.is_some_and(|chosen| chosen != begun.backup) => {
+            discard_unfinished(into, progress).map(|()| plan.backup.id)?
+        }
         // A newer backup may have been taken since.
         Some(begun) => begun.backup,
         None => prepare(into, &plan).map(|()| plan.backup.id)?,
     };
 
-    let progress = &Progress::default();
     let (running, ended) = channel::<()>();
     let restored = std::thread::scope(|scope| {
         let _running = running;
@@ -51,7 +63,17 @@ pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
                 }
             }
         });
-        fetch(&archive, backup, plan.stop, into, progress)
+        // Each attempt begins with an older backup than the one before.
+        loop {
+            match fetch(&archive, backup, plan.stop, spec.as_ref(), into, progress) {
+                Err(Error::NeedsOlderBackup { why, older }) => {
+                    eprintln!("Warning: {why}. The fetch starts again from backup {}.", older.backup);
+                    discard_unfinished(into, progress)?;
+                    backup = older.backup;
+                }
+                fetched => break fetched,
+            }
+        }
     });
     let settings = restored.with_context(|| {
         format!("{shown} is incomplete; run the command again to resume, or empty the directory to start over")

@@ -2,7 +2,7 @@
 
 use super::s3::start_s3;
 use crate::support::Bed;
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{postgres_user, run, run_postgres};
 use std::path::Path;
 
@@ -79,11 +79,17 @@ async fn a_new_deployment_a_fetch_and_the_script_each_restore_a_lost_one() -> an
         let found = rows_in(&bed, folder).await?;
         ensure!(found == format!("{rows}|t|11|Europe/Berlin|5000\n"), "{folder} has {found}");
     }
+    // The last pack has the index of the newest backup, so the next fetch must begin with an older one.
+    let archive = std::fs::read_dir(bed.folder().join("near/clusters"))?.next().context("no cluster")??.path();
+    let packs = std::fs::read_dir(archive.join("packs"))?.flatten();
+    let pack = packs.max_by_key(|pack| pack.metadata().and_then(|found| found.modified()).ok()).context("no pack")?;
+    std::fs::write(pack.path(), vec![0; pack.metadata()?.len() as usize])?;
     // The reader has gone before the first byte is written.
     let unread = "exec > >(:); wait $!; \"$0\" backup fetch app --url \"$1/near\" --recovery-key-file \"$1/key\" --into \"$1/unread\"";
     let [binary, folder] = [bed.binary(), bed.folder()].map(|path| path.display().to_string());
     let said = run(Path::new("bash"), &["-c", unread, &binary, &folder], &[]).await?;
     ensure!(said.code == Some(1) && !said.stderr.contains("pipe"), "{}", said.stderr);
+    ensure!(said.stderr.contains("starts again from backup"), "{}", said.stderr);
     ensure!(bed.folder().join("unread/global/pg_control").exists());
     drop(bed);
 
