@@ -401,7 +401,7 @@ async fn an_entry_of_a_newer_version_stops_the_voter_that_cannot_read_it() {
 fn audit(lost: &[u128]) -> Command {
     let lost = lost.iter().map(|n| id(*n)).collect();
     let recovery = RecoveryId::from_u128(6);
-    Command::RecoverQuorum { at: WallTime(0), recovery, node: id(3), by: "ann".into(), lost }
+    Command::RecoverQuorum { at: WallTime(0), recovery, node: id(3), by: "ann".into(), lost, skips_events: true }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,7 +15,7 @@ mod situations;
 mod timeouts;
 
 pub use decide::decide;
-pub use judged::lost_or_drained::{Emptied, emptied, is_being_copied, may_leave};
+pub use judged::lost_or_drained::{Emptied, emptied, is_being_copied, may_leave, obstacle_to_leaving};
 pub use judged::slots::slots_just_made;
 pub use memory::Memory;
 pub use observed::{Connection, NodeSeen, Observed};

@@ -6,6 +6,7 @@ use crate::network::peers::{Lane, PeerAddress, PeerError};
 use crate::network::pki;
 use crate::operator::context::{FORWARD_TIMEOUT, NodeBackend, node_of};
 use crate::operator::forking::Becomes;
+use crate::operator::memory::drains;
 use crate::operator::new_cluster;
 use crate::storage::{RemoveError, SnapshotRequest};
 use async_trait::async_trait;
@@ -83,13 +84,14 @@ impl Backend for NodeBackend {
         }
         observations.findings.extend(view.findings.into_values().flatten());
         for node in membership::not_voting(&record, &self.consensus.membership().voters) {
-            let name = record.nodes.get(&node).map_or("?", |node| node.name.as_str());
-            let text = format!(
-                "{name} should be a voter in the Raft group but is not one yet: it has just joined, or does not \
-                 answer. Until it is a voter, the record tolerates fewer node failures"
-            );
-            observations.findings.push(Finding::info("not_voting_yet", text).on_node(node));
+            let is_reachable = observations.nodes.get(&node).is_some_and(|seen| seen.reachable);
+            let finding = record.nodes.get(&node).map(|node| match is_reachable {
+                true => membership::catching_up(node),
+                false => membership::absent(&record, node),
+            });
+            observations.findings.extend(finding);
         }
+        observations.findings.extend(drains::waiting_members(&record, &view.observed, &self.policy));
         observations.findings.extend(self.draining.findings(&record));
         observations.findings.extend(self.places.findings(&record));
         observations.findings.extend(self.drills.findings(&record));

@@ -28,6 +28,7 @@ pub mod spec;
 pub mod step;
 pub mod storage;
 pub mod survival;
+pub mod text;
 pub mod time;
 pub mod timing;
 pub mod trouble;

@@ -17,6 +17,7 @@ pub mod members;
 pub mod mutant;
 pub mod operator;
 pub mod overrides;
+pub mod pending;
 pub mod places;
 pub mod pool;
 pub mod postgres;

@@ -7,7 +7,7 @@ use crate::rng::Rng;
 use crate::run::{Course, play, settle};
 use crate::world::{CLUSTER, Event, World, member_id, member_record, node_id};
 use pgstead_core::{Facts, Observed, Policy, emptied, may_leave};
-use pgstead_types::record::{ClusterChange, Command, MemberRecord, Record};
+use pgstead_types::record::{Command, MemberRecord, Record};
 use pgstead_types::replacement::ReplaceAfter;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{OperationId, WallTime};
@@ -27,16 +27,13 @@ pub fn next_move(record: &Record, observed: &Observed, policy: &Policy, machines
         let why = record.nodes.get(&member.node).and_then(|node| emptied(node, observed, policy));
         why.is_some_and(|why| may_leave(cluster, member, why, observed, policy))
     };
-    let member = cluster.members.values().filter(stays).find(is_due)?.id;
+    let member = cluster.members.values().filter(stays).find(is_due)?;
     let facts = Facts::seen(observed, policy, observed.now);
     let is_open = |n: usize| record.nodes.get(&node_id(n)).is_some_and(|node| node.service.is_open());
     let is_free = |n: &usize| is_open(*n) && facts.is_reachable(node_id(*n)) && cluster.held(member_id(*n)).is_none();
     let to = (0..machines).find(is_free)?;
     let (operation, added) = (OperationId::from_u128((1 << 64) + u128::from(record.revision)), member_record(to));
-    let change = match cluster.moving {
-        None => ClusterChange::MoveMember { operation, member, added },
-        Some(_) => ClusterChange::AlsoMoveMember { operation, member, added },
-    };
+    let change = cluster.move_entry(operation, member.id, added);
     let at = WallTime(observed.now.as_millis() as i64);
     Some((Command::ChangeCluster { at, cluster: CLUSTER, revision: cluster.revision, change }, to))
 }

@@ -76,7 +76,10 @@ impl World {
         let at = WallTime(self.now.as_millis() as i64);
         let recovery = RecoveryId::from_u128(u128::from(self.serial) + 1);
         let lost = lost.iter().map(|node| node_id(*node)).collect();
-        self.propose_by_hand(n, Command::RecoverQuorum { at, recovery, node: node_id(n), by: "a person".into(), lost });
+        self.propose_by_hand(
+            n,
+            Command::RecoverQuorum { at, recovery, node: node_id(n), by: "a person".into(), lost, skips_events: true },
+        );
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::overrides::run_overrides_seed;
+use pgstead_sim::pending::run_pending_seed;
 use pgstead_sim::places::run_settings_seed;
 use pgstead_sim::regions::run_region_seed;
 use pgstead_sim::run::{Course, run_moving_seed, run_seed};
@@ -57,6 +58,11 @@ fn the_same_seed_gives_the_same_transcript() {
 #[test]
 fn clusters_replace_whoever_is_lost_for_good() {
     hold("--lost", run_lost_seed, 1..=40);
+}
+
+#[test]
+fn no_pending_operation_keeps_lost_members_from_being_replaced() {
+    hold("--pending", run_pending_seed, 0..45);
 }
 
 #[test]

@@ -114,6 +114,7 @@ fn one_of_each() -> Vec<Command> {
             node: NodeId::from_u128(1),
             by: "ann@a".into(),
             lost: BTreeSet::from([NodeId::from_u128(2)]),
+            skips_events: false,
         },
         fork,
         Command::SetNodeService { at, node: NodeId::from_u128(1), service: NodeService::Draining },
@@ -163,7 +164,7 @@ fn later_changes() -> Vec<Command> {
         ClusterChange::RemoveMember { member, lost: false },
         ClusterChange::RemoveMember { member, lost: true },
         ClusterChange::LeaveVolume { member },
-        ClusterChange::ReleaseData { member, session: 5 },
+        ClusterChange::ReleaseData { member, session: 5, snapshots: Vec::new() },
         ClusterChange::FetchLog { fetch },
         ClusterChange::SetUpstreams {
             epoch: Epoch(3),

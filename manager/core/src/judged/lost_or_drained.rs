@@ -3,6 +3,7 @@
 //! One member of a cluster moves at a time, but for those of lost nodes: a set that has lost more standbys than it can do without
 //! lets none of them go before each of them is replaced.
 
+use super::health::unfit;
 use crate::observed::{Connection, Observed};
 use crate::timeouts::Policy;
 use pgstead_types::NodeId;
@@ -37,25 +38,64 @@ pub fn may_leave(
     observed: &Observed,
     policy: &Policy,
 ) -> bool {
-    let is_busy = cluster.lifecycle != Lifecycle::Active
-        || !cluster.is_confirmed()
-        || cluster.switchover.is_some()
-        || cluster.restart.is_some();
-    // Whatever else comes or goes is seen to its end first.
-    if is_busy || !cluster.only_moves() {
-        return false;
-    }
-    let leads = cluster.leadership.leader() == Some(member.id);
-    let silent = silence(member.node, observed, policy).filter(|_| !leads && !is_fed(cluster, member, observed));
     if let Emptied::Lost { .. } = why {
         // A leader is replaced by an election, and the only member by nobody.
+        let silent = standby_silence(cluster, member, observed, policy);
         let replaced = cluster.spec.replace_after.0.zip(silent).is_some_and(|(after, silent)| silent >= after);
         if !replaced || cluster.spec.members == 1 {
             return false;
         }
     }
-    let moves = cluster.moves().any(|moving| [moving.member, moving.to].contains(&member.id));
-    cluster.moving.is_none() || (!moves && silent.is_some_and(|silent| silent >= policy.shrink_after))
+    obstacle_to_leaving(cluster, member, observed, policy).is_none()
+}
+
+/// Why a member cannot begin to leave its node now, in words for the operator.
+///
+/// Replacing a lost or broken standby is a repair. It does not wait for restarts, other moves or leaving members, because these may be
+/// waiting for that standby. No move waits for a change of the spec or a scheduled switchover.
+pub fn obstacle_to_leaving(
+    cluster: &ClusterRecord,
+    member: &MemberRecord,
+    observed: &Observed,
+    policy: &Policy,
+) -> Option<&'static str> {
+    let is_lost =
+        standby_silence(cluster, member, observed, policy).is_some_and(|silent| silent >= policy.shrink_after);
+    let is_broken = cluster.leadership.leader() != Some(member.id) && unfit(cluster, observed).contains(&member.id);
+    let is_repair = (is_lost || is_broken) && cluster.is_surplus_marked();
+    match () {
+        () if cluster.lifecycle != Lifecycle::Active => Some("the cluster is deleted"),
+        () if cluster.switchover.is_some() => Some("a switchover is under way; wait for it to end"),
+        () if !cluster.is_confirmed() => {
+            Some("the cluster has no confirmed leader now; its members can move once it has one")
+        }
+        () if cluster.is_leaving(member.id) => {
+            Some("it is already leaving, as soon as enough other standbys are healthy and have caught up")
+        }
+        () if cluster.moves().any(|moving| moving.member == member.id) => {
+            Some("it is already being replaced, and the new member must catch up first")
+        }
+        () if cluster.moves().any(|moving| moving.to == member.id) => {
+            Some("it is the new member of a move; wait for that to finish")
+        }
+        () if is_repair => None,
+        () if cluster.restart.is_some() => Some("a restart is under way; wait for it to end"),
+        () if cluster.moving.is_some() || !cluster.only_moves() => {
+            Some("members are already joining or leaving; wait for that to finish")
+        }
+        () => None,
+    }
+}
+
+/// How long the node of a standby has been unreachable. `None` for a leader, and for a standby that still streams.
+fn standby_silence(
+    cluster: &ClusterRecord,
+    member: &MemberRecord,
+    observed: &Observed,
+    policy: &Policy,
+) -> Option<Duration> {
+    let leads = cluster.leadership.leader() == Some(member.id);
+    silence(member.node, observed, policy).filter(|_| !leads && !is_fed(cluster, member, observed))
 }
 
 /// A new member is being copied to take the place of this one.

@@ -102,7 +102,16 @@ mod tests {
         let mut record = Record { clusters: [(id, world.record.clone())].into(), ..Record::default() };
         let (at, recovery) = (WallTime(0), RecoveryId::from_u128(1));
         let here = NodeId::from_u128(u128::from(b'c'));
-        record.apply(&Command::RecoverQuorum { at, recovery, node: here, by: "ann".into(), lost: lost_nodes }).unwrap();
+        record
+            .apply(&Command::RecoverQuorum {
+                at,
+                recovery,
+                node: here,
+                by: "ann".into(),
+                lost: lost_nodes,
+                skips_events: true,
+            })
+            .unwrap();
         world.record = record.clusters.remove(&id).unwrap();
         for name in lost {
             world = world.gone(name);

@@ -15,13 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     #[error(
-        "{asked} members need {asked} nodes that may have one, and there are {found}{others}; add nodes, uncordon some, or ask for fewer \
-         members (`pgstead placement explain --members {asked}` names every node)"
+        "{}{others}; add nodes, uncordon some, or ask for fewer members (`pgstead placement explain --members {asked}` names \
+         every node)",
+        too_few(*.asked, *.found)
     )]
     TooFewNodes { asked: usize, found: usize, others: Others },
     #[error(
-        "{asked} more members need as many nodes that may have one, and there are {found}{others}; add nodes, uncordon some, or ask for \
-         fewer members (`pgstead placement explain {cluster}` names every node)"
+        "{}{others}; add nodes, uncordon some, or ask for fewer members (`pgstead placement explain {cluster}` names every node)",
+        too_few(*.asked, *.found)
     )]
     TooFewMore { cluster: String, asked: usize, found: usize, others: Others },
     #[error(
@@ -41,17 +42,34 @@ pub enum PlacementError {
     NoPostgres,
 }
 
+fn too_few(asked: usize, found: usize) -> String {
+    match found {
+        0 => "no node can take a new member".to_string(),
+        _ => format!("{asked} new members need {asked} nodes, but only {found} can take one"),
+    }
+}
+
 /// How many nodes each rule speaks against.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Others(pub BTreeMap<&'static str, usize>);
 
 impl std::fmt::Display for Others {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let counts: Vec<String> =
-            self.0.iter().map(|(code, count)| format!("{count} {}", code.replace('_', " "))).collect();
+        let reason = |code: &str| match code {
+            "has_member" => "with a member of this cluster".to_string(),
+            "has_volume" => "with the volume of a former member".to_string(),
+            "other_region" => "in another region".to_string(),
+            "no_postgres" => "without that version of Postgres".to_string(),
+            "lacks_software" => "without the required software".to_string(),
+            "no_pool_of_class" => "without a pool of that class".to_string(),
+            "no_room" => "without room".to_string(),
+            "zone_taken" => "in a zone that has a member".to_string(),
+            other => other.replace('_', " "),
+        };
+        let counts: Vec<String> = self.0.iter().map(|(code, count)| format!("{count} {}", reason(code))).collect();
         match counts.is_empty() {
             true => Ok(()),
-            false => write!(f, " (others: {})", counts.join(", ")),
+            false => write!(f, " (excluded nodes: {})", counts.join(", ")),
         }
     }
 }

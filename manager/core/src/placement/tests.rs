@@ -299,7 +299,11 @@ fn members_stay_in_the_regions_and_reach_the_zones_that_are_asked_for() {
     let counts = others(&[("other_region", 2), ("zone_taken", 1)]);
     assert_eq!(all.new_on(&zones), Err(PlacementError::TooFewNodes { asked: 3, found: 2, others: counts }));
     let text = all.new_on(&zones).unwrap_err().to_string();
-    assert!(text.contains("(others: 2 other region, 1 zone taken)") && text.contains("--members 3"), "{text}");
+    assert!(
+        text.contains("(excluded nodes: 2 in another region, 1 in a zone that has a member)")
+            && text.contains("--members 3"),
+        "{text}"
+    );
     assert!(all.new_on(&ClusterSpec { zones_min: Some(3), ..spec(3) }).is_ok());
     assert!(all.new_on(&ClusterSpec { zones_min: Some(2), ..eu }).is_ok());
 }
@@ -316,7 +320,7 @@ fn when_no_node_is_left_the_rule_that_excluded_them_is_named() {
     }
     all.node(2).postgres_majors.clear();
     let refused = all.new_on(&us).unwrap_err().to_string();
-    assert!(refused.contains("(others: 3 other region)"), "{refused}");
+    assert!(refused.contains("(excluded nodes: 3 in another region)"), "{refused}");
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub(crate) fn awaited(
         return None;
     }
     let text = format!(
-        "{} fetches the log that only {} holds, which is not well",
+        "{} fetches the log that only {} holds, which is unhealthy",
         name(cluster, fetch.to),
         name(cluster, fetch.from)
     );

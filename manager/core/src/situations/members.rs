@@ -12,13 +12,15 @@ use crate::judged::rebuild::why_rebuild;
 use crate::judged::streaming::{caught_up, streams};
 use crate::judged::{health, lease, streaming, survival};
 use crate::memory::Memory;
-use crate::observed::{Observed, Presence};
+use crate::observed::{NodeSeen, Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterChange, ClusterRecord, DEPARTED_MAX, EpochConfig, MemberRecord, Standing};
+use pgstead_types::record::{
+    ClusterChange, ClusterRecord, DEPARTED_MAX, EpochConfig, MemberRecord, SAFEGUARDS, Standing,
+};
 use pgstead_types::report::{DataSeen, PostgresSeen, PrimarySeen};
 use pgstead_types::size::VolumeSize;
-use pgstead_types::{Bytes, Finding, MemberId, Tick};
+use pgstead_types::{Bytes, Finding, MemberId, SnapshotId, Tick};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +74,7 @@ pub(crate) fn plan(
     let Some(from) = may_leave_from(cluster, observed, policy, memory) else {
         let name = cluster.members.get(&leader).map_or("?", |member| member.name.as_str());
         let text = format!(
-            "there are too many members and none leaves: {name} leads and is not well, and others may have the last good data; have another lead, or {}",
+            "there are too many members and none leaves: the leader {name} is unhealthy, and others may have the last good data; switch over, or {}",
             match cluster.moving {
                 Some(_) => "cancel the move (`pgstead member move ... --cancel`)",
                 None => "ask for as many --members as there are",
@@ -152,8 +154,23 @@ pub(crate) fn release(
             return None;
         }
         let (member, session) = (departed.member.id, report.session);
-        (departed.released != Some(session)).then_some(ClusterChange::ReleaseData { member, session })
+        (departed.released != Some(session)).then(|| ClusterChange::ReleaseData {
+            member,
+            session,
+            snapshots: snapshots_of(&departed.member, observed),
+        })
     })
+}
+
+/// The snapshots on a member's volume. Empty while a node runs an older build, which would not record the event that names them.
+fn snapshots_of(member: &MemberRecord, observed: &Observed) -> Vec<SnapshotId> {
+    let is_older = |seen: &NodeSeen| seen.connection == Connection::Open && seen.report.record_form < SAFEGUARDS;
+    if observed.nodes.values().any(is_older) {
+        return Vec::new();
+    }
+    let storage = observed.nodes.get(&member.node).and_then(|seen| seen.report.storage.as_ref());
+    let all = storage.into_iter().flat_map(|storage| &storage.snapshots);
+    all.filter(|snapshot| snapshot.volume == member.volume).map(|snapshot| snapshot.id).collect()
 }
 
 /// So many beside the leader must have everything before a member is dispensable.

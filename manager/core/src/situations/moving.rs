@@ -2,7 +2,7 @@
 //! does that is too many. Until then everything is as safe as it was, and the move can be taken back. Several move at once where
 //! more than one host is lost.
 
-use crate::judged::streaming::caught_up;
+use crate::judged::streaming::{caught_up, streams};
 use crate::judged::{lease, survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
@@ -44,10 +44,17 @@ pub(crate) fn look(
         let (Some(from), Some(to)) = (cluster.members.get(&moving.member), cluster.members.get(&moving.to)) else {
             continue;
         };
+        let cancel = |why: String| Plan::change(ClusterChange::CancelMove { operation: moving.operation, why });
+        let gives_up = memory.missed.get(&moving.to).map(|since| (*since).max(observed.since) + policy.shrink_after);
         if from.standing == Standing::Leaving || to.standing == Standing::Leaving {
+            // The old member waits for the new one. If both are lost, the move must end, so that another can begin.
+            let gives_up = gives_up.filter(|_| leader != from.id && !streams(primary, from));
+            if gives_up.is_some_and(|at| observed.now >= at) {
+                return Moves { plan: cancel(format!("{} is lost or unhealthy", to.name)), ..moves };
+            }
+            moves.plan = gives_up.into_iter().fold(moves.plan, Plan::until);
             continue;
         }
-        let cancel = |why: String| Plan::change(ClusterChange::CancelMove { operation: moving.operation, why });
         if leader == moving.member {
             // Whoever wants it elsewhere has another one lead first. Waiting for that would keep everybody else from coming and going.
             return Moves { plan: cancel(format!("{} has come to lead", from.name)), ..moves };
@@ -61,7 +68,6 @@ pub(crate) fn look(
             moves.ready.push(moving.member);
             continue;
         }
-        let gives_up = memory.missed.get(&moving.to).map(|since| (*since).max(observed.since) + policy.shrink_after);
         if gives_up.is_some_and(|at| observed.now >= at) {
             return Moves { plan: cancel(format!("{} is lost, or not well, and has not caught up", to.name)), ..moves };
         }

@@ -33,8 +33,9 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     for role in &seen.other_passwords {
         let text = format!(
             "the password of role {role} was changed with SQL, so `pgstead cluster connection` prints an old one. \
-             `pgstead cluster password {name} --role {role} --take-over` records the current password; `--rotate` \
-             generates a new one"
+             `pgstead cluster password {name} --role {} --take-over` records the current password; `--rotate` \
+             generates a new one",
+            pgstead_types::text::shell_word(role)
         );
         plan.findings.push(Finding::warning("password_changed_by_sql", text).on_cluster(cluster.id));
     }

@@ -133,6 +133,10 @@ pub(crate) fn planned_restart(cluster: &ClusterRecord, observed: &Observed, oper
         return Plan::wait(Finding::warning("restart_planned", text).on_cluster(cluster.id));
     };
     let (from, _) = window.next(observed.wall);
+    if observed.wall >= from && cluster.members_surplus() > 0 {
+        let text = "the maintenance window is open; the restart begins when the members that are leaving have left";
+        return Plan::wait(Finding::info("restart_planned", text).on_cluster(cluster.id)).until(again);
+    }
     if observed.wall >= from {
         return Plan::change(ClusterChange::BeginPlannedRestart { operation });
     }

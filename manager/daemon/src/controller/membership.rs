@@ -3,9 +3,9 @@
 
 use pgstead_consensus::{Consensus, MembershipError, RaftAddress, TokioRuntime};
 use pgstead_core::{voters_to_survive, wanted_voters};
-use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
 use pgstead_types::survival::Survive;
-use pgstead_types::{NodeId, Tick};
+use pgstead_types::{Finding, NodeId, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -27,6 +27,36 @@ const LEARNER_AWAY: Duration = Duration::from_secs(10);
 /// Nodes that should vote and do not.
 pub fn not_voting(record: &Record, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     wanted_voters(record).difference(voters).copied().collect()
+}
+
+/// The finding of a reachable node that should vote and does not.
+pub fn catching_up(node: &NodeRecord) -> Finding {
+    let text = format!(
+        "{} becomes a voter when it has caught up with the record. Until then, the record tolerates fewer node failures",
+        node.name
+    );
+    Finding::info("not_voting_yet", text).on_node(node.id)
+}
+
+/// The finding of an unreachable node that should vote and does not.
+pub fn absent(record: &Record, node: &NodeRecord) -> Finding {
+    let name = &node.name;
+    let removal = format!("run `pgstead node drain {name}` and then `pgstead node remove {name}`");
+    let mut recoveries = record.clusters.values().filter_map(|cluster| cluster.recovered.as_ref());
+    let finding = match recoveries.any(|recovered| recovered.lost.contains(&node.id)) {
+        true => Finding::warning(
+            "node_declared_lost",
+            format!("{name} was declared lost when the record was recovered, and has no vote; {removal}"),
+        ),
+        false => Finding::info(
+            "not_voting_yet",
+            format!(
+                "{name} should be a voter but is unreachable, so the record tolerates fewer node failures. Start its \
+                 daemon. If the host is lost for good, {removal}"
+            ),
+        ),
+    };
+    finding.on_node(node.id)
 }
 
 /// A better place for the controller: a voter that leads no cluster, when this node leads some. One host's death then
@@ -134,7 +164,6 @@ fn possible_voters(
 mod tests {
     use super::*;
     use pgstead_types::WallTime;
-    use pgstead_types::record::NodeRecord;
 
     fn nodes(count: u128) -> Record {
         let mut record = Record::default();

@@ -5,8 +5,10 @@ use super::context::NodeBackend;
 use super::memory::drains::Key;
 use crate::controller::View;
 use pgstead_api::backend::{Accepted, Rejected, SwitchoverAsked};
-use pgstead_core::{Emptied, Facts, Who, emptied, is_being_copied, may_leave, place};
-use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, NodeRecord, Record, SEVERAL_MOVES, Standing};
+use pgstead_core::{Emptied, Facts, Who, emptied, is_being_copied, may_leave, obstacle_to_leaving, place};
+use pgstead_types::record::{
+    ClusterChange, ClusterRecord, MemberRecord, NodeRecord, Record, SAFEGUARDS, SEVERAL_MOVES, Standing,
+};
 use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, Tick, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,36 +39,37 @@ impl NodeBackend {
         let record = self.consensus.record();
         let held =
             record.clusters.get(&cluster).ok_or(Rejected::NotFound { what: "cluster", id: cluster.to_string() })?;
-        if !held.members.contains_key(&member) {
-            return Err(Rejected::NotFound { what: "member", id: member.to_string() });
-        }
+        let old = held.members.get(&member).ok_or(Rejected::NotFound { what: "member", id: member.to_string() })?;
         if held.spec.members == 1 {
             return Err(Rejected::Conflict { why: single(held) });
         }
         let placed = instead(&record, &self.facts()?, held).nodes();
         let (nodes, _) = placed.map_err(|error| Rejected::Conflict { why: error.to_string() })?;
+        self.check_may_move(held, old)?;
         let operation = OperationId::from_uuid(Uuid::now_v7());
-        let also = self.moves_beside(held, member)?;
         for added in new_members(held, nodes) {
-            let change = match also {
-                true => ClusterChange::AlsoMoveMember { operation, member, added },
-                false => ClusterChange::MoveMember { operation, member, added },
-            };
+            let change = held.move_entry(operation, member, added);
+            match change {
+                ClusterChange::AlsoMoveMember { .. } => {
+                    self.check_known(SEVERAL_MOVES, "to replace several members of a cluster at once")?;
+                }
+                ClusterChange::ReplaceMember { .. } => {
+                    self.check_known(SAFEGUARDS, "replacing a member while another operation is pending")?;
+                }
+                _ => {}
+            }
             self.change(cluster, revision, change).await?;
         }
         Ok(Accepted { operation, cluster })
     }
 
-    /// Whether others are being replaced already, and a lost one is as well.
-    fn moves_beside(&self, cluster: &ClusterRecord, member: MemberId) -> Result<bool, Rejected> {
-        let Some(held) = cluster.members.get(&member).filter(|_| cluster.moving.is_some()) else { return Ok(false) };
+    fn check_may_move(&self, cluster: &ClusterRecord, member: &MemberRecord) -> Result<(), Rejected> {
+        cluster.check_active()?;
         let view = self.controller.view().ok_or(Rejected::NotController)?;
-        if !may_leave(cluster, held, Emptied::Drained, &view.observed, &self.policy) {
-            // The record says what is in the way.
-            return Ok(false);
+        match obstacle_to_leaving(cluster, member, &view.observed, &self.policy) {
+            Some(why) => Err(Rejected::Conflict { why: format!("{} cannot move now: {why}", member.name) }),
+            None => Ok(()),
         }
-        self.check_known(SEVERAL_MOVES, "to replace several members of a cluster at once")?;
-        Ok(true)
     }
 
     /// `member`: only if that one is being moved.

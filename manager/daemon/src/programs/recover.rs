@@ -70,8 +70,14 @@ fn recover(
     }
     confirm(args, &config.name)?;
     let recovery = RecoveryId::from_uuid(Uuid::now_v7());
-    let audit =
-        Command::RecoverQuorum { at: WallTime::now(), recovery, node: identity.node, by: who(), lost: lost.clone() };
+    let audit = Command::RecoverQuorum {
+        at: WallTime::now(),
+        recovery,
+        node: identity.node,
+        by: who(),
+        lost: lost.clone(),
+        skips_events: true,
+    };
     keep_copy(file, recovery)?;
     let address = RaftAddress { host: config.host.clone(), port: config.port };
     let at = StoreAt::File(file.to_path_buf());

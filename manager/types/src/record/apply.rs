@@ -125,7 +125,10 @@ impl Record {
             Command::ChangeCluster { at, cluster, revision, change } => {
                 self.change_cluster(*at, *cluster, *revision, change)?;
             }
-            Command::RecoverQuorum { at, recovery, node, by, lost } => {
+            Command::RecoverQuorum { at, recovery, node, by, lost, skips_events } => {
+                if *skips_events {
+                    self.skip_event_numbers();
+                }
                 self.recover_quorum(*at, *recovery, *node, by, lost);
             }
             Command::EndOperation { at, operation, failure } => {
@@ -160,9 +163,9 @@ impl Record {
             ClusterChange::ChangeMembers { added, .. } | ClusterChange::ChangeSettings { added: Some(added), .. } => {
                 added.as_slice()
             }
-            ClusterChange::MoveMember { added, .. } | ClusterChange::AlsoMoveMember { added, .. } => {
-                std::slice::from_ref(added)
-            }
+            ClusterChange::MoveMember { added, .. }
+            | ClusterChange::AlsoMoveMember { added, .. }
+            | ClusterChange::ReplaceMember { added, .. } => std::slice::from_ref(added),
             _ => &[],
         };
         if let Some(stranger) = added.iter().find(|member| !self.nodes.contains_key(&member.node)) {

@@ -87,11 +87,16 @@ impl ClusterRecord {
             ClusterChange::AlsoMoveMember { operation, member, added } => {
                 self.also_move_member(*operation, *member, added, outcome)
             }
+            ClusterChange::ReplaceMember { operation, member, added } => {
+                self.replace_member(*operation, *member, added, outcome)
+            }
             ClusterChange::CancelMove { operation, why } => self.cancel_move(*operation, why, outcome),
             ClusterChange::MarkLeaving { member, instead_of } => self.mark_leaving(*member, *instead_of, outcome),
             ClusterChange::RemoveMember { member, lost } => self.remove_member(*member, *lost, outcome),
             ClusterChange::LeaveVolume { member } => self.leave_volume(*member, outcome),
-            ClusterChange::ReleaseData { member, session } => self.release_data(*member, *session),
+            ClusterChange::ReleaseData { member, session, snapshots } => {
+                self.release_data(*member, *session, snapshots, outcome)
+            }
             ClusterChange::RequestSwitchover { operation, to } => {
                 self.check_idle()?;
                 self.begin_switchover(*operation, *to, false, outcome)?;

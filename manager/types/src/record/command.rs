@@ -9,7 +9,7 @@ use super::repository::{RepositoryRecord, Restored};
 use super::secrets::ClusterSecrets;
 use super::{Deployment, JoinToken, MemberRecord, NodeRecord, NodeService};
 use crate::backups::{BackupNote, RestoreEnd};
-use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, TokenId};
+use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, SnapshotId, TokenId};
 use crate::position::{Epoch, Lsn, Position, Timeline};
 use crate::secret::Secret;
 use crate::settings::RestartWhen;
@@ -124,6 +124,9 @@ pub enum Command {
         /// Who said that the others are lost.
         by: String,
         lost: BTreeSet<NodeId>,
+        /// Event numbers jump ahead, past those of the lost entries. Recoveries by version 0.2.0 did not do that.
+        #[serde(default, skip_serializing_if = "is_false")]
+        skips_events: bool,
     },
     EndOperation {
         at: WallTime,
@@ -308,6 +311,13 @@ pub enum ClusterChange {
         member: MemberId,
         added: MemberRecord,
     },
+    /// A move that does not wait for other operations. `MoveMember` and `AlsoMoveMember` are refused while one is pending, and
+    /// stored entries must replay with the same result. Of the form [`super::SAFEGUARDS`].
+    ReplaceMember {
+        operation: OperationId,
+        member: MemberId,
+        added: MemberRecord,
+    },
     /// The member stays, and the new one goes. By a person, or because the new one is lost.
     CancelMove {
         operation: OperationId,
@@ -329,6 +339,9 @@ pub enum ClusterChange {
         member: MemberId,
         /// Of its node's daemon. One that is started later asks anew.
         session: u64,
+        /// The snapshots that are deleted with the volume, for an event. Of the form [`super::SAFEGUARDS`].
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        snapshots: Vec<SnapshotId>,
     },
     RequestSwitchover {
         operation: OperationId,

@@ -7,7 +7,7 @@ use super::member::{Departed, MemberRecord, Standing};
 use super::outcome::Outcome;
 use super::refusal::conflict;
 use super::{OperationKind, OperationState, Record, Refusal};
-use crate::ids::{MemberId, NodeId};
+use crate::ids::{MemberId, NodeId, SnapshotId};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
 
@@ -148,13 +148,25 @@ impl ClusterRecord {
         self.departed.values_mut().for_each(|left| left.released = None);
     }
 
-    pub(super) fn release_data(&mut self, member: MemberId, session: u64) -> Result<(), Refusal> {
+    pub(super) fn release_data(
+        &mut self,
+        member: MemberId,
+        session: u64,
+        snapshots: &[SnapshotId],
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
         self.check_active()?;
         if !self.is_confirmed() {
             return Err(conflict("nothing is removed before the epoch is confirmed"));
         }
         let held = self.departed.get_mut(&member).filter(|held| held.released != Some(session));
-        held.ok_or_else(|| conflict("only a departed member's data can be removed"))?.released = Some(session);
+        let held = held.ok_or_else(|| conflict("only a departed member's data can be removed"))?;
+        held.released = Some(session);
+        if !snapshots.is_empty() {
+            let ids: Vec<String> = snapshots.iter().map(ToString::to_string).collect();
+            let (name, ids) = (&held.member.name, ids.join(", "));
+            outcome.event("snapshots_removed", format!("the volume of {name} is deleted with these snapshots: {ids}"));
+        }
         Ok(())
     }
 

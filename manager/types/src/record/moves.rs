@@ -7,7 +7,7 @@ use super::member::{MemberRecord, Moving, Standing};
 use super::members::DEPARTED_MAX;
 use super::outcome::Outcome;
 use super::refusal::conflict;
-use super::{OperationKind, Refusal};
+use super::{ClusterChange, OperationKind, Refusal};
 use crate::ids::{MemberId, OperationId};
 
 impl ClusterRecord {
@@ -67,6 +67,61 @@ impl ClusterRecord {
         Ok(())
     }
 
+    /// True if every surplus member is marked as leaving or is being replaced. Until then any member may be chosen to leave.
+    pub fn is_surplus_marked(&self) -> bool {
+        self.lasting_members().count() <= usize::from(self.spec.members)
+    }
+
+    /// The entry that begins a move now. It is of the oldest kind that the record accepts, so that older builds can apply it.
+    pub fn move_entry(&self, operation: OperationId, member: MemberId, added: MemberRecord) -> ClusterChange {
+        let is_pending = self.updating.is_some() || self.planned.scheduled.is_some() || self.restart.is_some();
+        match self.moving {
+            _ if is_pending || !self.only_moves() => ClusterChange::ReplaceMember { operation, member, added },
+            Some(_) => ClusterChange::AlsoMoveMember { operation, member, added },
+            None => ClusterChange::MoveMember { operation, member, added },
+        }
+    }
+
+    /// Begins a move although other operations are pending, because they may be waiting for this very member.
+    ///
+    /// A change of the spec continues. A restart ends, and so does a switchover that is scheduled to this member.
+    pub(super) fn replace_member(
+        &mut self,
+        operation: OperationId,
+        member: MemberId,
+        added: &MemberRecord,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        self.check_active()?;
+        if !self.is_confirmed() || self.switchover.is_some() {
+            return Err(conflict("the cluster is changing its leader; its members can move after that"));
+        }
+        if !self.is_surplus_marked() {
+            return Err(conflict(
+                "the cluster has more members than its spec asks for; wait until one is chosen to leave",
+            ));
+        }
+        let name = self.member_name(member);
+        if self.is_leaving(member) || self.moves().any(|moving| [moving.member, moving.to].contains(&member)) {
+            return Err(conflict(format!("{name} is already leaving, or is part of a move")));
+        }
+        self.check_departed()?;
+        let why = format!("{name} is being replaced");
+        if self.restart.is_some() {
+            self.end_restart(Some(why.clone()), outcome)?;
+        }
+        if let Some(scheduled) = self.planned.scheduled.take_if(|scheduled| scheduled.to == Some(member)) {
+            outcome.event("switchover_cancelled", format!("the scheduled switchover was not done: {why}"));
+            outcome.also_end.push((scheduled.operation, Some(why)));
+        }
+        let moving = self.begin_move(operation, member, added, outcome)?;
+        match self.moving {
+            Some(_) => self.also_moving.push(moving),
+            None => self.moving = Some(moving),
+        }
+        Ok(())
+    }
+
     fn check_can_move(&self) -> Result<(), Refusal> {
         self.check_active()?;
         self.check_idle()?;
@@ -79,6 +134,10 @@ impl ClusterRecord {
         if self.updating.is_some() {
             return Err(conflict("the cluster's spec is being changed; wait for that to finish"));
         }
+        self.check_departed()
+    }
+
+    fn check_departed(&self) -> Result<(), Refusal> {
         if self.departed.len() >= DEPARTED_MAX {
             return Err(conflict(
                 "too many members that have left are waiting for their nodes; bring those nodes back or remove them",

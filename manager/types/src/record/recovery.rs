@@ -16,7 +16,14 @@ use std::collections::BTreeSet;
 /// each are skipped, more of them than anyone loses, that none is ever given twice.
 const NUMBERS_SKIPPED: u32 = 1000;
 
+/// Readers may have seen events of the lost entries. Their cursors must stay below the events that follow a recovery.
+const EVENTS_SKIPPED: u64 = 1_000_000;
+
 impl Record {
+    pub(super) fn skip_event_numbers(&mut self) {
+        self.next_event += EVENTS_SKIPPED;
+    }
+
     /// Whatever comes back from a lost node is not the cluster's any more, and nobody is believed to lead: an election among
     /// those who are left says who does.
     pub(super) fn recover_quorum(

@@ -101,6 +101,8 @@ async fn two_of_three_nodes_are_gone_for_good_the_third_serves_again_and_a_new_h
     for kind in ["quorum_recovered", "failover_forced", "data_retired"] {
         ensure!(events.iter().any(|event| event.kind == kind), "no event {kind}");
     }
+    let recovered = events.iter().find(|event| event.kind == "quorum_recovered").context("the recovery's event")?;
+    ensure!(recovered.sequence > 1_000_000, "a reader's cursor may be past {recovered:?}");
     // Both standbys had every commit before it was acknowledged, so the one that is left has them all.
     let checked = check(&bed.read_write("app").await?, &written.acknowledged).await?;
     ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "{checked:?}");
@@ -115,11 +117,22 @@ async fn two_of_three_nodes_are_gone_for_good_the_third_serves_again_and_a_new_h
         if reachable && node.votes { Ok(()) } else { Err(format!("{node:?}")) }
     };
     bed.wait_for("the new host takes part", LATER, joined).await?;
+    let findings = client.node(&names[0]).await?.findings;
+    let codes: Vec<&str> = findings.iter().map(|finding| finding.code.as_str()).collect();
+    ensure!(codes.contains(&"node_declared_lost") && !codes.contains(&"not_voting_yet"), "{findings:?}");
+    // This change waits for a standby. It must not keep the drain from making one.
+    let waited = bed.pgstead(&["cluster", "update", "app", "--sync-replicas", "1", "--timeout", "2s"]).await?;
+    ensure!(waited.code == Some(6) && waited.stderr.contains("waiting for standbys"), "{waited:?}");
     bed.pgstead(&["node", "drain", &names[0], "--no-wait"]).await?.output()?;
     let replaced = async || {
         let members = client.cluster_members("app").await.map_err(|error| error.to_string())?;
         let new = members.iter().find(|member| member.node.name == "n4" && member.in_sync_set);
         new.map(drop).ok_or_else(|| format!("{members:?}"))
     };
-    bed.wait_for("a member on the new host counts", LATER, replaced).await
+    bed.wait_for("a member on the new host counts", LATER, replaced).await?;
+    let is_synchronous = async || {
+        let set = client.cluster("app").await.map_err(|error| error.to_string())?.sync_set;
+        if set.needed == 1 { Ok(()) } else { Err(format!("{set:?}")) }
+    };
+    bed.wait_for("commits wait for the new standby", LATER, is_synchronous).await
 }

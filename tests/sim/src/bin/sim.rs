@@ -2,6 +2,7 @@
 
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::overrides::run_overrides_seed;
+use pgstead_sim::pending::run_pending_seed;
 use pgstead_sim::places::run_settings_seed;
 use pgstead_sim::regions::run_region_seed;
 use pgstead_sim::run::{Course, run_moving_seed, run_seed};
@@ -22,6 +23,8 @@ struct Wanted {
     moving: bool,
     /// The courses in which hosts are lost for good.
     lost: bool,
+    /// The courses in which operations are started while hosts are lost.
+    pending: bool,
     /// The courses in which settings change that standbys share with their leader.
     settings: bool,
     /// The courses in which zones and regions are lost.
@@ -41,6 +44,7 @@ fn wanted() -> Result<Wanted, String> {
         until_failed: false,
         moving: false,
         lost: false,
+        pending: false,
         settings: false,
         regions: false,
         overrides: false,
@@ -59,11 +63,12 @@ fn wanted() -> Result<Wanted, String> {
             "--regions" => wanted.regions = true,
             "--overrides" => wanted.overrides = true,
             "--lost" => wanted.lost = true,
+            "--pending" => wanted.pending = true,
             "--settings" => wanted.settings = true,
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --settings, --overrides, --regions"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --pending, --settings, --overrides, --regions"
                 ));
             }
         }
@@ -83,6 +88,7 @@ fn main() -> ExitCode {
         () if wanted.regions => run_region_seed,
         () if wanted.overrides => run_overrides_seed,
         () if wanted.lost => run_lost_seed,
+        () if wanted.pending => run_pending_seed,
         () if wanted.settings => run_settings_seed,
         () if wanted.moving => run_moving_seed,
         () => run_seed,
@@ -123,8 +129,13 @@ fn main() -> ExitCode {
             }
         }
     });
-    let shows_all =
-        !(wanted.until_failed || wanted.moving || wanted.lost || wanted.settings || wanted.regions || wanted.overrides);
+    let shows_all = !(wanted.until_failed
+        || wanted.moving
+        || wanted.lost
+        || wanted.pending
+        || wanted.settings
+        || wanted.regions
+        || wanted.overrides);
     let complaints = if shows_all { tally.complaints() } else { Vec::new() };
     summary(&tally);
     for complaint in &complaints {

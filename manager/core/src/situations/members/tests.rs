@@ -229,7 +229,7 @@ fn what_a_departed_member_has_goes_only_while_a_well_leader_and_others_have_it_a
             })
             .down("d", None)
     };
-    let releases = Some(ClusterChange::ReleaseData { member: member("d"), session: 1 });
+    let releases = Some(ClusterChange::ReleaseData { member: member("d"), session: 1, snapshots: Vec::new() });
     assert_eq!(departed().decide().change, releases);
     // Once for each start of its daemon: what was said to an older one may not be true any more.
     let said =

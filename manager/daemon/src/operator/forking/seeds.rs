@@ -48,7 +48,7 @@ fn well<'a>(member: &MemberRecord, observed: &'a Observed) -> Result<&'a MemberR
     }
     let report = seen.members.iter().find(|report| report.member == member.id).ok_or("its node does not report it")?;
     match report.troubles.first() {
-        Some(trouble) => Err(format!("{} is not well: {trouble}", member.name)),
+        Some(trouble) => Err(format!("{} is unhealthy: {trouble}", member.name)),
         None => Ok(report),
     }
 }

@@ -1,6 +1,7 @@
 //! Why members have not left their nodes yet, and when each move is tried again.
 
-use pgstead_types::record::{NodeRecord, NodeService, Record};
+use pgstead_core::{Observed, Policy, obstacle_to_leaving};
+use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, NodeService, Record};
 use pgstead_types::{ClusterId, Finding, NodeId, Tick};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -45,6 +46,18 @@ fn kept_on<'a>(record: &'a Record, node: &'a NodeRecord) -> impl Iterator<Item =
         );
         Some(Finding::warning("drain_blocked", text).on_cluster(cluster.id).on_node(node.id))
     })
+}
+
+/// The reason why each member of a draining node has not begun to leave it, or has not left yet.
+pub fn waiting_members(record: &Record, observed: &Observed, policy: &Policy) -> Vec<Finding> {
+    let draining = record.nodes.values().filter(|node| node.service == NodeService::Draining);
+    let members = draining.flat_map(|node| record.clusters_on(node.id));
+    let finding = |(cluster, member): (&ClusterRecord, &MemberRecord)| {
+        // A deleted cluster has the finding `drain_blocked`.
+        let why = obstacle_to_leaving(cluster, member, observed, policy).filter(|_| cluster.deleted().is_none())?;
+        Some(Finding::info("drain_waits", format!("{} has not left yet: {why}", member.name)).on_node(member.node))
+    };
+    members.filter_map(finding).collect()
 }
 
 impl Draining {

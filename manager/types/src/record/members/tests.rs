@@ -131,7 +131,7 @@ fn a_member_leaves_marked_uncounted_and_never_as_the_leader() {
     assert_eq!((departed.member.volume, departed.revision), (VolumeId::from_u128(3), record.clusters[&APP].revision));
     assert!(ask(&mut record, 3, &[3]).is_err(), "its node has not removed the volume");
     assert_eq!(departed.released, None, "that is said while its node is here");
-    let release = |session| ClusterChange::ReleaseData { member: member(3), session };
+    let release = |session| ClusterChange::ReleaseData { member: member(3), session, snapshots: Vec::new() };
     change(&mut record, release(5)).unwrap();
     assert!(change(&mut record, release(5)).is_err(), "once is enough");
     change(&mut record, release(6)).unwrap();
@@ -288,12 +288,14 @@ fn a_recovered_record_keeps_what_departed_members_have() {
     mark(&mut record, 3).unwrap();
     counted(&mut record, &[2]);
     remove(&mut record, 3).unwrap();
-    change(&mut record, ClusterChange::ReleaseData { member: member(3), session: 5 }).unwrap();
+    change(&mut record, ClusterChange::ReleaseData { member: member(3), session: 5, snapshots: Vec::new() }).unwrap();
     assert!(!record.clusters[&APP].is_given_up(first_life(3)));
     // The others may never have agreed on any of this, and have gone on with it, also in its next life.
     let (at, recovery, by) = (WallTime(0), crate::ids::RecoveryId::from_u128(1), "ann".to_string());
     let lost = [1, 2].map(NodeId::from_u128).into();
-    record.apply(&Command::RecoverQuorum { at, recovery, node: NodeId::from_u128(4), by, lost }).unwrap();
+    record
+        .apply(&Command::RecoverQuorum { at, recovery, node: NodeId::from_u128(4), by, lost, skips_events: true })
+        .unwrap();
     let cluster = &record.clusters[&APP];
     let next = Incarnation { number: 2, ..first_life(3) };
     assert!(cluster.is_given_up(first_life(3)) && cluster.is_given_up(next));

@@ -6,7 +6,9 @@ fn recovered(lost: &[u128]) -> Record {
     let mut record = confirmed();
     let lost = lost.iter().map(|n| NodeId::from_u128(*n)).collect();
     let (at, recovery, by) = (WallTime(0), RecoveryId::from_u128(1), "ann".to_string());
-    record.apply(&Command::RecoverQuorum { at, recovery, node: NodeId::from_u128(3), by, lost }).unwrap();
+    record
+        .apply(&Command::RecoverQuorum { at, recovery, node: NodeId::from_u128(3), by, lost, skips_events: true })
+        .unwrap();
     record
 }
 
@@ -76,4 +78,18 @@ fn log_is_fetched_once_in_an_open_election_between_two_that_are_there() {
     let mut record = fetched;
     change(&mut record, choice(2, 2, &[3], 3)).unwrap();
     assert_eq!(record.clusters[&APP].fetch, None);
+}
+
+#[test]
+fn events_after_a_recovery_get_numbers_that_no_reader_has_seen() {
+    let before = confirmed().next_event;
+    let first = |record: &Record| record.events.iter().find(|event| event.kind == "quorum_recovered").unwrap().sequence;
+    assert_eq!(first(&recovered(&[1])), before + 1_000_000);
+    // An entry that version 0.2.0 stored replays as it did then.
+    let (recovery, node) = (RecoveryId::from_u128(1), NodeId::from_u128(3));
+    let body = serde_json::json!({ "at": WallTime(0), "recovery": recovery, "node": node, "by": "ann", "lost": [] });
+    let stored = serde_json::from_value(serde_json::json!({ "kind": "recover_quorum", "body": body })).unwrap();
+    let mut record = confirmed();
+    record.apply(&stored).unwrap();
+    assert_eq!(first(&record), before);
 }

@@ -88,7 +88,16 @@ fn the_stop_ends_once() {
 fn a_recovered_record_deletes_nothing_by_itself() {
     let mut record = deleted();
     let (recovery, at, lost) = (crate::ids::RecoveryId::from_u128(5), WallTime(9), [NodeId::from_u128(1)].into());
-    record.apply(&Command::RecoverQuorum { at, recovery, node: NodeId::from_u128(3), by: "ann".into(), lost }).unwrap();
+    record
+        .apply(&Command::RecoverQuorum {
+            at,
+            recovery,
+            node: NodeId::from_u128(3),
+            by: "ann".into(),
+            lost,
+            skips_events: true,
+        })
+        .unwrap();
     assert_eq!(record.clusters[&APP].lifecycle, Lifecycle::Active);
     assert!(matches!(record.operations[&STOPS].state, OperationState::Failed { .. }));
 }
