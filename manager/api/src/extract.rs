@@ -50,6 +50,14 @@ impl<T: DeserializeOwned + Default, S: Send + Sync> FromRequest<S> for OptionalB
     }
 }
 
+/// Reads a body that a route has edited, with the messages of [`Body`].
+pub(crate) fn from_fields<T: DeserializeOwned>(
+    fields: serde_json::Map<String, serde_json::Value>,
+) -> Result<T, Problem> {
+    let text = serde_json::Value::Object(fields).to_string();
+    axum::Json::<T>::from_bytes(text.as_bytes()).map(|body| body.0).map_err(|rejection| bad_body(&rejection))
+}
+
 pub(crate) fn too_large() -> Problem {
     Problem::new(
         Code::TooLarge,
@@ -85,7 +93,7 @@ fn root_cause(error: &dyn std::error::Error) -> String {
     while let Some(deeper) = cause.source() {
         cause = deeper;
     }
-    cause.to_string()
+    pgstead_types::text::shortened(&cause.to_string())
 }
 
 /// The parameters after the question mark.

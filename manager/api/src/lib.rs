@@ -11,6 +11,8 @@ mod app;
 mod extract;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
+mod fixed_fields;
+mod for_generators;
 mod forms;
 mod forward;
 mod guard;
@@ -23,6 +25,8 @@ mod router;
 mod routes;
 pub mod servers;
 mod spec_change;
+mod spec_limits;
+mod unknown_input;
 pub mod view;
 mod wait;
 mod whole_body;
@@ -45,6 +49,7 @@ pub use routes::settings::{DifferenceView, UpdateCheckView};
 pub use routes::snapshots::TakeSnapshot;
 pub use routes::tokens::NewToken;
 pub use spec_change::SpecChange;
+pub use spec_limits::check_spec_size;
 
 #[cfg(test)]
 mod tests;

@@ -1,10 +1,9 @@
 //! The API's own description, OpenAPI 3.1, made from the routes. The repository holds a copy for readers and generators.
 
 use crate::app::App;
-use crate::forms;
 use crate::problem::Problem;
 use crate::route_table::{controller_routes, local_routes};
-use crate::routes;
+use crate::{fixed_fields, for_generators, forms, routes};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::header;
@@ -17,7 +16,8 @@ use utoipa_axum::router::OpenApiRouter;
     info(
         title = "pgstead",
         description = "Postgres clusters on local disks. Any node answers. Errors are application/problem+json with a \
-                       stable `code`. Lists are paginated with `limit` and `after`. The response header \
+                       stable `code`. A route refuses parameters and fields that it does not know. \
+                       Lists are paginated with `limit` and `after`. The response header \
                        `pgstead-servers` names up to eight nodes to ask."
     ),
     components(schemas(Problem)),
@@ -38,13 +38,16 @@ impl Modify for Token {
 }
 
 /// The description as an object.
-pub fn description() -> utoipa::openapi::OpenApi {
+pub fn description() -> serde_json::Value {
     let all: OpenApiRouter<App> = OpenApiRouter::with_openapi(Api::openapi())
         .merge(controller_routes())
         .merge(local_routes())
         .merge(routes::join::routes());
     let mut api = all.into_openapi();
     forms::describe(&mut api);
+    let mut api = serde_json::to_value(api).expect("a description is plain JSON");
+    fixed_fields::describe(&mut api);
+    for_generators::complete(&mut api);
     api
 }
 

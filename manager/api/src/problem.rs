@@ -95,12 +95,13 @@ impl Problem {
             "snapshot" => "GET /v1/snapshots",
             "volume" | "orphaned volume" => "GET /v1/volumes",
             "repository" => "GET /v1/repositories",
-            "operation" => "GET /v1/operations; operations are kept for a while after they have ended",
+            "operation" => "GET /v1/operations",
             _ => "GET /v1/clusters",
         };
+        let note = if what == "operation" { ". Operations are kept only for a while after they end" } else { "" };
         Self::new(
             Code::NotFound,
-            format!("no {what} {asked:?} in this deployment; expected the name or id of one that {list} lists"),
+            format!("no {what} {asked:?} in this deployment; {list} shows the existing ones{note}"),
         )
     }
 

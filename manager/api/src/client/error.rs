@@ -12,7 +12,8 @@ pub enum ClientError {
     Ca(#[from] BadCa),
     /// Nothing was asked.
     #[error(
-        "no server in the profile is reachable: {}; check the servers in the profile, and that a daemon runs on them",
+        "no server in the profile is reachable: {}; check the servers in the profile, and that a daemon runs on them. \
+         To ask another node of the deployment, give its address with --server",
         .tried.iter().map(|(server, why)| format!("{server}: {why}")).collect::<Vec<_>>().join("; ")
     )]
     Unreachable { tried: Vec<(String, String)> },

@@ -16,7 +16,7 @@ pub use profile::{Profile, ProfileError};
 use crate::backend::{JoinAnswer, JoinRequest};
 use crate::page::{LIMIT_MAX, Page};
 use crate::percent::encode;
-use crate::problem::Code;
+use crate::problem::{Code, Problem};
 use crate::routes::clusters::{ForkCluster, TrashBody};
 use crate::routes::connection::ConnectionParams;
 use crate::routes::leaders::{FailoverBody, SwitchoverBody};
@@ -33,7 +33,7 @@ use crate::spec_change::SpecChange;
 use crate::view::{
     AcceptedView, ChangedView, ClusterSummary, ClusterView, ConnectionView, DatabaseView, EventsView, ExtensionView,
     FailoverCheckView, MemberView, NodeServiceView, NodeView, OperationView, PasswordView, PlacementView, RoleView,
-    SnapshotView, SwitchoverCheckView, TokenView, VolumeView,
+    SnapshotView, SwitchoverCheckView, TokenView, UnchangedView, VolumeView,
 };
 use answer::{Answer, describe, parse, problem};
 use bytes::Bytes;
@@ -63,6 +63,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// A thousand clusters' worth of text many times over; more is not one of our answers.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// Longer paths hold no valid name. HTTP cannot carry very long ones, and every server would look unreachable.
+const PATH_BYTES_MAX: usize = 4096;
+
 /// Asks one deployment.
 pub struct Client {
     servers: Vec<Server>,
@@ -74,6 +77,15 @@ pub struct Client {
     named: std::sync::Mutex<Vec<String>>,
     /// The last good connection, with its server's place in the list.
     kept: Mutex<Option<(usize, SendRequest<Full<Bytes>>)>>,
+}
+
+/// The answer to a change of a spec.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(untagged)]
+pub enum Updated {
+    // First, because only this one has the field `changed`.
+    Unchanged(UnchangedView),
+    Changed(AcceptedView),
 }
 
 struct Ask<'a> {
@@ -195,12 +207,26 @@ impl Client {
         let path = format!("/v1/clusters/{}/undelete", encode(cluster));
         parse(self.answer(Ask { method: Method::POST, ..Ask::get(&path) }).await?)
     }
+    /// Fails if the spec already matches, because no operation starts then. [`Client::ensure_spec`] accepts that.
     pub async fn update_cluster(
         &self,
         cluster: &str,
         change: &SpecChange,
         revision: Option<u64>,
     ) -> Result<AcceptedView, ClientError> {
+        match self.ensure_spec(cluster, change, revision).await? {
+            Updated::Changed(accepted) => Ok(accepted),
+            Updated::Unchanged(_) => {
+                Err(ClientError::Problem(Problem::new(Code::Conflict, "the cluster's spec already matches")))
+            }
+        }
+    }
+    pub async fn ensure_spec(
+        &self,
+        cluster: &str,
+        change: &SpecChange,
+        revision: Option<u64>,
+    ) -> Result<Updated, ClientError> {
         let path = format!("/v1/clusters/{}", encode(cluster));
         let ask = Ask { method: Method::PATCH, revision, timeout: COPY_TIMEOUT, ..Ask::get(&path) };
         self.ask_with(ask, change).await
@@ -447,6 +473,10 @@ impl Client {
     }
 
     async fn answer(&self, ask: Ask<'_>) -> Result<Answer, ClientError> {
+        if ask.path.len() > PATH_BYTES_MAX {
+            let why = "a name in this request is far too long; names have at most 63 characters";
+            return Err(ClientError::Problem(Problem::new(Code::Malformed, why)));
+        }
         let begun = Tick::now();
         loop {
             let last = Tick::now().since(begun) >= ELECTION_PATIENCE;

@@ -4,10 +4,12 @@ use super::{Look, accepted, at_revision};
 use crate::app::App;
 use crate::backend::{ForkAsked, ForkOf, Rejected};
 use crate::extract::{Asked, Body, IfMatch, Params, find_cluster, find_member, parse_duration};
+use crate::fixed_fields::read_change;
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
 use crate::spec_change::SpecChange;
-use crate::view::{AcceptedView, ClusterSummary, ClusterView, SpecSchema};
+use crate::spec_limits::check_spec_size;
+use crate::view::{AcceptedView, ClusterSummary, ClusterView, SpecSchema, UnchangedView};
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -17,6 +19,7 @@ use pgstead_types::record::Refusal;
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::{ClusterSpec, MEMBERS_MAX, SpecError};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -54,6 +57,7 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create(State(app): State<App>, Body(spec): Body<ClusterSpec>) -> Result<Response, Problem> {
+    check_spec_size(&spec).map_err(|why| Problem::new(Code::Invalid, why))?;
     spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
     Ok(accepted(app.create_cluster(spec).await?))
 }
@@ -71,11 +75,6 @@ async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Response, P
     Ok(([(header::ETAG, etag)], Json(view)).into_response())
 }
 
-/// There are none: one that was meant to keep the data must not be passed over.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NoParams {}
-
 /// Deletes a cluster with all its data, immediately and permanently.
 #[utoipa::path(delete, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "deleteCluster",
     params(
@@ -86,12 +85,7 @@ struct NoParams {}
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn delete(
-    State(app): State<App>,
-    Asked(asked): Asked,
-    Params(NoParams {}): Params<NoParams>,
-    IfMatch(revision): IfMatch,
-) -> Result<Response, Problem> {
+async fn delete(State(app): State<App>, Asked(asked): Asked, IfMatch(revision): IfMatch) -> Result<Response, Problem> {
     let cluster = {
         let record = app.record();
         at_revision(find_cluster(&record, &asked)?, revision)?.id
@@ -163,12 +157,15 @@ async fn undelete(State(app): State<App>, Asked(asked): Asked) -> Result<Respons
 }
 
 /// Changes the spec of a running cluster. The operation ends when the cluster matches the spec.
+///
+/// A request that changes nothing succeeds with status 200.
 #[utoipa::path(patch, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "updateCluster",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
     ),
     request_body = SpecChange, responses(
+    (status = 200, body = UnchangedView, description = "The spec already matches"),
     (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -177,23 +174,38 @@ async fn update(
     State(app): State<App>,
     Asked(asked): Asked,
     IfMatch(revision): IfMatch,
-    Body(change): Body<SpecChange>,
+    Body(body): Body<Map<String, Value>>,
 ) -> Result<Response, Problem> {
     for _ in 0..TRIES {
-        let (cluster, spec, read_at) = {
+        let (cluster, spec, restart, read_at) = {
             let record = app.record();
             let cluster = at_revision(find_cluster(&record, &asked)?, revision)?;
-            (cluster.id, change.apply_to(cluster.spec.clone()), cluster.revision)
+            let change = read_change(body.clone(), &cluster.spec)?;
+            let spec = change.apply_to(cluster.spec.clone());
+            if cluster.check_active().is_ok() && is_same_spec(&spec, &cluster.spec) {
+                let operation = cluster.updating.or(cluster.creating);
+                return Ok(Json(UnchangedView { changed: false, cluster: cluster.id, operation }).into_response());
+            }
+            (cluster.id, spec, change.restart, cluster.revision)
         };
         spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
         // At the revision that it was made from: what somebody else has changed meanwhile stays changed.
-        match app.update_cluster(cluster, spec, change.restart, Some(read_at)).await {
+        match app.update_cluster(cluster, spec, restart, Some(read_at)).await {
             Err(Rejected::Refused(Refusal::StaleRevision { .. })) if revision.is_none() => {}
             answer => return Ok(accepted(answer?)),
         }
     }
     let why = "the cluster changed during every attempt to record this request; nothing was done, try again";
     Err(Problem::new(Code::Conflict, why))
+}
+
+/// Postgres ignores the case of the names of settings.
+fn is_same_spec(one: &ClusterSpec, other: &ClusterSpec) -> bool {
+    let in_lower_case = |spec: &ClusterSpec| {
+        let settings = spec.settings.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
+        ClusterSpec { settings, ..spec.clone() }
+    };
+    in_lower_case(one) == in_lower_case(other)
 }
 
 /// A cluster to create from another cluster's data.

@@ -42,7 +42,8 @@ async fn show(
     let (name, role) = (&cluster.spec.name, role.as_ref().unwrap_or(&cluster.spec.owner));
     let login = Login::of(cluster, role, database.as_ref()).ok_or_else(|| {
         let text = format!(
-            "no password of role {role} is recorded; `pgstead cluster password {name} --role {role} --rotate` gives it a new one"
+            "no password of role {role} is recorded; `pgstead cluster password {name} --role {} --rotate` gives it a new one",
+ pgstead_types::text::shell_word(role)
         );
         Problem::new(Code::Conflict, text)
     })?;

@@ -93,6 +93,7 @@ async fn create_role(
     Body(body): Body<CreateRole>,
 ) -> Result<Json<ChangedView>, Problem> {
     let CreateRole { name, login, member_of, connection_limit } = body;
+    crate::spec_limits::check_member_of(member_of.len()).map_err(|why| Problem::new(Code::Invalid, why))?;
     let role = RoleSpec { login, member_of, connection_limit };
     change(&app, &asked, ObjectsAsked::CreateRole { name, role, password: None }).await
 }

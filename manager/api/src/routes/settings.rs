@@ -3,6 +3,7 @@
 use super::accepted;
 use crate::app::App;
 use crate::extract::{Asked, Body, find_cluster};
+use crate::fixed_fields::read_change;
 use crate::problem::{Code, Problem};
 use crate::spec_change::SpecChange;
 use crate::view::AcceptedView;
@@ -55,13 +56,14 @@ pub struct UpdateCheckView {
 async fn check_update(
     State(app): State<App>,
     Asked(asked): Asked,
-    Body(change): Body<SpecChange>,
+    Body(body): Body<Map<String, Value>>,
 ) -> Result<Json<UpdateCheckView>, Problem> {
     let (cluster, before) = {
         let record = app.record();
         let held = find_cluster(&record, &asked)?;
         (held.id, held.spec.clone())
     };
+    let change = read_change(body, &before)?;
     let after = change.apply_to(before.clone());
     after.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
     let at_start = app.check_update(cluster, &after).await?;

@@ -47,7 +47,7 @@ const TIED: &[&str] = &[
 ];
 
 /// A body that is right, for the fields that are added to it.
-fn right_body(operation: &str) -> Value {
+pub(super) fn right_body(operation: &str) -> Value {
     match operation {
         "createCluster" => json!({ "name": "new", "members": 7, "settings": { "max_wal_size": "32MB" } }),
         "addRepository" => json!({ "name": "near", "url": "/mnt/backups", "recovery_key": "none" }),
@@ -71,7 +71,7 @@ struct Described {
 
 impl Described {
     fn new() -> Self {
-        let whole = serde_json::to_value(openapi::description()).unwrap();
+        let whole = openapi::description();
         Self { whole, texts: TestRunner::deterministic().into() }
     }
 
@@ -148,7 +148,7 @@ impl Described {
 }
 
 /// `{cluster}` and the like in a path, by something that is there.
-fn filled(path: &str) -> String {
+pub(super) fn filled(path: &str) -> String {
     let path = path.replace("{cluster}", "app").replace("{node}", "n2").replace("{repository}", "near");
     let path = path.replace("{role}", "app").replace("{database}", "shop").replace("{extension}", "hstore");
     path.replace("{operation}", ID).replace("{snapshot}", ID).replace("{volume}", ID)

@@ -4,6 +4,7 @@ use crate::openapi;
 use pgstead_types::Bytes;
 use pgstead_types::slots::WalBudget;
 use pgstead_types::spec::{Cascade, ClusterSpec, OnLeaderCrash};
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -24,7 +25,7 @@ fn the_checked_in_description_is_that_of_the_routes() {
 
 #[test]
 fn the_description_is_whole() {
-    let json = serde_json::to_value(openapi::description()).unwrap();
+    let json = openapi::description();
     assert!(json["openapi"].as_str().unwrap().starts_with("3.1"));
     let mut names = BTreeSet::new();
     for (path, item) in json["paths"].as_object().unwrap() {
@@ -45,7 +46,7 @@ fn the_description_is_whole() {
 
 #[test]
 fn the_described_spec_has_the_fields_of_the_real_one() {
-    let json = serde_json::to_value(openapi::description()).unwrap();
+    let json = openapi::description();
     let described: BTreeSet<String> =
         json["components"]["schemas"]["ClusterSpec"]["properties"].as_object().unwrap().keys().cloned().collect();
     let window = Some("daily 02:00-03:00".to_string());
@@ -84,4 +85,61 @@ fn the_described_spec_has_the_fields_of_the_real_one() {
     let real = serde_json::to_value(full).unwrap();
     let real: BTreeSet<String> = real.as_object().unwrap().keys().cloned().collect();
     assert_eq!(described, real);
+}
+
+#[test]
+fn the_description_suits_generators_of_clients() {
+    let json = openapi::description();
+    for (path, item) in json["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            for (status, response) in operation["responses"].as_object().unwrap() {
+                assert!(
+                    response["description"].as_str().is_some_and(|text| !text.is_empty()),
+                    "{method} {path} {status}"
+                );
+            }
+        }
+    }
+    let schemas = &json["components"]["schemas"];
+    assert!(schemas["Code"]["enum"].is_null(), "codes may be added");
+    assert!(!schemas.to_string().contains("\"default\":"), "generators demand a field that has a default");
+    assert_eq!(schemas["ClusterSpec"]["required"], json!(["name"]));
+    let promised = schemas["ClusterSpecView"]["required"].as_array().unwrap();
+    assert!(promised.contains(&json!("members")) && !promised.contains(&json!("backups")), "{promised:?}");
+}
+
+/// In both directions: a time has the format, and a field with the format holds a time.
+fn check_times(schemas: &Value, schema: &Value, value: &Value, place: &str) -> usize {
+    if let Some(name) = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next()) {
+        return check_times(schemas, &schemas[name], value, place);
+    }
+    if let Some(one) = schema["oneOf"].as_array().into_iter().flatten().find(|one| one["type"] != "null") {
+        return check_times(schemas, one, value, place);
+    }
+    match value {
+        Value::Object(fields) => {
+            fields.iter().map(|(name, field)| check_times(schemas, &schema["properties"][name], field, name)).sum()
+        }
+        Value::Array(items) => items.iter().map(|item| check_times(schemas, &schema["items"], item, place)).sum(),
+        Value::String(text) => {
+            let is_time = text.parse::<jiff::Timestamp>().is_ok();
+            assert_eq!(schema["format"] == "date-time", is_time, "{place}: {text}");
+            usize::from(is_time)
+        }
+        _ => 0,
+    }
+}
+
+#[tokio::test]
+async fn times_in_answers_are_described_as_times() {
+    let (json, api) = (openapi::description(), super::router(&crate::fake::Fake::new(1)));
+    let mut times = 0;
+    for (path, item) in json["paths"].as_object().unwrap() {
+        let answer = super::get(&api, &super::agreement::filled(path)).await;
+        if answer.status.is_success() {
+            let schema = &item["get"]["responses"]["200"]["content"]["application/json"]["schema"];
+            times += check_times(&json["components"]["schemas"], schema, &answer.json(), path);
+        }
+    }
+    assert!(times >= 10, "{times}");
 }

@@ -5,7 +5,9 @@ mod client;
 mod description;
 mod forwarding;
 mod released;
+mod repeating;
 mod requests;
+mod unknown_input;
 mod waiting;
 
 use crate::fake::{Fake, TOKEN};

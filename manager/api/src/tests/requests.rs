@@ -126,7 +126,10 @@ async fn a_change_of_the_spec_names_what_changes_and_leaves_the_rest() {
     let answer = patch(r#"{"sync_replicas":2,"durability":"available"}"#).await;
     assert_eq!(answer.status, StatusCode::ACCEPTED, "{}", answer.text);
     let location = answer.headers[header::LOCATION].to_str().unwrap().to_string();
-    assert_eq!(get(&api, &location).await.json()["progress"], "commits need 1 standbys now, and 2 by the spec");
+    assert_eq!(
+        get(&api, &location).await.json()["progress"],
+        "waiting for standbys to catch up: sync_replicas is to be 2, and is 1 until then"
+    );
     let spec = &get(&api, "/v1/clusters/app").await.json()["spec"];
     assert_eq!(
         (&spec["sync_replicas"], &spec["durability"], &spec["members"]),
@@ -134,13 +137,13 @@ async fn a_change_of_the_spec_names_what_changes_and_leaves_the_rest() {
     );
     assert_eq!(patch(r#"{"sync_replicas":3}"#).await.problem(), "invalid");
     assert_eq!(patch(r#"{"members":0}"#).await.problem(), "invalid");
-    assert_eq!(patch(r#"{"sync_replicas":2}"#).await.problem(), "conflict");
+    assert_eq!(patch(r#"{"sync_replicas":2}"#).await.json()["changed"], false);
     assert_eq!(patch(r#"{"members":2}"#).await.problem(), "invalid", "two standbys are to acknowledge");
     let fewer = patch(r#"{"members":2,"sync_replicas":1}"#).await;
     assert_eq!(fewer.status, StatusCode::ACCEPTED, "{}", fewer.text);
     let location = fewer.headers[header::LOCATION].to_str().unwrap().to_string();
     assert!(
-        get(&api, &location).await.json()["progress"].as_str().unwrap().starts_with("3 members, and 2 by the spec")
+        get(&api, &location).await.json()["progress"].as_str().unwrap().ends_with("has 3, and the spec asks for 2")
     );
     let members = &get(&api, "/v1/clusters/app/members").await.json()["items"];
     assert_eq!(members[0]["standing"], "settled", "{members}");

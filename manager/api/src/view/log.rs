@@ -67,11 +67,6 @@ impl OperationView {
     }
 }
 
-/// Members join or are to leave.
-fn is_moving(cluster: &ClusterRecord) -> bool {
-    cluster.members_surplus() > 0 || !moving(cluster).is_empty()
-}
-
 fn moving(cluster: &ClusterRecord) -> Vec<String> {
     let text = |member: &MemberRecord| match member.standing {
         Standing::Settled => None,
@@ -111,6 +106,29 @@ fn describe_move(cluster: &ClusterRecord, operation: OperationId) -> String {
     }
 }
 
+/// What a change of the spec waits for. `None` while the cluster has no confirmed leader.
+fn describe_update(cluster: &ClusterRecord) -> Option<String> {
+    let config = cluster.config().filter(|_| cluster.is_confirmed())?;
+    let (now, asked) = (config.sync_set.needed, cluster.spec.needed());
+    Some(match (&config.target, moving(cluster).as_slice()) {
+        (_, []) if cluster.members_surplus() > 0 => format!(
+            "choosing the members that leave: the cluster has {}, and the spec asks for {}",
+            cluster.members.len(),
+            cluster.spec.members
+        ),
+        (_, names @ [_, ..]) => format!("waiting for the change of members: {}", names.join(", ")),
+        (Some(target), []) => format!(
+            "the sync set is being changed: {} of {} are to acknowledge",
+            target.set.needed,
+            target.set.members.len()
+        ),
+        (None, []) if now < asked => {
+            format!("waiting for standbys to catch up: sync_replicas is to be {asked}, and is {now} until then")
+        }
+        (None, []) => "waiting for the members to apply the change".to_string(),
+    })
+}
+
 fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
     let leading = || match &cluster.leadership {
         Leadership::Electing { .. } => format!("electing a leader in epoch {}", cluster.epoch),
@@ -126,28 +144,7 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
             let left = cluster.members.len() + cluster.departed.len();
             format!("{left} of {} members still have a volume", usize::from(cluster.spec.members).max(left))
         }
-        (OperationKind::UpdateCluster, ..) if is_moving(cluster) => format!(
-            "{} members, and {} by the spec; {}",
-            cluster.members.len(),
-            cluster.spec.members,
-            match moving(cluster).as_slice() {
-                [] => "the controller is choosing which member leaves".to_string(),
-                names => names.join(", "),
-            }
-        ),
-        (OperationKind::UpdateCluster, ..) => match cluster.config().map(|config| (config, &config.target)) {
-            Some((_, Some(target))) => format!(
-                "the sync set is being changed: {} of {} are to acknowledge",
-                target.set.needed,
-                target.set.members.len()
-            ),
-            Some((config, None)) => format!(
-                "commits need {} standbys now, and {} by the spec",
-                config.sync_set.needed,
-                cluster.spec.needed()
-            ),
-            None => leading(),
-        },
+        (OperationKind::UpdateCluster, None, None) => describe_update(cluster).unwrap_or_else(leading),
         (_, Some(switchover), _) => {
             let (from, to) = (member_name(cluster, switchover.from), member_name(cluster, switchover.to));
             match (&cluster.leadership, switchover.draining) {
@@ -215,7 +212,8 @@ pub struct EventsView {
     pub events: Vec<EventView>,
     /// Pass this as `after` in the next request. `null` if there has never been an event.
     pub next_after: Option<u64>,
-    /// Number of requested events that are no longer retained.
+    /// Number of requested events that are no longer retained. It is an upper bound if the record was recovered
+    /// meanwhile, because a recovery skips numbers.
     pub missed: u64,
 }
 

@@ -84,6 +84,18 @@ pub struct AcceptedView {
     pub warnings: Vec<String>,
 }
 
+/// The cluster's spec already matches the request. Nothing was recorded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UnchangedView {
+    /// Always `false`.
+    pub changed: bool,
+    #[schema(value_type = String, format = "uuid")]
+    pub cluster: ClusterId,
+    /// An earlier change of the spec that has not finished. Wait for it before you rely on the spec.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub operation: Option<OperationId>,
+}
+
 /// A join token, shown only once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TokenView {

@@ -12,6 +12,7 @@ mod drills;
 mod failover;
 mod faults;
 mod forks;
+mod generated_client;
 mod health;
 mod hosts;
 mod https;

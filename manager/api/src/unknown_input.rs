@@ -1,0 +1,99 @@
+//! Refuses input that a route does not take, before the route acts. A caller who guesses `?dry_run=true` must not get the real change.
+//!
+//! The API's description says what each route takes, so a new route is covered automatically. The fields of a body are checked by its
+//! type, which denies unknown ones.
+
+use crate::extract::too_large;
+use crate::openapi;
+use crate::problem::{Code, Problem};
+use axum::body::Body;
+use axum::extract::{MatchedPath, Query, Request};
+use axum::middleware::Next;
+use axum::response::Response;
+use http::request::Parts;
+use http::{Method, header};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+/// The input of one route.
+struct Takes {
+    query: Vec<String>,
+    if_match: bool,
+    body: bool,
+}
+
+/// By method in lower case and path, as the description writes them. Built by the first request that has any input.
+static ROUTES: LazyLock<BTreeMap<(String, String), Takes>> = LazyLock::new(|| {
+    let description = openapi::description();
+    let mut routes = BTreeMap::new();
+    for (path, item) in description["paths"].as_object().into_iter().flatten() {
+        for (method, operation) in item.as_object().into_iter().flatten() {
+            routes.insert((method.clone(), path.clone()), Takes::of(operation));
+        }
+    }
+    routes
+});
+
+impl Takes {
+    fn of(operation: &Value) -> Self {
+        let names = |place: &str| -> Vec<String> {
+            let all = operation["parameters"].as_array().into_iter().flatten();
+            all.filter(|one| one["in"] == place).filter_map(|one| one["name"].as_str()).map(str::to_string).collect()
+        };
+        let if_match = names("header").iter().any(|name| name == "if-match");
+        Self { query: names("query"), if_match, body: operation["requestBody"].is_object() }
+    }
+
+    fn check_query(&self, parts: &Parts) -> Result<(), Problem> {
+        let malformed = |why: String| Problem::new(Code::Malformed, format!("{why}; nothing was done"));
+        let Query(given) = Query::<Vec<(String, String)>>::try_from_uri(&parts.uri)
+            .map_err(|_| malformed("the parameters cannot be read".to_string()))?;
+        let Some((unknown, _)) = given.iter().find(|(name, _)| !self.query.contains(name)) else { return Ok(()) };
+        let unknown: String = unknown.chars().take(80).collect();
+        let known = if self.query.is_empty() { "none".to_string() } else { self.query.join(", ") };
+        Err(malformed(format!("unknown parameter `{unknown}`; this route takes these parameters: {known}")))
+    }
+
+    /// A condition that is ignored protects no change.
+    fn check_condition(&self, parts: &Parts) -> Result<(), Problem> {
+        let has_condition = parts.headers.get(header::IF_MATCH).is_some_and(|value| value != "*");
+        if has_condition && !self.if_match && !parts.method.is_safe() {
+            let why = "this route cannot honour If-Match; nothing was done. Send the request without that header";
+            return Err(Problem::new(Code::Malformed, why));
+        }
+        Ok(())
+    }
+
+    fn check_body(&self, body: &[u8]) -> Result<(), Problem> {
+        // Some HTTP clients send an empty object or `null` with every POST.
+        let is_empty = |body: Value| body.is_null() || body.as_object().is_some_and(serde_json::Map::is_empty);
+        let why = match (self.body, body.trim_ascii()) {
+            // serde would read a list as the fields of a struct, in their order.
+            (true, [b'[', ..]) => "the body is a list; expected one JSON object",
+            (true, _) | (false, []) => return Ok(()),
+            (false, text) if serde_json::from_slice(text).is_ok_and(is_empty) => return Ok(()),
+            (false, _) => "this route takes no body and would ignore its fields; nothing was done. Send no body",
+        };
+        Err(Problem::new(Code::Invalid, why))
+    }
+}
+
+pub async fn refuse(request: Request, next: Next) -> Result<Response, Problem> {
+    let (parts, body) = request.into_parts();
+    // `whole_body` has read it already, and has enforced the limit.
+    let body = axum::body::to_bytes(body, usize::MAX).await.map_err(|_| too_large())?;
+    let has_input = parts.uri.query().is_some() || parts.headers.contains_key(header::IF_MATCH) || !body.is_empty();
+    if has_input && let Some(takes) = route_of(&parts) {
+        takes.check_query(&parts)?;
+        takes.check_condition(&parts)?;
+        takes.check_body(&body)?;
+    }
+    Ok(next.run(Request::from_parts(parts, Body::from(body))).await)
+}
+
+/// `None` for a method that the path does not have. The router answers that.
+fn route_of(parts: &Parts) -> Option<&'static Takes> {
+    let method = if parts.method == Method::HEAD { "get".to_string() } else { parts.method.as_str().to_lowercase() };
+    ROUTES.get(&(method, parts.extensions.get::<MatchedPath>()?.as_str().to_string()))
+}
