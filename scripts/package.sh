@@ -11,6 +11,13 @@ package=target/package/pgstead_${version}_$architecture.deb
 # The same binary and commit give the same package.
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 
+# The package is not published, so its maintainer is the person who builds it: Debian's variables, or else the author of the commit.
+if [ -n "${DEBEMAIL-}" ]; then
+    maintainer="${DEBFULLNAME:-$(id -un)} <$DEBEMAIL>"
+else
+    maintainer=$(git log -1 --format='%an <%ae>' 2>/dev/null || echo "$(id -un) <$(id -un)@$(uname -n)>")
+fi
+
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 root=$stage/debian/pgstead
@@ -32,14 +39,23 @@ gzip -9n "$root"/usr/share/man/man1/*.1
     cat LICENSE-MIT
 } | put "$doc/copyright"
 printf 'pgstead (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' "$version" \
-    "$(sed -n 's/^Maintainer: //p' packaging/debian/control)" "$(date -uRd "@$SOURCE_DATE_EPOCH")" | gzip -9n | put "$doc/changelog.gz"
-cp -r --parents README.md ARCHITECTURE.md CHANGELOG.md docs packaging/prometheus "$root/$doc/"
+    "$maintainer" "$(date -uRd "@$SOURCE_DATE_EPOCH")" | gzip -9n | put "$doc/changelog.gz"
+cp -r --parents README.md ARCHITECTURE.md CHANGELOG.md docs packaging/prometheus scripts/restore-backup.py "$root/$doc/"
+# Every other file that the manual links to.
+find README.md ARCHITECTURE.md CHANGELOG.md docs -name '*.md' | while read -r page; do
+    { grep -oP '\]\(\K[^)#:]+(?=[)#])' "$page" || true; } | while read -r link; do
+        realpath --canonicalize-existing --relative-to=. "$(dirname "$page")/$link"
+    done
+done | sort -u | xargs cp -r --parents --target-directory="$root/$doc"
+put etc/pgstead/node.toml.example <packaging/debian/node.toml.example
+echo /etc/pgstead/node.toml.example | put DEBIAN/conffiles
 
 # dpkg-shlibdeps expects the layout of a source package.
 touch "$stage/debian/control"
 libraries=$(cd "$stage" && dpkg-shlibdeps -O "$root/usr/bin/pgstead")
 sed -e "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@LIBRARIES@/${libraries#shlibs:Depends=}/" \
-    -e "s/@SIZE@/$(du -sk --apparent-size "$root" | cut -f 1)/" packaging/debian/control | put DEBIAN/control
+    -e "s/@SIZE@/$(du -sk --apparent-size "$root" | cut -f 1)/" packaging/debian/control |
+    maintainer=$maintainer awk '$0 == "Maintainer: @MAINTAINER@" { $0 = "Maintainer: " ENVIRON["maintainer"] } 1' | put DEBIAN/control
 install packaging/debian/{postinst,prerm,postrm} "$root/DEBIAN/"
 (cd "$root" && find lib usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) | put DEBIAN/md5sums
 chmod -R u=rwX,go=rX "$root"

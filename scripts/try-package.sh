@@ -51,6 +51,7 @@ for host in "${hosts[@]}" operator; do
     same "the daemon's pid on a new host" 0 "$(daemon "$host")"
 done
 on db1 man --where pgstead
+on db1 ls /etc/pgstead/node.toml.example /usr/share/doc/pgstead/{scripts/restore-backup.py,ci/gitlab.yml,LICENSE-MIT}
 on db1 bash -c 'source /usr/share/bash-completion/completions/pgstead && complete -p pgstead'
 
 step "create the deployment and a cluster"
