@@ -28,7 +28,7 @@ pub fn run(args: &RunArgs, global: &GlobalArgs, screen: &mut Screen<'_>) -> Resu
         };
         let profile = Profile::path(global.profile.as_deref())?;
         let mut real = (
-            Deployment::new(Profile::load(&profile)?, cluster)?,
+            Deployment::new(global.with_servers(&Profile::load(&profile)?), cluster)?,
             Real::new(&args.real, profile).map_err(Failure::usage)?,
         );
         let all = admit::on_real_cluster(drills, args, &mut real, screen).await?;

@@ -43,7 +43,7 @@ pub enum Commands {
     /// Create join tokens for new hosts
     #[command(subcommand)]
     Token(TokenCommands),
-    /// Show members
+    /// List members, and move them to other nodes
     #[command(subcommand)]
     Member(MemberCommands),
     /// List volumes, and remove those that belong to no member
@@ -91,11 +91,15 @@ pub enum NodeCommands {
         name: String,
     },
     /// Move all members off a node. Leaders hand over first, and each member leaves only after its replacement on
-    /// another node is ready. The node accepts no new members until `pgstead node uncordon`
+    /// another node is ready. The node accepts no new members until `pgstead node uncordon`. The snapshots of the
+    /// members that leave are deleted
     Drain {
         /// Name or id
         #[arg(value_name = "NODE")]
         name: String,
+        /// Do not ask before snapshots are deleted
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },
@@ -126,7 +130,7 @@ pub enum MemberCommands {
         cluster: Option<String>,
     },
     /// Replace a member with a new one on another node. The old member leaves only after the new one is ready. To move
-    /// a leader, switch over first
+    /// a leader, switch over first. The old member's snapshots are deleted
     #[command(
         after_help = "Examples:\n  pgstead member move app-2\n  pgstead member move app-2 --to db4\n  pgstead member move app-2 --cancel"
     )]
@@ -140,6 +144,9 @@ pub enum MemberCommands {
         /// Cancel a move in progress and keep the old member
         #[arg(long, conflicts_with_all = ["to", "no_wait", "timeout"])]
         cancel: bool,
+        /// Do not ask before snapshots are deleted
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },

@@ -4,6 +4,7 @@ use crate::args::Output;
 use crate::plain::shown;
 use pgstead_api::Code;
 use pgstead_api::client::{ClientError, ProfileError};
+use pgstead_types::text::shortened;
 use std::io::{Write, stderr};
 use std::process::ExitCode;
 
@@ -53,14 +54,15 @@ impl Failure {
 
     /// Says it on stderr.
     pub fn report(&self, output: Output) -> ExitCode {
+        let message = shortened(&self.message);
         // The exit code still tells a reader that has closed the pipe.
         let _ = match output {
             _ if self.message.is_empty() => Ok(()),
-            Output::Table => writeln!(stderr(), "error: {}", shown(&self.message)),
+            Output::Table => writeln!(stderr(), "error: {}", shown(&message)),
             Output::Json => writeln!(
                 stderr(),
                 "{}",
-                serde_json::json!({ "error": { "exit": self.exit as u8, "code": self.code, "detail": self.message } })
+                serde_json::json!({ "error": { "exit": self.exit as u8, "code": self.code, "detail": message } })
             ),
         };
         ExitCode::from(self.exit as u8)
@@ -85,8 +87,24 @@ impl From<ClientError> for Failure {
                 }
             },
         };
-        Self { exit, code: error.code(), message: error.to_string() }
+        Self { exit, code: error.code(), message: with_commands(&error.to_string()) }
     }
+}
+
+/// The API names the route that lists a kind of resource. At a terminal the command is of more use.
+fn with_commands(text: &str) -> String {
+    let lists = [
+        ("clusters", "cluster"),
+        ("members", "member"),
+        ("nodes", "node"),
+        ("operations", "operation"),
+        ("repositories", "repository"),
+        ("snapshots", "snapshot"),
+        ("volumes", "volume"),
+    ];
+    lists.iter().fold(text.to_string(), |text, (route, noun)| {
+        text.replace(&format!("GET /v1/{route} "), &format!("`pgstead {noun} list` "))
+    })
 }
 
 impl From<ProfileError> for Failure {

@@ -49,7 +49,7 @@ fn enter(global: &GlobalArgs, work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -
     let result = (|| {
         let path = Profile::path(global.profile.as_deref())?;
         let profile = Profile::load(&path)?;
-        let client = Client::new(&profile)?;
+        let client = Client::new(&global.with_servers(&profile))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
             Failure::failed(format!(

@@ -56,6 +56,7 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     spec.logical_replication |= args.logical_replication;
     spec.settings.extend(args.set.iter().cloned());
     // The API checks again; here it needs no server.
+    pgstead_api::check_spec_size(&spec).map_err(Failure::usage)?;
     spec.check().map_err(|error| Failure::usage(error.to_string()))?;
     Ok(spec)
 }

@@ -7,7 +7,7 @@ use crate::{EXIT_CODES, commands};
 use clap::{CommandFactory, Parser, Subcommand};
 use pgstead_api::Backend;
 use pgstead_api::client::{Client, Profile};
-use pgstead_api::fake::{APP, Ca, Fake, PASSWORD, TOKEN, ca, member, serve};
+use pgstead_api::fake::{APP, Ca, Fake, PASSWORD, TOKEN, ca, member, node, serve};
 use pgstead_types::record::{ClusterChange, Command, EpochReason};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{Epoch, Finding, OperationId, Secret, WallTime};
@@ -116,6 +116,7 @@ fn wrong_arguments_are_refused_with_what_was_expected() {
         Line::try_parse_from(std::iter::once("pgstead").chain(line.split_whitespace())).unwrap_err().to_string()
     };
     assert!(refused("cluster create app --set max_connections").contains("NAME=VALUE"));
+    assert!(refused("cluster switchover app --at yesterday").contains("is not a time"));
     assert!(refused("token create --ttl 5").contains("with a unit"));
     assert!(refused("operation show x").contains("expected a UUID"));
     assert!(refused("cluster restart app --no-wait --timeout 5s").contains("cannot be used with"));
@@ -300,7 +301,7 @@ async fn a_switchover_is_scheduled_shown_and_taken_back() {
     assert_eq!(all.run(&format!("cluster switchover app --at {at}")).await.exit(), Exit::Refused);
     all.run("cluster switchover app --cancel").await.result.unwrap();
     assert_eq!(all.run("cluster switchover app --cancel").await.exit(), Exit::Refused);
-    assert_eq!(all.run("cluster switchover app --at yesterday").await.exit(), Exit::Usage);
+    assert_eq!(all.run("cluster switchover app --at 2020-01-01T00:00:00Z").await.exit(), Exit::Usage);
     assert_eq!(all.run("cluster switchover app --in-window").await.exit(), Exit::Refused, "it has no window");
     assert_eq!(all.run("cluster switchover app --undo").await.exit(), Exit::Refused, "nothing was done");
 }
@@ -520,4 +521,62 @@ async fn an_update_from_a_file_is_refused_only_if_the_spec_has_changed_meanwhile
     })
     .await;
     assert!(format!("{:?}", changed.result).contains("changed meanwhile"), "{:?}", changed.result);
+}
+
+#[tokio::test]
+async fn an_update_can_be_repeated_and_can_create_its_cluster() {
+    let all = deployment().await;
+    let line = "cluster update shop --file - --members 1 --create --no-wait --output json";
+    for (file, changed) in [("owner = 'clerk'", true), ("owner = 'clerk'", false), ("replace_after = '1h'", true)] {
+        assert_eq!(all.type_in(line, Some(file)).await.json()["changed"], changed, "{file}");
+    }
+    let spec = all.fake.record().cluster_named("shop").unwrap().spec.clone();
+    assert_eq!((spec.members, spec.owner.as_str()), (1, "clerk"));
+
+    let said = all.run("cluster update app --unset wrok_mem").await;
+    assert!(said.result.is_ok() && said.out.starts_with("nothing changed"), "{}{:?}", said.out, said.result);
+    assert!(said.err.contains("\"wrok_mem\" has no effect"), "{}", said.err);
+    let empty = all.run("cluster update app").await.result.unwrap_err();
+    assert!(empty.exit == Exit::Usage && empty.message.len() < 200, "{empty}");
+    let missing = all.run("cluster update nope --members 1").await.result.unwrap_err();
+    assert!(missing.exit == Exit::NotFound && missing.message.contains("`pgstead cluster list`"), "{missing}");
+}
+
+#[tokio::test]
+async fn members_do_not_leave_with_their_snapshots_unannounced() {
+    for (line, name) in
+        [("node drain n2", "n2"), ("member move app-2", "app-2"), ("cluster update app --members 2", "app")]
+    {
+        let all = deployment().await;
+        if let Some(observed) = all.fake.state().observed.as_mut() {
+            let storage = observed.storage[&node(1)].clone();
+            observed.storage.insert(node(2), storage);
+        }
+        let taken = all.run("snapshot create app --member app-2 --output json").await.json();
+        let (id, before) = (taken["id"].as_str().unwrap(), all.fake.record());
+        let line = format!("{line} --no-wait --output json");
+        let refused = all.type_in(&line, Some("no\n")).await;
+        assert!(refused.err.contains(&format!("Type {name} to continue")), "{line}: {}", refused.err);
+        assert_eq!((refused.exit(), all.fake.record()), (Exit::Refused, before), "{line}");
+        // A script is told, and is not asked.
+        let script = all.run(&line).await;
+        assert!(script.err.contains(&id[..8]) && !script.err.contains("Type"), "{line}: {}", script.err);
+        assert!(!script.result.is_err_and(|failure| failure.exit == Exit::Usage), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_command_that_waits_in_vain_says_what_for() {
+    let all = deployment().await;
+    let finding = Finding::warning("not_streaming", "app-3 does not stream from the leader").on_cluster(APP);
+    all.fake.state().observed.as_mut().unwrap().findings.push(finding);
+    let failure = all.run("cluster update app --sync-replicas 2 --timeout 1s --output json").await.result.unwrap_err();
+    assert_eq!(failure.exit, Exit::InVain);
+    assert!(failure.message.contains("waiting for standbys") && failure.message.contains("app-3"), "{failure}");
+}
+
+#[tokio::test]
+async fn a_name_that_is_far_too_long_is_a_mistake_of_usage() {
+    let said = deployment().await.run(&format!("cluster show {}", "a".repeat(100_000))).await;
+    assert_eq!(said.exit(), Exit::Usage, "{:?}", said.result);
 }

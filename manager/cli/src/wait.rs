@@ -7,7 +7,9 @@ use crate::screen::Screen;
 use indicatif::{ProgressBar, ProgressStyle};
 use pgstead_api::Code;
 use pgstead_api::client::{Client, ClientError};
-use pgstead_api::view::{ArchiveView, JobView, NodeServiceView, NodeView, OperationStateView, OperationView};
+use pgstead_api::view::{
+    ArchiveView, ClusterView, JobView, NodeServiceView, NodeView, OperationStateView, OperationView,
+};
 use pgstead_types::{BackupId, OperationId, Tick};
 use std::time::Duration;
 
@@ -18,6 +20,21 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// By then every node that can be asked has applied what the controller has recorded.
 const NEWS_PATIENCE: Duration = Duration::from_secs(3);
 const NEWS_AGAIN: Duration = Duration::from_millis(200);
+
+/// Findings that hold an operation up.
+const OBSTACLES: [&str; 9] = [
+    "not_streaming",
+    "promise_missing",
+    "awaiting_confirmation",
+    "member_leaving",
+    "member_not_replaced",
+    "drain_blocked",
+    "restart_waits",
+    "switchover_waits",
+    "place_not_taken_yet",
+];
+/// Progress is one line.
+const OBSTACLES_SHOWN: usize = 3;
 
 /// The operation's end. Work that failed is a failure, work that goes on at the end of `timeout` another one.
 pub async fn for_end(
@@ -61,7 +78,7 @@ async fn watch(
             Ok(operation) => {
                 heard = Tick::now();
                 let steps = match client.cluster(&operation.cluster.id.to_string()).await {
-                    Ok(cluster) => describe_steps(&cluster),
+                    Ok(cluster) => describe_obstacles(&cluster),
                     // The cluster may be gone already; the operation tells the rest.
                     Err(_) => String::new(),
                 };
@@ -91,13 +108,24 @@ async fn watch(
             return Err(Failure::new(
                 Exit::InVain,
                 format!(
-                    "operation {id} has not finished within {} s and goes on in the background; follow it with \
+                    "operation {id} has not finished within {} s{} and goes on in the background; follow it with \
                      `pgstead operation wait {id}`",
-                    timeout.as_secs()
+                    timeout.as_secs(),
+                    progress.last_in_brackets()
                 ),
             ));
         }
     }
+}
+
+/// The members' current steps. While no member is working, the findings tell what the operation waits for.
+fn describe_obstacles(cluster: &ClusterView) -> String {
+    let steps = describe_steps(cluster);
+    if !steps.is_empty() {
+        return steps;
+    }
+    let obstacles = cluster.findings.iter().filter(|finding| OBSTACLES.contains(&finding.code.as_str()));
+    obstacles.take(OBSTACLES_SHOWN).map(|finding| finding.message.as_str()).collect::<Vec<_>>().join("; ")
 }
 
 /// The answer to a request that takes as long as a copy of the cluster's data where storage takes no snapshot at once; how far that is
@@ -182,7 +210,7 @@ pub async fn for_empty(
     match emptied? {
         Some(node) => Ok(node),
         None => {
-            let text = format!("{node} is not empty after {} s", timeout.as_secs());
+            let text = format!("{node} is not empty after {} s{}", timeout.as_secs(), progress.last_in_brackets());
             Err(Failure::new(Exit::InVain, goes_on(text)))
         }
     }
@@ -208,7 +236,10 @@ async fn watch_node(
             Ok(view) => {
                 heard = Tick::now();
                 let names: Vec<&str> = view.members.iter().map(|held| held.member.name.as_str()).collect();
-                let blocked = view.findings.iter().filter(|finding| finding.code == "drain_blocked");
+                let blocked = view
+                    .findings
+                    .iter()
+                    .filter(|finding| matches!(finding.code.as_str(), "drain_blocked" | "drain_waits"));
                 let blocked: Vec<&str> = blocked.map(|finding| finding.message.as_str()).collect();
                 let joint = if blocked.is_empty() { "" } else { "; " };
                 progress.say(&format!("still there: {}{joint}{}", names.join(", "), blocked.join("; ")))?;
@@ -260,6 +291,10 @@ impl<'a, 'b> Progress<'a, 'b> {
             None => self.screen.note(text)?,
         }
         Ok(())
+    }
+    /// For the error of a timeout. With `--output json` no progress was shown.
+    fn last_in_brackets(&self) -> String {
+        if self.last.is_empty() { String::new() } else { format!(" ({})", self.last) }
     }
     fn end(&mut self) {
         if let Some(bar) = &self.bar {

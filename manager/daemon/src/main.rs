@@ -27,6 +27,7 @@ use anyhow::Context;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use host::{command, config};
 use network::{greeting, tls};
+use pgstead_cli::{Failure, Output};
 use pgstead_types::Secret;
 use programs::{backup, founding, inject, make_pool, recover, reference};
 use std::io::{BufRead, IsTerminal};
@@ -175,7 +176,11 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => printing::exit_code(),
         Err(error) => {
-            eprintln!("pgstead: {error:#}");
+            let text = pgstead_types::text::shortened(&format!("{error:#}"));
+            match cli.global.output {
+                Output::Table => eprintln!("pgstead: {text}"),
+                Output::Json => _ = Failure::failed(text).report(Output::Json),
+            }
             // By this the service manager knows that starting it again is of no use.
             if error.is::<node::Removed>() { ExitCode::from(EXIT_REMOVED) } else { ExitCode::FAILURE }
         }

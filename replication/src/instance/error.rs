@@ -37,7 +37,10 @@ pub enum InstanceError {
         #[source]
         error: tokio_postgres::Error,
     },
-    #[error("Postgres did not {doing} within {waited:?}")]
+    #[error(
+        "the request to {doing} got no answer from Postgres within {waited:?}. It may be waiting for a lock or for a \
+         standby, and may still take effect; check `pgstead cluster show` before you try again"
+    )]
     SqlTooSlow { doing: &'static str, waited: Duration },
     #[error("cannot {doing}: Postgres gave an unexpected answer: {answer}")]
     SqlAnswer { doing: &'static str, answer: String },

@@ -178,6 +178,10 @@ async fn restore(
         let why = "a restore in place keeps the cluster's spec; change that first with `pgstead cluster update`";
         return Err(Problem::new(Code::Invalid, why));
     }
+    if let Some(change) = &body.spec {
+        let empty = pgstead_types::spec::ClusterSpec::named("restored");
+        change.check_size(&empty).map_err(|why| Problem::new(Code::Invalid, why))?;
+    }
     let target = body.target().map_err(|why| Problem::new(Code::Invalid, why))?;
     Ok(Json(app.backups()?.restore(&asked, target, body).await?))
 }

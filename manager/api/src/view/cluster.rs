@@ -512,13 +512,16 @@ fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> 
     if set.needed < cluster.spec.needed() {
         let text = match set.needed {
             0 => format!("{leader} commits without a standby: none is there to receive the commits"),
-            needed => format!("commits need {needed} standbys now, and {} by the spec", cluster.spec.needed()),
+            needed => format!(
+                "sync_replicas is {needed} until more standbys have caught up; the spec asks for {}",
+                cluster.spec.needed()
+            ),
         };
         return (Health::Degraded, text);
     }
     let ill: Vec<&str> = members.iter().filter(|member| !member.is_well()).map(|member| member.name.as_str()).collect();
     if !ill.is_empty() {
-        return (Health::Degraded, format!("{leader} leads; not well: {}", ill.join(", ")));
+        return (Health::Degraded, format!("{leader} leads; unhealthy: {}", ill.join(", ")));
     }
     let troubled: Vec<String> = members.iter().filter_map(trouble).collect();
     if !troubled.is_empty() {

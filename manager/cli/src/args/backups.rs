@@ -196,7 +196,7 @@ impl TargetArgs {
 }
 
 /// A local time that a change of the clocks repeats or skips is refused.
-fn moment(text: &str, now: WallTime, zone: &TimeZone) -> Result<Moment, String> {
+pub(super) fn moment(text: &str, now: WallTime, zone: &TimeZone) -> Result<Moment, String> {
     text.parse().or_else(|why: String| {
         if let Some(time) = super::time_forms::parse(text, now, zone) {
             return time;

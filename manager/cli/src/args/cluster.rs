@@ -1,12 +1,13 @@
 //! `pgstead cluster`, as it is typed.
 
+use super::backups::moment;
 use super::common::setting;
 use super::{
     BackupPolicyArgs, ConnectionArgs, IoLimitArgs, PasswordArgs, PlacementArgs, RestoreArgs, TargetArgs, WaitArgs,
 };
 use clap::{Args, Subcommand, ValueEnum};
+use jiff::tz::TimeZone;
 use pgstead_api::parse_duration;
-use pgstead_types::SnapshotId;
 use pgstead_types::growth::VolumeGrowth;
 use pgstead_types::memory::{MemorySize, MemoryWanted};
 use pgstead_types::placement::PlacementWeights;
@@ -18,6 +19,7 @@ use pgstead_types::size::VolumeSize;
 use pgstead_types::slots::WalBudget;
 use pgstead_types::spec::{Cascade, Durability};
 use pgstead_types::survival::Survive;
+use pgstead_types::{SnapshotId, WallTime};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -86,7 +88,8 @@ pub enum ClusterCommands {
     /// Change a running cluster: Postgres settings, the number of members, how many standbys a commit needs, sizes of volumes and more
     #[command(after_help = "Examples:\n  pgstead cluster update app --set work_mem=64MB --unset jit --dry-run\n  \
         pgstead cluster update app --set shared_buffers=4GB --restart now\n  pgstead cluster update app --members 5 --sync-replicas 2\n  \
-        pgstead cluster update app --durability available\n  pgstead cluster update app --slot-wal-budget 20GB\n  pgstead cluster update app --volume-size 400GB --volume-limit 1TB")]
+        pgstead cluster update app --durability available\n  pgstead cluster update app --slot-wal-budget 20GB\n  pgstead cluster update app --volume-size 400GB --volume-limit 1TB\n  \
+        pgstead cluster update app --file app.toml --create")]
     Update(UpdateArgs),
     /// Restart every member, standbys first, one at a time
     Restart {
@@ -137,8 +140,10 @@ pub struct SwitchoverArgs {
     /// Show everything that blocks it, and change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Start at this time (RFC 3339, with an offset). The switchover is abandoned if it cannot start within 5 minutes
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["dry_run", "timeout"])]
+    /// Start at this time, such as 02:00 or "2026-12-15 02:00+01". Without an offset it is local time; without a date it
+    /// is the next such time. The switchover is abandoned if it cannot start within 5 minutes
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| next_moment(text, WallTime::now(), &TimeZone::system()))]
+    #[arg(conflicts_with_all = ["dry_run", "timeout"])]
     pub at: Option<String>,
     /// Start only within the cluster's next maintenance window
     #[arg(long, conflicts_with_all = ["at", "dry_run", "timeout"])]
@@ -321,16 +326,11 @@ pub struct RollbackArgs {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(group = clap::ArgGroup::new("what").required(true).multiple(true)
-    .args(["members", "sync_replicas", "durability", "slot_wal_budget", "cascade", "logical_replication", "volume_size",
-        "volume_limit", "volume_growth", "wal_volume_size", "snapshots", "replace_after", "regions", "any_region", "zones_min", "storage_class",
-        "placement_weights", "read_iops", "write_iops", "read_rate", "write_rate", "set", "unset", "memory", "maintenance_window", "file",
-        "repository", "backups", "recovery_window", "drills", "build_from", "survive"]))]
 pub struct UpdateArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// Number of members, including the leader: 1 to 7. The data of removed members is deleted
+    /// Number of members, including the leader: 1 to 7. The data and the snapshots of removed members are deleted
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,
     /// How many standbys must have a commit on disk before it is acknowledged
@@ -416,6 +416,12 @@ pub struct UpdateArgs {
     /// all settings
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
+    /// Create the cluster if it does not exist. With this option the command is safe to repeat from the start
+    #[arg(long)]
+    pub create: bool,
+    /// Do not ask before snapshots are deleted
+    #[arg(long)]
+    pub yes: bool,
     /// Show what would change and what needs a restart, and change nothing
     #[arg(long, conflicts_with_all = ["no_wait", "timeout"])]
     pub dry_run: bool,
@@ -439,6 +445,13 @@ impl RestartAsked {
     }
 }
 
+/// In RFC 3339. A time of day that is over today means tomorrow.
+fn next_moment(text: &str, now: WallTime, zone: &TimeZone) -> Result<String, String> {
+    let today = moment(text, now, zone)?;
+    let tomorrow = || moment(text, now.plus(Duration::from_secs(24 * 3600)), zone);
+    Ok(if today < now.into() { tomorrow()? } else { today }.to_string())
+}
+
 fn cascade(text: &str) -> Result<Cascade, String> {
     let all = [Cascade::None, Cascade::Zone];
     let found = all.into_iter().find(|cascade| cascade.as_str() == text);
@@ -449,4 +462,17 @@ fn durability(text: &str) -> Result<Durability, String> {
     let all = [Durability::Strict, Durability::Available, Durability::Asynchronous];
     let found = all.into_iter().find(|durability| durability.as_str() == text);
     found.ok_or_else(|| format!("expected one of {}", all.map(Durability::as_str).join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_of_day_is_the_next_such_time() {
+        let (now, zone) = (WallTime::parse("2026-11-26T12:00:00Z").unwrap(), TimeZone::fixed(jiff::tz::offset(1)));
+        let next = |text| next_moment(text, now, &zone).unwrap();
+        assert_eq!([next("02:00"), next("14:00")], ["2026-11-27T01:00:00Z", "2026-11-26T13:00:00Z"]);
+        assert_eq!(next("2026-11-25T02:00:00Z"), "2026-11-25T02:00:00Z", "the API refuses a date in the past");
+    }
 }

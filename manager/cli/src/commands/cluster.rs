@@ -50,8 +50,9 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Update(args) => update::run(args, client, screen).await,
         ClusterCommands::Restart { name, in_window, cancel, wait } => {
             if *cancel {
-                client.cancel_restart(name).await?;
-                return screen.text(&format!("the planned restart of {name} is taken off the schedule\n"));
+                let cancelled = client.cancel_restart(name).await?;
+                return screen
+                    .show(&cancelled, |_, _| format!("the planned restart of {name} is taken off the schedule"));
             }
             if *in_window {
                 let accepted = client.plan_restart(name).await?;

@@ -1,13 +1,14 @@
 //! `pgstead cluster connection`.
 
 use crate::args::ConnectionArgs;
-use crate::connection::{CA_NAME, Format, Login, absolute, save, shell_word, with_ca};
+use crate::connection::{CA_NAME, Format, Login, absolute, save, with_ca};
 use crate::exit::{Exit, Failure};
 use crate::render;
 use crate::screen::Screen;
 use pgstead_api::ConnectionParams;
 use pgstead_api::client::Client;
 use pgstead_api::view::ConnectionView;
+use pgstead_types::text::shell_word;
 use serde_json::json;
 use std::path::Path;
 
@@ -36,7 +37,10 @@ pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>
             let told = with_ca(&view, &ca);
             // Programs that read the API's answer hand its strings to drivers of all kinds, some of which refuse a time limit in it.
             let answer = if args.save.is_some() || args.ca_file.is_some() { &told } else { &view };
-            screen.show(answer, |_, _| render::connection(&args.name, &told))
+            screen.show(answer, |_, _| match args.save {
+                Some(_) => render::connection_strings(&told),
+                None => render::connection(&args.name, &told),
+            })
         }
     }
 }

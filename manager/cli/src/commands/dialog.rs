@@ -4,8 +4,9 @@ use crate::args::WaitArgs;
 use crate::exit::{Exit, Failure};
 use crate::screen::Screen;
 use crate::wait;
-use pgstead_api::client::Client;
+use pgstead_api::client::{Client, Updated};
 use pgstead_api::view::AcceptedView;
+use serde::Serialize;
 
 /// Waits if that was asked, and says how it ended.
 pub(super) async fn finish(
@@ -16,12 +17,45 @@ pub(super) async fn finish(
     done: &str,
 ) -> Result<(), Failure> {
     if asked.no_wait {
-        return screen.show(accepted, |accepted, _| {
-            format!("started; follow it with `pgstead operation wait {}`", accepted.operation)
-        });
+        return screen.show(accepted, |accepted, _| started(accepted));
     }
     let ended = wait::for_end(client, accepted.operation, asked.timeout, screen).await?;
     screen.show(&ended, |_, _| done.to_string())
+}
+
+/// An answer with one more field, for programs that must know whether a repeated command did anything.
+#[derive(Serialize)]
+struct WithChanged<T> {
+    changed: bool,
+    #[serde(flatten)]
+    answer: T,
+}
+
+/// Like [`finish`], for a command that may find its work done. It then waits for an earlier change that is still pending.
+pub(super) async fn finish_update(
+    client: &Client,
+    updated: &Updated,
+    asked: WaitArgs,
+    screen: &mut Screen<'_>,
+    done: &str,
+) -> Result<(), Failure> {
+    const UNCHANGED: &str = "nothing changed: the cluster's spec already matches";
+    let (changed, operation, done) = match updated {
+        Updated::Changed(accepted) if asked.no_wait => {
+            return screen.show(&WithChanged { changed: true, answer: accepted }, |_, _| started(accepted));
+        }
+        Updated::Changed(accepted) => (true, accepted.operation, done),
+        Updated::Unchanged(unchanged) => match unchanged.operation.filter(|_| !asked.no_wait) {
+            Some(pending) => (false, pending, UNCHANGED),
+            None => return screen.show(unchanged, |_, _| UNCHANGED.to_string()),
+        },
+    };
+    let answer = wait::for_end(client, operation, asked.timeout, screen).await?;
+    screen.show(&WithChanged { changed, answer }, |_, _| done.to_string())
+}
+
+fn started(accepted: &AcceptedView) -> String {
+    format!("started; follow it with `pgstead operation wait {}`", accepted.operation)
 }
 
 /// Says what is about to be done, and goes on only if the name is typed.

@@ -1,6 +1,7 @@
 //! `pgstead member list` and `move`.
 
 use super::dialog::finish;
+use super::snapshot_loss::Leaving;
 use crate::args::{MemberCommands, WaitArgs};
 use crate::exit::{Exit, Failure};
 use crate::render;
@@ -17,8 +18,8 @@ pub async fn run(command: &MemberCommands, client: &Client, screen: &mut Screen<
             };
             screen.show(&members, |members, width| render::members(members, width))
         }
-        MemberCommands::Move { name, to, cancel, wait } => {
-            move_to(name, to.as_deref(), *cancel, *wait, client, screen).await
+        MemberCommands::Move { name, to, cancel, yes, wait } => {
+            move_to(name, to.as_deref(), *cancel, *yes, *wait, client, screen).await
         }
     }
 }
@@ -27,6 +28,7 @@ async fn move_to(
     name: &str,
     to: Option<&str>,
     cancel: bool,
+    yes: bool,
     wait: WaitArgs,
     client: &Client,
     screen: &mut Screen<'_>,
@@ -42,6 +44,7 @@ async fn move_to(
         let ended = client.cancel_move(&cluster, &member.id.to_string()).await?;
         return screen.show(&ended, |_, _| format!("{} stays where it is", member.name));
     }
+    Leaving { members: vec![member.id], name: &member.name, is_confirmed: yes }.confirm(client, screen).await?;
     let body = MoveBody { member: member.id.to_string(), to: to.map(str::to_string) };
     let accepted = client.move_member(&cluster, &body).await?;
     finish(client, &accepted, wait, screen, &format!("{} has been replaced on another node", member.name)).await

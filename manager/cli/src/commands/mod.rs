@@ -17,6 +17,7 @@ pub mod repository;
 mod restore;
 mod rollback;
 mod snapshot;
+mod snapshot_loss;
 mod update;
 mod volume;
 

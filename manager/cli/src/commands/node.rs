@@ -1,5 +1,6 @@
 //! `pgstead node list`, `show`, `cordon`, `uncordon`, `drain` and `remove`.
 
+use super::snapshot_loss::Leaving;
 use crate::args::{NodeCommands, WaitArgs};
 use crate::exit::Failure;
 use crate::render;
@@ -23,7 +24,12 @@ pub async fn run(command: &NodeCommands, client: &Client, screen: &mut Screen<'_
             let node = client.set_node_service(name, NodeServiceView::Open).await?;
             screen.show(&node, |node, _| format!("{} takes members again", node.name))
         }
-        NodeCommands::Drain { name, wait } => drain(name, *wait, client, screen).await,
+        NodeCommands::Drain { name, yes, wait } => {
+            let node = client.node(name).await?;
+            let members = node.members.iter().map(|held| held.member.id).collect();
+            Leaving { members, name: &node.name, is_confirmed: *yes }.confirm(client, screen).await?;
+            drain(name, *wait, client, screen).await
+        }
         NodeCommands::Remove { name } => {
             client.remove_node(name).await?;
             screen.show(&json!({ "removed": name }), |_, _| format!("node {name} is removed"))

@@ -9,6 +9,7 @@ use pgstead_api::client::Client;
 use pgstead_api::view::ChangedView;
 use pgstead_api::{CreateDatabase, CreateExtension, CreateRole};
 use pgstead_types::Secret;
+use pgstead_types::text::shell_word;
 
 /// Says what was done, or that it was so already.
 fn tell(screen: &mut Screen<'_>, changed: &ChangedView, done: &str, before: &str) -> Result<(), Failure> {
@@ -22,7 +23,8 @@ pub async fn databases(command: &DatabaseCommands, client: &Client, screen: &mut
             let asked = CreateDatabase { name: name.clone(), owner: owner.clone(), extensions };
             let changed = client.create_database(cluster, &asked).await?;
             let done = format!(
-                "database {name} created; `pgstead cluster connection {cluster} --database {name}` prints how to connect"
+                "database {name} created; `pgstead cluster connection {cluster} --database {}` prints how to connect",
+                shell_word(name)
             );
             tell(screen, &changed, &done, &format!("database {name} exists already"))
         }
@@ -53,7 +55,8 @@ pub async fn roles(command: &RoleCommands, client: &Client, screen: &mut Screen<
                 connection_limit: *connection_limit,
             };
             let changed = client.create_role(cluster, &asked).await?;
-            let connect = format!("; `pgstead cluster connection {cluster} --role {name}` prints how to connect");
+            let connect =
+                format!("; `pgstead cluster connection {cluster} --role {}` prints how to connect", shell_word(name));
             let done = format!("role {name} created{}", if *no_login { "" } else { &connect });
             tell(screen, &changed, &done, &format!("role {name} exists already"))
         }
@@ -104,7 +107,7 @@ pub async fn password(args: &PasswordArgs, client: &Client, screen: &mut Screen<
                 )
             }
         };
-        let role = if args.role.is_some() { format!(" --role {role}") } else { String::new() };
+        let role = if args.role.is_some() { format!(" --role {}", shell_word(&role)) } else { String::new() };
         format!("{done}. `pgstead cluster connection {name}{role}` prints it")
     })
 }

@@ -1,13 +1,14 @@
 //! `pgstead cluster update`: what changes, shown before it is asked for.
 
-use super::dialog::finish;
+use super::dialog::finish_update;
+use super::snapshot_loss::Leaving;
 use crate::args::{RestartAsked, UpdateArgs};
 use crate::exit::Failure;
 use crate::screen::Screen;
 use crate::spec_file;
-use pgstead_api::client::{Client, ClientError};
-use pgstead_api::view::{AcceptedView, ClusterView};
-use pgstead_api::{Code, DifferenceView, SpecChange};
+use pgstead_api::client::{Client, ClientError, Updated};
+use pgstead_api::view::ClusterView;
+use pgstead_api::{Code, DifferenceView, SpecChange, check_spec_size};
 use pgstead_types::size::VolumeSize;
 use pgstead_types::spec::ClusterSpec;
 
@@ -15,8 +16,12 @@ use pgstead_types::spec::ClusterSpec;
 const TRIES_MAX: usize = 10;
 
 pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let cluster = client.cluster(&args.name).await?;
+    let cluster = match client.cluster(&args.name).await {
+        Err(error) if args.create && error.code() == Some(Code::NotFound) => return create(args, client, screen).await,
+        found => found?,
+    };
     let change = asked(args, &cluster.spec, screen)?;
+    check_asked(args, &change, &cluster.spec, screen)?;
     let wanted = change.apply_to(cluster.spec.clone());
     wanted.check().map_err(|error| Failure::usage(error.to_string()))?;
     let changes_backups = change.repositories.is_some()
@@ -80,27 +85,66 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
     } else {
         writeln!(screen.err, "{}: {} -> {}", cluster.name, says(&cluster.spec), says(&wanted))?;
     }
+    if wanted.members < cluster.spec.members {
+        Leaving::standbys_of(&cluster, args.yes).confirm(client, screen).await?;
+    }
     // What is not named is sent as it was seen.
-    let accepted = match change.io_limits.is_some() || args.file.is_some() {
+    let updated = match change.io_limits.is_some() || args.file.is_some() {
         true => update_unchanged(client, &cluster, &change).await?,
-        false => client.update_cluster(&id, &change, None).await?,
+        false => client.ensure_spec(&id, &change, None).await?,
     };
     let done = match changes_settings {
         true => format!("{} runs with these settings{}", cluster.name, until_restart(&cluster.name, &waits)),
-        false => format!("{} is as asked: {}", cluster.name, says(&wanted)),
+        false => format!("{} is updated: {}", cluster.name, says(&wanted)),
     };
-    finish(client, &accepted, args.wait, screen, &done).await
+    finish_update(client, &updated, args.wait, screen, &done).await
+}
+
+/// `--create`, for a cluster that does not exist.
+async fn create(args: &UpdateArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    let base = match &args.file {
+        Some(path) => spec_file::read(path, screen.input, &args.name)?,
+        None => ClusterSpec::named(&args.name),
+    };
+    let spec = asked(&UpdateArgs { file: None, ..args.clone() }, &base, screen)?.apply_to(base);
+    check_spec_size(&spec).map_err(Failure::usage)?;
+    spec.check().map_err(|error| Failure::usage(error.to_string()))?;
+    if args.dry_run {
+        let plan = serde_json::json!({ "create": spec });
+        return screen.show(&plan, |_, _| format!("cluster {} does not exist and would be created", spec.name));
+    }
+    let created = Updated::Changed(client.create_cluster(&spec).await?);
+    finish_update(client, &created, args.wait, screen, &format!("cluster {} was created and serves", spec.name)).await
+}
+
+/// Refuses an empty or an oversized change. Warns of an `--unset` without effect: it is either a repetition or a misspelling.
+fn check_asked(
+    args: &UpdateArgs,
+    change: &SpecChange,
+    held: &ClusterSpec,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    if args.file.is_none()
+        && !args.create
+        && *change == (SpecChange { restart: change.restart, ..SpecChange::default() })
+    {
+        return Err(Failure::usage(
+            "no change was given; expected an option such as --set work_mem=64MB, --members 5 or --file app.toml. \
+             `pgstead cluster update --help` lists them all",
+        ));
+    }
+    change.check_size(held).map_err(Failure::usage)?;
+    for name in args.unset.iter().filter(|name| held.setting(name).is_none()) {
+        writeln!(screen.err, "warning: --unset {name:?} has no effect: the spec of {} has no such setting", held.name)?;
+    }
+    Ok(())
 }
 
 /// Sends the change only while the spec is the one that was `seen`. The controller's own steps change the revision too.
-async fn update_unchanged(
-    client: &Client,
-    seen: &ClusterView,
-    change: &SpecChange,
-) -> Result<AcceptedView, ClientError> {
+async fn update_unchanged(client: &Client, seen: &ClusterView, change: &SpecChange) -> Result<Updated, ClientError> {
     let (id, mut revision) = (seen.id.to_string(), seen.revision);
     for _ in 1..TRIES_MAX {
-        let stale = match client.update_cluster(&id, change, Some(revision)).await {
+        let stale = match client.ensure_spec(&id, change, Some(revision)).await {
             Err(error) if error.code() == Some(Code::RevisionChanged) => error,
             answer => return answer,
         };
@@ -110,7 +154,7 @@ async fn update_unchanged(
         }
         revision = now.revision;
     }
-    client.update_cluster(&id, change, Some(revision)).await
+    client.ensure_spec(&id, change, Some(revision)).await
 }
 
 /// What the options say, and what the file says where they say nothing.

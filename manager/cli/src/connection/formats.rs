@@ -4,6 +4,7 @@ use super::Login;
 use clap::ValueEnum;
 use pgstead_api::percent::encode;
 use pgstead_api::servers::authority;
+use pgstead_types::text::shell_word;
 use serde_json::json;
 
 /// A host that is gone without a word is noticed after half a minute: by probes while nothing is sent, by `USER_TIMEOUT_MS` while something
@@ -154,16 +155,6 @@ fn env(login: &Login<'_>) -> String {
     });
     let line = |(name, value): &(&str, String)| format!("{name}={}", shell_word(value));
     lines.iter().map(line).collect::<Vec<_>>().join("\n")
-}
-
-/// Quoted only where it must be: some readers of such files take quotes for a part of the value.
-pub fn shell_word(text: &str) -> String {
-    let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./,:@%+=".contains(letter);
-    if !text.is_empty() && text.chars().all(plain) {
-        text.to_string()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
-    }
 }
 
 /// The driver takes `user:password@host` for the name of a host, which it then asks the resolver for.

@@ -5,7 +5,7 @@ mod formats;
 mod login;
 mod save;
 
-pub use formats::{Format, shell_word};
+pub use formats::Format;
 pub use login::{Endpoint, Login};
 pub use save::{CA_NAME, absolute, save};
 

@@ -31,7 +31,7 @@ pub fn clusters(all: &[ClusterSummary], width: u16) -> String {
             format!("{}{codes}", one.why),
         ]
     };
-    let head = ["name", "health", "leader", "well", "loss now", "epoch", "pg", "why"];
+    let head = ["name", "health", "leader", "members ok", "at risk", "epoch", "pg", "why"];
     table(&head, all.iter().map(row).collect(), width)
 }
 
@@ -311,15 +311,23 @@ pub fn describe_steps(view: &ClusterView) -> String {
     steps.collect::<Vec<_>>().join(", ")
 }
 
+/// The strings, and how to get the CA that they name.
 pub fn connection(name: &str, view: &ConnectionView) -> String {
+    format!(
+        "{}\nSave the CA where sslrootcert points: pgstead cluster connection {name} --ca > ca.pem\nOr write the CA and the \
+         strings with its absolute path: pgstead cluster connection {name} --save DIR\nDrivers that do not take these strings: \
+         pgstead cluster connection {name} --format FORM",
+        connection_strings(view)
+    )
+}
+
+pub fn connection_strings(view: &ConnectionView) -> String {
     let consumer =
         view.consumer.as_ref().map_or_else(String::new, |consumer| format!("\nconsumers   {}", consumer.url));
     // Strings are to be copied whole, so nothing here is wrapped.
     format!(
         "read-write  {}\nread-only   {}\ndirect      {}{consumer}\n\n`direct` goes to the members without a gateway; the driver \
-         finds the leader.\nSave the CA where sslrootcert points: pgstead cluster connection {name} --ca > ca.pem\nOr write the CA and the \
-         strings with its absolute path: pgstead cluster connection {name} --save DIR\nDrivers that do not take these strings: \
-         pgstead cluster connection {name} --format FORM",
+         finds the leader.",
         view.read_write.url, view.read_only.url, view.direct.url
     )
 }

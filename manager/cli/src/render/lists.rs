@@ -2,6 +2,7 @@
 
 use super::clusters;
 use super::layout::{age, findings, or_dash, pairs, size, table, words};
+use pgstead_api::servers::authority;
 use pgstead_api::view::{
     ClusterSummary, FindingView, NodeServiceView, NodeView, PoolView, SnapshotView, TokenView, VolumeState, VolumeView,
 };
@@ -53,7 +54,7 @@ pub fn nodes(all: &[NodeView], width: u16) -> String {
         vec![
             one.name.clone(),
             state(one),
-            format!("{}:{}", one.host, one.port),
+            authority(&one.host, one.port),
             format!("{}/{}", one.region, one.zone),
             majors.join(","),
             one.members.len().to_string(),
@@ -113,7 +114,7 @@ pub fn node(view: &NodeView, width: u16) -> String {
         ("node", format!("{} ({})", view.name, view.id)),
         ("state", state(view)),
         ("version", version.to_string()),
-        ("address", format!("{}:{}", view.host, view.port)),
+        ("address", authority(&view.host, view.port)),
         ("place", format!("region {}, zone {}", view.region, view.zone)),
         ("postgres", majors.join(", ")),
     ];
@@ -150,7 +151,7 @@ pub fn snapshots(all: &[SnapshotView], width: u16) -> String {
             one.expires_at.clone().unwrap_or_else(|| "kept".to_string()),
         ]
     };
-    table(&["snapshot", "cluster", "member", "node", "why", "taken", "goes"], all.iter().map(row).collect(), width)
+    table(&["snapshot", "cluster", "member", "node", "why", "taken", "expires"], all.iter().map(row).collect(), width)
 }
 
 /// As they were seen last, or by their names.

@@ -13,7 +13,7 @@ mod slots;
 pub use backups::{
     archives, backup, no_subscription_workers, reach, reach_before_deletion, repositories, repository, restore,
 };
-pub use cluster::{cluster, clusters, connection, describe_steps, members};
+pub use cluster::{cluster, clusters, connection, connection_strings, describe_steps, members};
 pub use layout::table;
 pub use leaders::{failover_check, switchover_check};
 pub use lists::{Status, about_token, node, nodes, snapshots, status, volumes};

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
+/// A real configuration has a few hundred bytes. The limit keeps a wrong path, such as a device, from using up the memory.
+const BYTES_MAX: u64 = 1 << 20;
 /// More pools than that on one host are a slip.
 const POOLS_MAX: usize = 32;
 
@@ -225,8 +227,14 @@ pub enum ConfigError {
 
 impl NodeConfig {
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let text =
-            std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_path_buf(), source })?;
+        let mut text = String::new();
+        std::fs::File::open(path)
+            .and_then(|file| std::io::Read::read_to_string(&mut std::io::Read::take(file, BYTES_MAX + 1), &mut text))
+            .map_err(|source| ConfigError::Read { path: path.to_path_buf(), source })?;
+        if text.len() as u64 > BYTES_MAX {
+            let why = format!("it is larger than {BYTES_MAX} bytes; is this the right file?");
+            return Err(ConfigError::Parse { path: path.to_path_buf(), why });
+        }
         let mut config: Self = toml::from_str(&text).map_err(|error| ConfigError::Parse {
             path: path.to_path_buf(),
             why: error.to_string().trim().to_string(),
@@ -268,6 +276,9 @@ impl NodeConfig {
         named(check_name("node name", &self.name))?;
         named(check_name("region", &self.region))?;
         named(check_name("zone", &self.zone))?;
+        if let Some(inner) = self.host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+            return Err(format!("host = {:?} has brackets; write an IPv6 address without them: {inner:?}", self.host));
+        }
         if self.host.is_empty() || (self.host.as_str(), self.port).to_socket_addrs().is_err() {
             return Err(format!("host = {:?} is neither an IP address nor a host name that resolves", self.host));
         }
@@ -386,6 +397,13 @@ mod tests {
         let config = load("").unwrap();
         assert_eq!(config.port, 7480);
         assert_eq!(config.pool[0].path.as_deref(), Some(Path::new("/tmp/x/pools/default")));
+    }
+
+    #[test]
+    fn an_endless_file_and_a_host_in_brackets_are_refused_with_the_reason() {
+        assert!(NodeConfig::load(Path::new("/dev/zero")).unwrap_err().to_string().contains("larger than"));
+        let config = NodeConfig { host: "[fd32::1]".to_string(), ..load("").unwrap() };
+        assert!(config.check().unwrap_err().contains("without them: \"fd32::1\""));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
+use pgstead_api::client::Profile;
 use pgstead_cluster_tests::{Setup, run};
 use pgstead_types::spec::ClusterSpec;
 use std::fs;
@@ -33,7 +34,14 @@ async fn exit_codes_json_and_the_story_of_a_failover_are_as_documented() -> anyh
     ensure!(code(&status).await? == Some(0), "the nodes that the deployment has named are not asked: {profile}");
     profile["named"] = serde_json::json!([]);
     write_secret(&elsewhere, &profile.to_string())?;
-    ensure!(code(&status).await? == Some(5));
+    let unreachable = bed.pgstead(&status).await?;
+    ensure!(unreachable.code == Some(5) && unreachable.stderr.contains("--server"), "{unreachable:?}");
+    let server = Profile::load(&bed.profile())?.servers.remove(0);
+    ensure!(code(&[&status[..], &["--server", &server]].concat()).await? == Some(0));
+    ensure!(code(&status).await? == Some(0), "the profile has not learned the nodes from that server");
+    let init = bed.pgstead(&["init", "--config", "/dev/zero", "--output", "json"]).await?;
+    let error: serde_json::Value = serde_json::from_str(&init.stderr)?;
+    ensure!(error["error"]["detail"].as_str().is_some_and(|text| text.contains("larger than")), "{init:?}");
     ensure!(code(&["cluster", "restart", "app", "--timeout", "1ms"]).await? == Some(6));
     // The work went on.
     let ended = async || {

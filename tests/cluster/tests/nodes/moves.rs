@@ -29,8 +29,10 @@ async fn a_node_is_drained_while_clients_write_though_it_leads() -> anyhow::Resu
     let (_, folder) = volume(&bed, &old)?;
     let drained = name(&bed, leader)?;
     let writers = bed.writers().await?;
-    bed.pgstead(&["node", "drain", &drained]).await?.output()?;
     let client = bed.client()?;
+    let snapshot = client.take_snapshot("app", &Default::default()).await?.id.to_string();
+    let said = bed.pgstead(&["node", "drain", &drained]).await?;
+    ensure!(said.succeeded() && said.stderr.contains(&snapshot), "{said:?}");
     let node = client.node(&drained).await?;
     ensure!(node.members.is_empty() && node.service == NodeServiceView::Draining, "{node:?}");
     let after = members_are(&bed, 3).await?;
@@ -39,6 +41,9 @@ async fn a_node_is_drained_while_clients_write_though_it_leads() -> anyhow::Resu
     // The command ends when nothing is a member there; what it had goes a little later.
     let gone = async || if folder.exists() { Err(format!("{} is there", folder.display())) } else { Ok(()) };
     bed.wait_for("its volume is removed", LATER, gone).await?;
+    let events = client.events(None, Some("app"), std::time::Duration::ZERO).await?.events;
+    let is_named = events.iter().any(|event| event.kind == "snapshots_removed" && event.message.contains(&snapshot));
+    ensure!(is_named, "no event names the snapshot: {events:?}");
     let told = async || {
         let findings = client.node(&drained).await.map_err(|error| error.to_string())?.findings;
         match findings.iter().any(|finding| finding.message.contains("holds nothing any more")) {
