@@ -34,6 +34,8 @@ pub struct Catalog {
     pub backups: Vec<Backup>,
     /// Manifests that do not open.
     pub unreadable: Vec<String>,
+    /// `FORMAT` or its copy, if it is missing or damaged.
+    pub damaged_format: Vec<String>,
     /// The result of the last verification.
     pub verified: Option<Noted>,
     /// That of the greatest timeline: only confirmed leaders write one, and timelines only grow.
@@ -47,6 +49,7 @@ pub struct Catalog {
 
 impl Catalog {
     pub fn read(archive: &Archive) -> Result<Self> {
+        let damaged_format = archive.repository.damaged_format()?;
         // Lists of deletions come before the objects: a list goes only after its objects, so a deletion shows in one of the two.
         let mut going = BTreeMap::new();
         for name in archive.list("going")?.into_keys() {
@@ -71,6 +74,7 @@ impl Catalog {
         let mut catalog = Self {
             backups: Vec::new(),
             unreadable: Vec::new(),
+            damaged_format,
             verified,
             chain,
             runs: Vec::new(),
@@ -173,7 +177,7 @@ impl Catalog {
     pub fn damaged(&self) -> Vec<String> {
         let found =
             self.verified.iter().flat_map(|verified| &verified.names).filter(|name| self.objects.contains_key(*name));
-        found.chain(&self.unreadable).cloned().collect()
+        found.chain(&self.unreadable).chain(&self.damaged_format).cloned().collect()
     }
 
     /// How the names of the next backup's drafts begin. Drafts from before the last backup are litter.

@@ -11,13 +11,12 @@ pub const DAMAGED_MEMBER: &str = "this member's data is damaged";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error(
-        "cannot {doing} {name} in the repository: {why}; check that the store is reachable, has room, and allows this"
-    )]
+    /// `why` ends with what to do.
+    #[error("cannot {doing} {name} in the repository: {why}")]
     Store { doing: &'static str, name: String, why: String },
-    /// An explicit refusal of a read. The credentials may be the cause, so it does not yet say anything about the object.
-    #[error("cannot read {name} in the repository: {why}; check that the credentials allow this")]
-    Denied { name: String, why: String },
+    /// An explicit refusal. The credentials may be the cause, so it does not yet say anything about the object.
+    #[error("cannot {doing} {name} in the repository: {why}")]
+    Denied { doing: &'static str, name: String, why: String },
     /// The store refuses this object and serves `FORMAT`.
     #[error("the store refuses to read {name} ({why}); bring the object back from its archive, or allow the read")]
     Unreadable { name: String, why: String },
@@ -31,6 +30,10 @@ pub enum Error {
         "the place is empty or holds another repository; check the URL, and that the share is mounted on this host"
     )]
     NotTheOne,
+    #[error(
+        "the place holds backups, but FORMAT and FORMAT.copy are missing or damaged; run `pgstead repository repair` in a deployment that has this repository, or put FORMAT back from a copy"
+    )]
+    FormatLost,
     #[error("cannot {doing} {path}")]
     File {
         doing: &'static str,
@@ -58,7 +61,15 @@ pub enum Error {
 impl Error {
     /// Whether the same call may succeed later without anybody's decision.
     pub fn may_pass(&self) -> bool {
-        matches!(self, Self::Store { .. } | Self::Denied { .. } | Self::NotTheOne | Self::Stopped | Self::InUse { .. })
+        matches!(
+            self,
+            Self::Store { .. }
+                | Self::Denied { .. }
+                | Self::NotTheOne
+                | Self::FormatLost
+                | Self::Stopped
+                | Self::InUse { .. }
+        )
     }
 
     pub(crate) fn file(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {

@@ -1,64 +1,28 @@
 //! A repository: a store with an identity and a key. An archive is the part of it that belongs to one cluster.
 
 use crate::error::{Error, Result};
-use crate::seal::{Key, TAG_BYTES, base64_text, random};
+use crate::format::{COPY, Copies, FORMAT, Format, Integrity, check_no_backups, identify};
+use crate::seal::{Key, TAG_BYTES, random};
 use crate::store::{Created, Listing, Objects, Store};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use pgstead_types::backups::{Location, Place, RecoveryKey};
 use pgstead_types::record::RepositoryRecord;
 use pgstead_types::{ClusterId, RepositoryId, Secret};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
 use uuid::Uuid;
-
-const FORMAT: &str = "FORMAT";
-/// The format that this build reads and writes.
-const VERSION: u32 = 1;
-
-/// The only object in plain text.
-#[derive(Serialize, Deserialize)]
-struct Format {
-    format: String,
-    /// The version that a reader must know, and the one that a writer must know.
-    reads: u32,
-    writes: u32,
-    id: RepositoryId,
-    /// Whether `key` is sealed with the recovery key.
-    encrypted: bool,
-    #[serde(with = "base64_text")]
-    key: Vec<u8>,
-}
-
-impl Format {
-    fn read(store: &dyn Store) -> Result<Self> {
-        let bytes = match store.read(FORMAT, None) {
-            Err(Error::Missing { .. }) => return Err(Error::NotTheOne),
-            read => read?,
-        };
-        let value: serde_json::Value = serde_json::from_slice(&bytes).map_err(|_| Error::NotTheOne)?;
-        known(value["reads"].as_u64().unwrap_or(0))?;
-        serde_json::from_value(value).map_err(|_| Error::NotTheOne)
-    }
-}
-
-fn known(version: u64) -> Result<()> {
-    match version <= VERSION.into() {
-        true => Ok(()),
-        false => Err(Error::Refused(format!(
-            "the repository has format {version}, and this pgstead knows {VERSION}; upgrade pgstead"
-        ))),
-    }
-}
 
 #[derive(Clone)]
 pub struct Repository {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) key: Key,
     pub(crate) is_append_only: bool,
-    id: RepositoryId,
+    pub(crate) id: RepositoryId,
+    /// What `FORMAT` must hold. Unknown for an encrypted repository that version 0.2.0 has recorded.
+    pub(crate) expected: Option<Format>,
 }
 
 impl Repository {
@@ -71,71 +35,108 @@ impl Repository {
             std::fs::DirBuilder::new().mode(0o700).create(path).map_err(Error::file("create", path.as_ref()))?;
         }
         let store = Objects::open(location)?;
-        match Format::read(&store) {
-            Err(Error::NotTheOne) => {}
-            found => return found.map(drop),
+        if !Copies::read(&store)?.parsed().is_empty() {
+            return Ok(());
         }
-        if !store.list("names", "")?.is_empty() {
-            return Err(Error::Refused(
-                "the place holds backups, but no valid file FORMAT; put that file back, or choose an empty place"
-                    .into(),
-            ));
-        }
+        check_no_backups(&store)?;
         try_out(&store)?.check(location)?;
-        let secret = random::<32>();
-        let format = Format {
-            format: "pgstead-backup".into(),
-            reads: VERSION,
-            writes: VERSION,
-            id: RepositoryId::from_uuid(Uuid::now_v7()),
-            encrypted: recovery.is_some(),
-            key: recovery.map_or_else(|| secret.to_vec(), |recovery| Key::new(&recovery.0).seal(FORMAT, &secret)),
-        };
-        store.create(FORMAT, json(&format)).map(drop)
+        let (id, key) = (RepositoryId::from_uuid(Uuid::now_v7()), random::<32>());
+        let format =
+            recovery.map_or_else(|| Format::plain(id, key.to_vec()), |recovery| Format::wrap(id, &key, recovery));
+        // Of two hosts that create a repository at once, only the first may write the copy.
+        if format.create(&store, FORMAT)? == Created::Now {
+            format.create(&store, COPY)?;
+        }
+        Ok(())
     }
 
     /// Reads the identity and the key of the repository at a place. Writes nothing.
     pub fn unlock(name: &str, location: &Location, recovery: Option<&RecoveryKey>) -> Result<RepositoryRecord> {
-        let Format { id, encrypted, mut key, .. } = Format::read(&Objects::open(location)?)?;
-        let key = match (encrypted, recovery) {
-            (true, Some(recovery)) => Key::new(&recovery.0)
-                .open(FORMAT, &mut key)
-                .map_err(|_| "this recovery key does not open the repository; give the key that it was created with"),
-            (true, None) => Err("the repository is encrypted; give its recovery key with --recovery-key-file"),
-            (false, Some(_)) => {
+        let store = Objects::open(location)?;
+        let copies = Copies::read(&store)?;
+        let formats = copies.parsed();
+        let Some(best) = formats.first() else { return check_no_backups(&store).and(Err(Error::NotTheOne)) };
+        let opened = recovery.and_then(|key| formats.iter().find_map(|one| Some((one.open(key)?, Some(&one.key)))));
+        let (key, wrapped) = match (opened, best.integrity(), best.encrypted, recovery) {
+            (Some(opened), ..) => Ok(opened),
+            (None, Integrity::Damaged, ..) => return Err(Error::FormatLost),
+            (None, Integrity::Intact, true, Some(_)) => {
+                Err("this recovery key does not open the repository; give the key that it was created with")
+            }
+            (None, Integrity::Unknown, true, Some(_)) => Err(
+                "this recovery key does not open the repository; give the key that it was created with. If this is that key, FORMAT is damaged; put it back from a copy",
+            ),
+            (None, _, true, None) => Err("the repository is encrypted; give its recovery key with --recovery-key-file"),
+            (None, _, false, Some(_)) => {
                 Err("the repository was created without encryption; give --no-encryption, or choose an empty place")
             }
-            (false, None) => Ok(key),
-        };
-        let key = Secret::new(BASE64_STANDARD.encode(key.map_err(|why| Error::Refused(why.into()))?));
-        Ok(RepositoryRecord { id, name: name.to_string(), location: location.clone(), key, encrypted })
+            (None, _, false, None) => Ok((best.key.clone(), None)),
+        }
+        .map_err(|why| Error::Refused(why.into()))?;
+        let as_text = |bytes: &Vec<u8>| Secret::new(BASE64_STANDARD.encode(bytes));
+        Ok(RepositoryRecord {
+            id: best.id,
+            name: name.to_string(),
+            location: location.clone(),
+            key: as_text(&key),
+            encrypted: wrapped.is_some(),
+            wrapped_key: wrapped.map(as_text),
+        })
     }
 
     pub fn open(record: &RepositoryRecord) -> Result<Self> {
-        let key = BASE64_STANDARD.decode(record.key.expose()).map_err(|_| Error::NotTheOne)?;
-        let repository = Self {
+        let repository = Self::unidentified(record)?;
+        repository.format().map(|_| repository)
+    }
+
+    /// The caller must prove that the place holds this repository.
+    pub(crate) fn unidentified(record: &RepositoryRecord) -> Result<Self> {
+        let key = decode(&record.key)?;
+        let expected = match (record.encrypted, &record.wrapped_key) {
+            (false, _) => Some(Format::plain(record.id, key.clone())),
+            (true, Some(wrapped)) => Some(Format::wrapped(record.id, decode(wrapped)?)),
+            (true, None) => None,
+        };
+        Ok(Self {
             store: Arc::new(Objects::open(&record.location)?),
             key: Key::new(&key),
             id: record.id,
             is_append_only: record.location.append_only,
-        };
-        repository.format().map(|_| repository)
+            expected,
+        })
     }
 
-    fn format(&self) -> Result<Format> {
-        Some(Format::read(&*self.store)?).filter(|format| format.id == self.id).ok_or(Error::NotTheOne)
+    pub(crate) fn format(&self) -> Result<Format> {
+        identify(&*self.store, self.id)
     }
 
     /// Before every write: a share that is not mounted leaves an empty directory, which would take it.
-    fn check_writable(&self) -> Result<()> {
-        known(self.format()?.writes.into())
+    pub(crate) fn check_writable(&self) -> Result<()> {
+        self.format()?.check_writable()
+    }
+
+    /// `FORMAT` or its copy, if the recovery key would not open the repository through that object.
+    pub fn damaged_format(&self) -> Result<Vec<String>> {
+        Ok(Copies::read(&*self.store)?.damaged(self.expected.as_ref()))
     }
 
     /// Writes, reads, lists and deletes a small object. An append-only repository must refuse the deletion.
-    pub fn check(record: &RepositoryRecord) -> Result<()> {
+    pub fn check_access(record: &RepositoryRecord) -> Result<Self> {
         let repository = Self::open(record)?;
         repository.check_writable()?;
-        try_out(&*repository.store)?.check(&record.location)
+        try_out(&*repository.store)?.check(&record.location)?;
+        Ok(repository)
+    }
+
+    /// Checks the access, and that the recovery key would open the repository.
+    pub fn check(record: &RepositoryRecord) -> Result<()> {
+        match Self::check_access(record)?.damaged_format()?.first() {
+            Some(object) => Err(Error::Refused(format!(
+                "{object} is missing or damaged. It holds the key of all backups; run `pgstead repository repair {}`",
+                record.name
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Every cluster, once for each name that it has had.
@@ -185,7 +186,7 @@ impl Deletion {
                     .into(),
             )),
             (Self::Refused(error), false) => Err(Error::Refused(format!(
-                "{error}. If the hosts are not meant to delete, add the repository with --append-only"
+                "{error}. If the hosts are not meant to delete, mark the repository with --append-only"
             ))),
         }
     }
@@ -198,8 +199,10 @@ fn try_out(store: &dyn Store) -> Result<Deletion> {
     let lists = store.list("probes", "")?.contains_key(&name);
     let deletion = match store.delete(&name) {
         Ok(()) => Deletion::Done,
-        // A store that is down refuses nothing.
-        Err(error) => store.read(&name, None).map(|_| Deletion::Refused(error))?,
+        // The read shows that the key is still valid, and that only the deletion is forbidden.
+        Err(error @ Error::Denied { .. }) => store.read(&name, None).map(|_| Deletion::Refused(error))?,
+        // A store that is busy or broken may allow the same request later.
+        Err(error) => return Err(error),
     };
     match (keeps, lists) {
         (true, true) => Ok(deletion),
@@ -210,6 +213,10 @@ fn try_out(store: &dyn Store) -> Result<Deletion> {
             "the store does not list a new object at once; expected one with consistent listings".into(),
         )),
     }
+}
+
+pub(crate) fn decode(key: &Secret) -> Result<Vec<u8>> {
+    BASE64_STANDARD.decode(key.expose()).map_err(|_| Error::NotTheOne)
 }
 
 pub(crate) fn json(value: &impl Serialize) -> Vec<u8> {
@@ -263,7 +270,7 @@ impl Archive {
             // Bad credentials are refused for every object. They may have been renewed just now, so the object is asked for again.
             self.repository.format()?;
             read = match self.repository.store.read(&self.path(name), range) {
-                Err(Error::Denied { name, why }) => Err(Error::Unreadable { name, why }),
+                Err(Error::Denied { name, why, .. }) => Err(Error::Unreadable { name, why }),
                 again => again,
             };
         }

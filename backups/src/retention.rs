@@ -45,7 +45,7 @@ fn calc_scheduled(good: &[&Manifest], schedule: &BackupSchedule) -> BTreeSet<Bac
     kept
 }
 
-fn calc_unneeded(
+pub(crate) fn calc_unneeded(
     catalog: &Catalog,
     schedule: &BackupSchedule,
     window: RecoveryWindow,
@@ -90,11 +90,93 @@ fn merged_into<'a>(used: &'a BTreeMap<u64, Piece>, piece: &Piece) -> Option<&'a 
     (larger != piece && larger.timeline == piece.timeline && piece.to <= larger.to).then_some(larger)
 }
 
-/// The sizes of the objects that were deleted, and of those that wait for it.
+/// A merged piece is about to be the only copy of its parts, so it must open before they are deleted.
+pub(crate) fn check_merged<'a>(
+    archive: &Archive,
+    catalog: &Catalog,
+    doomed: impl Iterator<Item = &'a String>,
+) -> Result<()> {
+    let used = used_pieces(catalog);
+    let mut merged: Vec<&Piece> = doomed.filter_map(|name| merged_into(&used, &Piece::parse(name)?)).collect();
+    merged.dedup();
+    each(&merged, |piece| piece.read(archive).map(drop)).map(drop)
+}
+
+pub(crate) fn unreadable(manifest: &str) -> Error {
+    Error::Refused(format!(
+        "{manifest} cannot be read, so nobody knows what it needs; put it back from a copy, or delete it"
+    ))
+}
+
+/// A backup, as people recognise it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Dated {
+    pub id: BackupId,
+    pub finished: Moment,
+}
+
+/// The backups whose manifests are among these objects, oldest first.
+pub(crate) fn backups_among(catalog: &Catalog, names: &BTreeSet<String>) -> Vec<Dated> {
+    let all = catalog.backups.iter().map(|backup| Dated { id: backup.manifest.id, finished: backup.manifest.finished });
+    all.filter(|backup| names.contains(&Manifest::name(backup.id))).collect()
+}
+
+/// The sizes of the objects that were deleted and of those that wait for it, and the backups among them.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Expired {
     pub deleted: Bytes,
     pub listed: Bytes,
+    pub deleted_backups: Vec<Dated>,
+    pub listed_backups: Vec<Dated>,
+}
+
+/// What is due of both phases.
+struct Expiry<'a> {
+    unneeded: BTreeSet<String>,
+    doomed: BTreeSet<String>,
+    /// The lists whose day is over.
+    ripe: Vec<&'a String>,
+}
+
+impl<'a> Expiry<'a> {
+    fn calc(catalog: &'a Catalog, schedule: &BackupSchedule, window: RecoveryWindow, now: Moment) -> Result<Self> {
+        if let Some(name) = catalog.unreadable.first() {
+            return Err(unreadable(name));
+        }
+        let unneeded = calc_unneeded(catalog, schedule, window, now);
+        let ripe: Vec<_> = catalog.going.iter().filter(|(_, list)| now.since(list.at) >= GRACE).collect();
+        let due: BTreeSet<String> =
+            ripe.iter().flat_map(|(_, list)| list.names.intersection(&unneeded)).cloned().collect();
+
+        // A backup whose own day is not over keeps all that it needs.
+        let mut spared = BTreeSet::new();
+        for backup in catalog.good().filter(|backup| !due.contains(&Manifest::name(backup.id))) {
+            spared.extend(backup.contents.packs.keys().map(|pack| pack.name()));
+            spared.extend(catalog.wal_for(backup, backup.end.lsn).iter().flatten().map(|span| span.piece.name()));
+        }
+        Ok(Self { unneeded, doomed: &due - &spared, ripe: ripe.into_iter().map(|(name, _)| name).collect() })
+    }
+
+    fn summary(&self, catalog: &Catalog) -> Expired {
+        let size = |names: &BTreeSet<String>| Bytes(names.iter().map(|name| catalog.objects[name]).sum());
+        let waiting = &self.unneeded - &self.doomed;
+        Expired {
+            deleted: size(&self.doomed),
+            listed: size(&waiting),
+            deleted_backups: backups_among(catalog, &self.doomed),
+            listed_backups: backups_among(catalog, &waiting),
+        }
+    }
+}
+
+/// Says what [`expire`] would do.
+pub fn plan_expiry(
+    catalog: &Catalog,
+    schedule: &BackupSchedule,
+    window: RecoveryWindow,
+    now: Moment,
+) -> Result<Expired> {
+    Ok(Expiry::calc(catalog, schedule, window, now)?.summary(catalog))
 }
 
 /// Does what is due of both phases.
@@ -106,35 +188,13 @@ pub fn expire(
     progress: &Progress,
 ) -> Result<Expired> {
     let catalog = Catalog::read(archive)?;
-    if let Some(name) = catalog.unreadable.first() {
-        return Err(Error::Refused(format!(
-            "{name} cannot be read, so nobody knows what it needs; put it back from a copy, or delete it"
-        )));
-    }
-    let unneeded = calc_unneeded(&catalog, schedule, window, now);
-    let ripe: Vec<_> = catalog.going.iter().filter(|(_, list)| now.since(list.at) >= GRACE).collect();
-    let due: BTreeSet<&String> = ripe.iter().flat_map(|(_, list)| list.names.intersection(&unneeded)).collect();
-
-    // A backup whose own day is not over keeps all that it needs.
-    let mut spared = BTreeSet::new();
-    for backup in catalog.good().filter(|backup| !due.contains(&Manifest::name(backup.id))) {
-        spared.extend(backup.contents.packs.keys().map(|pack| pack.name()));
-        spared.extend(catalog.wal_for(backup, backup.end.lsn).iter().flatten().map(|span| span.piece.name()));
-    }
-    // A merged piece is about to be the only copy of its parts.
-    let used = used_pieces(&catalog);
-    let mut merged: Vec<&Piece> = due.iter().filter_map(|name| merged_into(&used, &Piece::parse(name)?)).collect();
-    merged.dedup();
-    each(&merged, |piece| piece.read(archive).map(drop))?;
-
-    let size = |name: &String| catalog.objects[name];
-    let deleted = Bytes(due.iter().copied().filter(|name| !spared.contains(*name)).map(size).sum());
-    let listed = Bytes(unneeded.iter().map(size).sum::<u64>() - deleted.0);
+    let expiry = Expiry::calc(&catalog, schedule, window, now)?;
+    let (expired, Expiry { unneeded, doomed, ripe }) = (expiry.summary(&catalog), expiry);
+    check_merged(archive, &catalog, doomed.iter())?;
 
     // Manifests go first and lists last, so an interruption leaves only litter that is still listed.
-    let (manifests, others) =
-        due.into_iter().filter(|name| !spared.contains(*name)).partition(|name| name.starts_with("backups/"));
-    for names in [manifests, others, ripe.iter().map(|(name, _)| *name).collect::<Vec<_>>()] {
+    let (manifests, others) = doomed.iter().partition(|name| name.starts_with("backups/"));
+    for names in [manifests, others, ripe] {
         each(&names, |name| progress.check().and_then(|()| archive.delete(name)))?;
     }
     let is_listed = |name: &String| catalog.going.values().any(|list| list.at <= now && list.names.contains(name));
@@ -142,5 +202,5 @@ pub fn expire(
     if !names.is_empty() {
         archive.put(&format!("going/{}", Uuid::now_v7()), &json(&Noted { at: now, names }))?;
     }
-    Ok(Expired { deleted, listed })
+    Ok(expired)
 }

@@ -2,6 +2,7 @@
 
 Every access key is valid. The key `writer` cannot delete. Each line of input is a pattern of the reads that fail from then on.
 A pattern that begins with `archived ` gets status 403, as an archived object does. Any other gets an error that may pass.
+`refusal` has other keys that imitate other stores. With a certificate and its key as arguments, the port speaks TLS.
 """
 import http.client
 import logging
@@ -18,8 +19,26 @@ s3 = DomainDispatcherApplication(create_backend_app)
 unreadable = None
 
 
+def refusal(request: Request) -> tuple[int, str] | None:
+    """The status and the error code, if the request is refused for its access key or its form."""
+    key = request.headers.get("Authorization", "").partition("Credential=")[2].partition("/")[0]
+    rules = [
+        ("delete" in request.args, 501, "NotImplemented"),
+        (key == "wrong", 403, "SignatureDoesNotMatch"),
+        (key == "reader" and request.method != "GET", 403, "AccessDenied"),
+        (key == "busy" and request.method == "DELETE", 503, "SlowDown"),
+        (key == "hosted" and not request.host.startswith("backups."), 403, "VirtualHostDomainRequired"),
+        (key == "temporary" and not request.headers.get("X-Amz-Security-Token", "").startswith("valid"), 400, "ExpiredToken"),
+    ]
+    return next(((status, code) for applies, status, code in rules if applies), None)
+
+
 @Request.application
 def guarded(request):
+    if refused := refusal(request):
+        request.get_data()
+        token = request.headers.get("X-Amz-Security-Token", "")
+        return Response(f"<Error><Code>{refused[1]}</Code><Token-0>{token}</Token-0></Error>", refused[0])
     deletes = request.method == "DELETE" or "delete" in request.args
     is_writer = "Credential=writer/" in request.headers.get("Authorization", "")
     asked = f"{request.path} {request.headers.get('Range', 'whole')}"
@@ -38,7 +57,10 @@ threading.Thread(target=server.serve_forever, daemon=True).start()
 connection = http.client.HTTPConnection("127.0.0.1", server.port)
 connection.request("PUT", "/backups")
 assert connection.getresponse().status == 200
-print(connection.port, flush=True)
+if len(sys.argv) == 3:
+    server = make_server("127.0.0.1", 0, guarded, threaded=True, ssl_context=(sys.argv[1], sys.argv[2]))
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+print(server.port, flush=True)
 for line in sys.stdin:
     unreadable = line.strip()
     print("in force", flush=True)

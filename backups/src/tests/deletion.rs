@@ -5,14 +5,14 @@ use super::world::*;
 use crate::{Progress, Result, expire, merge, publish};
 use pgstead_types::backups::Target;
 
-const DAY_S: i64 = 24 * HOUR_S;
+pub const DAY_S: i64 = 24 * HOUR_S;
 
-fn tidy(world: &World, schedule: &str, window: &str) -> Result<()> {
+pub fn tidy(world: &World, schedule: &str, window: &str) -> Result<()> {
     expire(&world.archive, &schedule.parse().unwrap(), window.parse().unwrap(), world.now, &Progress::default())
         .map(drop)
 }
 
-fn daily_backups(days: usize) -> World {
+pub fn daily_backups(days: usize) -> World {
     let mut world = World::new();
     for day in 0..days {
         world.pass(DAY_S);

@@ -62,7 +62,7 @@ impl Store for Memory {
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Vec<u8>> {
         if self.denied.lock().unwrap().iter().any(|part| name.contains(part)) {
-            return Err(Error::Denied { name: name.into(), why: "InvalidObjectState".into() });
+            return Err(Error::Denied { doing: "read", name: name.into(), why: "InvalidObjectState".into() });
         }
         let (fault, objects) = (self.call(name)?, self.objects.lock().unwrap());
         let whole =

@@ -2,6 +2,7 @@
 
 use crate::backend::rejected::Rejected;
 use crate::spec_change::SpecChange;
+use crate::stores::StoreService;
 use crate::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
 use async_trait::async_trait;
 use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
@@ -11,7 +12,7 @@ use utoipa::ToSchema;
 
 /// A `source` is the name or id of a cluster, which may exist in a repository only.
 #[async_trait]
-pub trait BackupService: Send + Sync {
+pub trait BackupService: StoreService + Send + Sync {
     async fn add_repository(&self, name: String, location: Location, key: Option<RecoveryKey>) -> Result<(), Rejected>;
     async fn remove_repository(&self, name: String) -> Result<(), Rejected>;
     /// Has every node write, read and delete an object.
@@ -77,6 +78,19 @@ pub struct AddRepository {
     /// The access key cannot delete, so the hosts leave retention to `pgstead backup expire`.
     #[serde(default)]
     pub append_only: bool,
+    /// The token of a temporary access key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub session_token: Option<Secret>,
+    /// Replaces the access key: the absolute path of a file on every host, which has the current key or names a command that prints it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_credentials_file: Option<String>,
+    /// Requests name the bucket in the host name, and not in the path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub virtual_hosted: bool,
+    /// The only certificates to trust for the store, in PEM format: CAs, or the store's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_pem: Option<String>,
 }
 
 /// A backup to be taken.

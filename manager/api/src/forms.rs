@@ -61,7 +61,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         ("PasswordBody", "present") => Form::Length(1, 1000),
         (_, "name" | "keep_as" | "storage_class") => Form::Text(NAME.into()),
         (_, "repositories") => Form::Each(NAME.into(), REPOSITORIES_MAX),
-        (_, "recovery_window") => Form::Text("[1-9][0-9]{0,3}[mhdw]".into()),
+        (_, "recovery_window") => Form::Text("([1-9][0-9]{0,3}([mhdw]|min|mo)|[1-9][0-9]{0,2}y)".into()),
         (_, "regions") => Form::Each(NAME.into(), REGIONS_MAX),
         (_, "members" | "zones_min") => Form::Number(1, members),
         (_, "sync_replicas") => Form::Number(0, members - 1),

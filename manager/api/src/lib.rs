@@ -26,6 +26,7 @@ mod routes;
 pub mod servers;
 mod spec_change;
 mod spec_limits;
+pub mod stores;
 mod unknown_input;
 pub mod view;
 mod wait;

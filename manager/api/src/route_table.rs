@@ -19,6 +19,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::snapshots::routes())
         .merge(routes::repositories::routes())
         .merge(routes::backups::routes())
+        .merge(routes::removals::routes())
 }
 
 /// Routes that every node answers from its copy of the record.

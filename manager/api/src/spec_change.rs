@@ -136,6 +136,11 @@ pub struct SpecChange {
 }
 
 impl SpecChange {
+    /// Checks a new backup schedule. The stored one may be sent again, whatever it says.
+    pub fn check_schedule(&self, stored: &ClusterSpec) -> Result<(), String> {
+        self.backups.iter().filter(|new| **new != stored.backups).try_for_each(BackupSchedule::check_new)
+    }
+
     pub fn apply_to(&self, mut spec: ClusterSpec) -> ClusterSpec {
         spec.members = self.members.unwrap_or(spec.members);
         spec.durability = self.durability.unwrap_or(spec.durability);

@@ -10,7 +10,8 @@ mod placement;
 mod time_forms;
 
 pub use backups::{
-    ArchiveArgs, BackupCommands, BackupPolicyArgs, LocationArgs, RepositoryCommands, RestoreArgs, TargetArgs,
+    ArchiveArgs, BackupCommands, BackupPolicyArgs, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs,
+    TargetArgs,
 };
 pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, RollbackArgs, SwitchoverArgs, UpdateArgs};
 pub use common::{GlobalArgs, Output, WaitArgs};

@@ -15,6 +15,7 @@ mod spec_file;
 mod wait;
 
 pub use args::{BackupCommands, Commands, GlobalArgs, LocationArgs, NodeCommands, Output, TargetArgs};
+pub use commands::dialog::type_the_name;
 pub use exit::{EXIT_CODES, Exit, Failure};
 // For `pgstead drill`, which reads and prints like the commands here.
 pub use plain::one_line;

@@ -67,11 +67,14 @@ async fn deployment() -> Deployment {
 }
 
 impl Deployment {
-    async fn type_in(&self, line: &str, answer: Option<&str>) -> Said {
-        let parsed = Line::try_parse_from(std::iter::once("pgstead").chain(line.split_whitespace())).unwrap();
+    fn client(&self) -> Client {
         let servers = vec![self.server.clone()];
         let profile = Profile { servers, named: Vec::new(), ca_pem: self.ca.pem.clone(), token: Secret::new(TOKEN) };
-        let client = Client::new(&profile).unwrap();
+        Client::new(&profile).unwrap()
+    }
+    async fn type_in(&self, line: &str, answer: Option<&str>) -> Said {
+        let parsed = Line::try_parse_from(std::iter::once("pgstead").chain(line.split_whitespace())).unwrap();
+        let client = self.client();
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let mut input = answer.unwrap_or("").as_bytes();
         let mut screen = Screen {
@@ -488,11 +491,19 @@ async fn a_password_is_changed_or_taken_over_and_printed_by_the_connection() {
 }
 
 #[tokio::test]
-async fn no_repository_is_asked_for_before_its_recovery_key_is_typed_back() {
-    let (deployment, add) = (deployment().await, "repository add near --url /mnt/backups");
-    assert!(deployment.run(add).await.result.unwrap_err().message.contains("new-key"));
-    let another = deployment.run("repository new-key").await.out;
-    assert!(deployment.type_in(add, Some(&another)).await.result.unwrap_err().message.contains("not the key"));
+async fn months_written_as_minutes_are_refused_and_a_short_window_is_spelled_out() {
+    let all = deployment().await;
+    let (client, schedule) =
+        (all.client(), "monthly keep 12m".parse::<pgstead_types::backups::BackupSchedule>().unwrap());
+    let change = pgstead_api::SpecChange { backups: Some(schedule.clone()), ..Default::default() };
+    let refusals = [
+        client.create_cluster(&ClusterSpec { backups: schedule, ..ClusterSpec::named("new") }).await.unwrap_err(),
+        client.update_cluster("app", &change, None).await.unwrap_err(),
+        client.check_update("app", &change).await.unwrap_err(),
+    ];
+    assert!(refusals.iter().all(|why| why.to_string().contains("monthly keep 12 minutes")), "{refusals:?}");
+    let said = all.run("cluster update app --recovery-window 3m --dry-run").await;
+    assert!(said.result.is_ok() && said.err.contains("recovery window 3 minutes"), "{}", said.err);
 }
 
 #[tokio::test]

@@ -162,7 +162,7 @@ fn main() -> ExitCode {
             }
             fetched => fetched,
         },
-        Top::Backup(BackupCommand::Expire(args)) => backup::expire::run(&args),
+        Top::Backup(BackupCommand::Expire(args)) => backup::expire::run(&args, cli.global.output),
         Top::Drill(DrillCommand::Operator(command)) => return pgstead_drills::run(&command, &cli.global),
         Top::Drill(DrillCommand::Inject(args)) => inject::run(&args.config),
         Top::Completions { shell } => reference::print_completions(Cli::command(), shell),

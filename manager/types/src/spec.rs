@@ -204,15 +204,21 @@ impl ClusterSpec {
     }
 
     pub fn backups_in_words(&self) -> String {
+        self.describe_backups(&self.backups.in_words(), &self.recovery_window.in_words())
+    }
+
+    /// For the record's events, whose texts must be the same in every version.
+    pub(crate) fn backups_as_stored(&self) -> String {
+        self.describe_backups(&self.backups.to_string(), &self.recovery_window.to_string())
+    }
+
+    fn describe_backups(&self, schedule: &str, window: &str) -> String {
         if self.repositories.is_empty() {
             return "no backups (no repository)".to_string();
         }
         let names = self.repositories.iter().cloned().collect::<Vec<_>>().join(" and ");
         let built = self.build_from.as_ref().map(|name| format!(", new standbys from {name}")).unwrap_or_default();
-        format!(
-            "backups to {names} ({}), recovery window {}, drills {}{built}",
-            self.backups, self.recovery_window, self.drills
-        )
+        format!("backups to {names} ({schedule}), recovery window {window}, drills {}{built}", self.drills)
     }
 
     /// The maintenance window, if there is one.

@@ -4,7 +4,11 @@ use super::answer::parse;
 use super::{Ask, COPY_TIMEOUT, Client, ClientError};
 use crate::backups::{AddRepository, NewRestorePoint, RestoreBody, TakeBackup, VerifyBackups};
 use crate::percent::encode;
-use crate::view::{ArchiveView, BackupDetailView, JobView, ReachView, RepositoryView, RestorePointView, RestoreView};
+use crate::stores::{PlanRemoval, RemoveBackups, RepairRepository, UpdateRepository};
+use crate::view::{
+    ArchiveView, BackupDetailView, JobView, PreviewView, ReachView, RemovalView, RepairView, RepositoryView,
+    RestorePointView, RestoreView,
+};
 use http::Method;
 use pgstead_types::BackupId;
 
@@ -24,6 +28,28 @@ impl Client {
     pub async fn add_repository(&self, body: &AddRepository) -> Result<(), ClientError> {
         let body = serde_json::to_vec(body).expect("request bodies are plain structs");
         self.answer(Ask { body: Some(body.into()), ..slow(Method::POST, "/v1/repositories") }).await.map(drop)
+    }
+
+    pub async fn preview_repository(&self, body: &AddRepository) -> Result<PreviewView, ClientError> {
+        self.post_slow("/v1/repository-previews", body).await
+    }
+
+    pub async fn update_repository(&self, name: &str, body: &UpdateRepository) -> Result<(), ClientError> {
+        let body = serde_json::to_vec(body).expect("request bodies are plain structs");
+        let path = format!("/v1/repositories/{}", encode(name));
+        self.answer(Ask { body: Some(body.into()), ..slow(Method::PATCH, &path) }).await.map(drop)
+    }
+
+    pub async fn repair_repository(&self, name: &str, body: &RepairRepository) -> Result<RepairView, ClientError> {
+        self.post_slow(&format!("/v1/repositories/{}/repair", encode(name)), body).await
+    }
+
+    pub async fn plan_removal(&self, cluster: &str, body: &PlanRemoval) -> Result<Vec<RemovalView>, ClientError> {
+        self.post_slow(&format!("/v1/clusters/{}/backups/check-removal", encode(cluster)), body).await
+    }
+
+    pub async fn remove_backups(&self, cluster: &str, body: &RemoveBackups) -> Result<JobView, ClientError> {
+        self.post_slow(&format!("/v1/clusters/{}/backups/remove", encode(cluster)), body).await
     }
 
     pub async fn remove_repository(&self, name: &str) -> Result<(), ClientError> {

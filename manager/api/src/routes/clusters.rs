@@ -59,6 +59,7 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
 async fn create(State(app): State<App>, Body(spec): Body<ClusterSpec>) -> Result<Response, Problem> {
     check_spec_size(&spec).map_err(|why| Problem::new(Code::Invalid, why))?;
     spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
+    spec.backups.check_new().map_err(|why| Problem::new(Code::Invalid, why))?;
     Ok(accepted(app.create_cluster(spec).await?))
 }
 
@@ -181,6 +182,7 @@ async fn update(
             let record = app.record();
             let cluster = at_revision(find_cluster(&record, &asked)?, revision)?;
             let change = read_change(body.clone(), &cluster.spec)?;
+            change.check_schedule(&cluster.spec).map_err(|why| Problem::new(Code::Invalid, why))?;
             let spec = change.apply_to(cluster.spec.clone());
             if cluster.check_active().is_ok() && is_same_spec(&spec, &cluster.spec) {
                 let operation = cluster.updating.or(cluster.creating);

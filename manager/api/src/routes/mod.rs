@@ -13,6 +13,7 @@ pub mod nodes;
 pub mod objects;
 pub mod operations;
 pub mod placement;
+pub mod removals;
 pub mod repositories;
 pub mod rollback;
 pub mod settings;

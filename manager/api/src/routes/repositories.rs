@@ -3,19 +3,25 @@
 use crate::app::App;
 use crate::backend::Rejected;
 use crate::backups::AddRepository;
-use crate::extract::{Asked, Body};
+use crate::extract::{Asked, Body, OptionalBody};
 use crate::problem::{Code, Problem};
-use crate::view::{ReachView, RepositoryView};
+use crate::stores::{RepairRepository, UpdateRepository, credentials};
+use crate::view::{PreviewView, ReachView, RepairView, RepositoryView};
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
-use pgstead_types::backups::{Credentials, Location};
+use pgstead_types::backups::Location;
 use pgstead_types::spec::check_name;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list, add)).routes(routes!(show, remove)).routes(routes!(check))
+    OpenApiRouter::new()
+        .routes(routes!(list, add))
+        .routes(routes!(show, update, remove))
+        .routes(routes!(check))
+        .routes(routes!(preview))
+        .routes(routes!(repair))
 }
 
 /// All repositories.
@@ -31,7 +37,7 @@ async fn list(State(app): State<App>) -> Json<Vec<RepositoryView>> {
 
 /// Adds a repository, and creates it if none exists at the URL.
 ///
-/// Adding the same repository again under the same name updates its URL and credentials.
+/// Adding the same repository again under the same name replaces its URL, credentials and options.
 #[utoipa::path(post, path = "/v1/repositories", tag = "backups", operation_id = "addRepository",
     request_body = AddRepository, responses(
     (status = 204, description = "Added"),
@@ -39,26 +45,84 @@ async fn list(State(app): State<App>) -> Json<Vec<RepositoryView>> {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn add(State(app): State<App>, Body(body): Body<AddRepository>) -> Result<StatusCode, Problem> {
-    let invalid = |why: &str| Problem::new(Code::Invalid, why);
-    check_name("repository name", &body.name).map_err(Rejected::from)?;
-    if body.name == "none" {
-        return Err(invalid("`--repository none` means no repository; choose another name"));
-    }
-    let credentials = body.access_key_id.zip(body.secret_access_key);
-    let credentials =
-        credentials.map(|(access_key_id, secret_access_key)| Credentials { access_key_id, secret_access_key });
-    let location = Location {
-        url: body.url,
-        endpoint: body.endpoint,
-        region: body.region,
-        credentials,
-        append_only: body.append_only,
-    };
-    location.place().map_err(invalid)?;
+    let location = checked_location(&body)?;
     let key =
         Some(body.recovery_key.expose()).filter(|key| *key != "none").map(str::parse).transpose().map_err(invalid)?;
     app.backups()?.add_repository(body.name, location, key).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+fn invalid(why: &str) -> Problem {
+    Problem::new(Code::Invalid, why)
+}
+
+fn checked_location(body: &AddRepository) -> Result<Location, Problem> {
+    check_name("repository name", &body.name).map_err(Rejected::from)?;
+    if body.name == "none" {
+        return Err(invalid("`--repository none` means no repository; choose another name"));
+    }
+    let body = body.clone();
+    let location = Location {
+        url: body.url,
+        endpoint: body.endpoint,
+        region: body.region,
+        credentials: credentials(body.access_key_id, body.secret_access_key, body.session_token).map_err(invalid)?,
+        append_only: body.append_only,
+        host_credentials_file: body.host_credentials_file,
+        virtual_hosted: body.virtual_hosted,
+        ca_pem: body.ca_pem,
+        literal_prefix: false,
+    };
+    location.place().map_err(invalid)?;
+    Ok(location)
+}
+
+/// Says whether adding this repository would create a new one or open an existing one.
+///
+/// It writes nothing, and does not use `recovery_key`.
+#[utoipa::path(post, path = "/v1/repository-previews", tag = "backups", operation_id = "previewRepository",
+    request_body = AddRepository, responses(
+    (status = 200, body = PreviewView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn preview(State(app): State<App>, Body(body): Body<AddRepository>) -> Result<Json<PreviewView>, Problem> {
+    let location = checked_location(&body)?;
+    Ok(Json(app.backups()?.preview_repository(&body.name, location).await?))
+}
+
+/// Changes the access key, the certificates or the append-only mark. It needs no recovery key.
+///
+/// Every reachable node tries the change first, with a write if a cluster backs up to the repository.
+#[utoipa::path(patch, path = "/v1/repositories/{repository}", tag = "backups", operation_id = "updateRepository",
+    params(("repository" = String, Path, description = "Name")), request_body = UpdateRepository, responses(
+    (status = 204, description = "Changed"),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn update(
+    State(app): State<App>,
+    Asked(name): Asked,
+    Body(change): Body<UpdateRepository>,
+) -> Result<StatusCode, Problem> {
+    app.backups()?.update_repository(&name, change).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Writes the objects `FORMAT` and `FORMAT.copy` again if they are missing or damaged. They hold the key of all backups.
+#[utoipa::path(post, path = "/v1/repositories/{repository}/repair", tag = "backups", operation_id = "repairRepository",
+    params(("repository" = String, Path, description = "Name")), request_body = Option<RepairRepository>, responses(
+    (status = 200, body = RepairView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn repair(
+    State(app): State<App>,
+    Asked(name): Asked,
+    OptionalBody(body): OptionalBody<RepairRepository>,
+) -> Result<Json<RepairView>, Problem> {
+    let key = body.recovery_key.map(|key| key.expose().parse()).transpose().map_err(invalid)?;
+    Ok(Json(app.backups()?.repair_repository(&name, key).await?))
 }
 
 /// One repository, with the clusters that it holds.
@@ -87,7 +151,7 @@ async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Checks that every node can write, read, list and delete a small object.
+/// Checks that every node can write, read, list and delete a small object, and that the key object is intact.
 #[utoipa::path(post, path = "/v1/repositories/{repository}/check", tag = "backups", operation_id = "checkRepository",
     params(("repository" = String, Path, description = "Name")), responses(
     (status = 200, body = Vec<ReachView>),

@@ -64,6 +64,7 @@ async fn check_update(
         (held.id, held.spec.clone())
     };
     let change = read_change(body, &before)?;
+    change.check_schedule(&before).map_err(|why| Problem::new(Code::Invalid, why))?;
     let after = change.apply_to(before.clone());
     after.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
     let at_start = app.check_update(cluster, &after).await?;

@@ -40,6 +40,8 @@ const TIED: &[&str] = &[
     "checkUpdate.volume_size",
     "checkUpdate.wal_volume_size",
     "checkUpdate.maintenance_window",
+    "addRepository.virtual_hosted",
+    "previewRepository.virtual_hosted",
     "rollBackCluster.snapshot",
     "rollBackCluster.undo",
     "explainPlacement.zones_min",
@@ -50,7 +52,9 @@ const TIED: &[&str] = &[
 pub(super) fn right_body(operation: &str) -> Value {
     match operation {
         "createCluster" => json!({ "name": "new", "members": 7, "settings": { "max_wal_size": "32MB" } }),
-        "addRepository" => json!({ "name": "near", "url": "/mnt/backups", "recovery_key": "none" }),
+        "addRepository" | "previewRepository" => {
+            json!({ "name": "near", "url": "/mnt/backups", "recovery_key": "none" })
+        }
         "createRestorePoint" | "forkCluster" => json!({ "name": "new" }),
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
         "createRole" | "createDatabase" | "createExtension" => json!({ "name": "shop" }),

@@ -18,6 +18,7 @@ mod placement;
 mod slots;
 mod snapshot;
 mod spec_schema;
+mod stores;
 mod volume;
 mod world;
 mod writes;
@@ -42,6 +43,7 @@ pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, 
 pub use slots::{SlotView, SlotsView};
 pub use snapshot::SnapshotView;
 pub use spec_schema::SpecSchema;
+pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
 pub use volume::{VolumeState, VolumeView};
 pub use world::World;
 

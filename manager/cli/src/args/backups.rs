@@ -8,7 +8,9 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use pgstead_api::SpecChange;
 use pgstead_api::backups::RestoreBody;
-use pgstead_types::backups::{BackupSchedule, DrillSchedule, Location, Moment, RecoveryKey, RecoveryWindow};
+use pgstead_types::backups::{
+    BackupSchedule, Credentials, DrillSchedule, Location, Moment, RecoveryKey, RecoveryWindow,
+};
 use pgstead_types::memory::MemoryWanted;
 use pgstead_types::{BackupId, Lsn, WallTime};
 use std::collections::BTreeSet;
@@ -17,10 +19,12 @@ use std::path::PathBuf;
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum RepositoryCommands {
-    /// Add a repository, and create it if none exists at the URL. Run the command again to change the credentials
-    #[command(after_help = "Without --recovery-key-file the command shows a new key and asks you to type it back.\n\n\
+    /// Add a repository, and create it if none exists at the URL
+    #[command(
+        after_help = "Without --recovery-key-file the command asks for the key of an existing repository. For a new one it shows a key, and asks you to type it back.\n\n\
         Examples:\n  pgstead repository add near --url /mnt/backups\n  \
-        pgstead repository add far --url s3://backups/prod --credentials-file far.toml --recovery-key-file far.key")]
+        pgstead repository add far --url s3://backups/prod --credentials-file far.toml --recovery-key-file far.key"
+    )]
     Add {
         /// The name that clusters use for it
         name: String,
@@ -30,14 +34,32 @@ pub enum RepositoryCommands {
         #[arg(long)]
         append_only: bool,
     },
+    /// Change the access key or the certificates of a repository, and keep the rest. It needs no recovery key
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true)
+        .args(["credentials_file", "host_credentials_file", "ca_file", "append_only"]))]
+    Update {
+        name: String,
+        #[command(flatten)]
+        access: AccessArgs,
+        /// Whether the access key cannot delete
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+        append_only: Option<bool>,
+    },
+    /// Write the objects FORMAT and FORMAT.copy again if they are missing or damaged. They hold the key of all backups
+    Repair {
+        name: String,
+        /// Also check that this recovery key opens the repository. A file, or - for standard input
+        #[arg(long, value_name = "FILE")]
+        recovery_key_file: Option<PathBuf>,
+    },
     /// Print a new recovery key, for --recovery-key-file
     NewKey,
     /// List repositories
     List,
     /// Show a repository and the clusters that it holds
     Show { name: String },
-    /// Check that every host can write, read and delete a small object. An append-only repository must refuse the
-    /// deletion
+    /// Check that every host can write, read and delete a small object, and that the key object is intact. An
+    /// append-only repository must refuse the deletion
     Check { name: String },
     /// Forget a repository. Its files stay, and only its recovery key opens them again
     Remove {
@@ -59,9 +81,11 @@ pub struct LocationArgs {
     /// The region of the bucket [default: us-east-1]
     #[arg(long)]
     pub region: Option<String>,
-    /// A file with access_key_id and secret_access_key, or - for standard input
-    #[arg(long, value_name = "FILE")]
-    pub credentials_file: Option<PathBuf>,
+    /// Name the bucket in the host name (bucket.s3.example.com), and not in the path
+    #[arg(long)]
+    pub virtual_hosted: bool,
+    #[command(flatten)]
+    pub access: AccessArgs,
     /// A file with the recovery key, or - for standard input
     #[arg(long, value_name = "FILE")]
     pub recovery_key_file: Option<PathBuf>,
@@ -70,20 +94,47 @@ pub struct LocationArgs {
     pub no_encryption: bool,
 }
 
+#[derive(Args, Clone, Debug)]
+pub struct AccessArgs {
+    /// A file with access_key_id, secret_access_key and perhaps session_token, or - for standard input. It is read once
+    #[arg(long, value_name = "FILE")]
+    pub credentials_file: Option<PathBuf>,
+    /// The absolute path of such a file on every host. It is read for each request, so another program can renew the key.
+    /// The file may instead name a command, as credential_process
+    #[arg(long, value_name = "PATH", conflicts_with = "credentials_file")]
+    pub host_credentials_file: Option<String>,
+    /// Trust only the certificates in this PEM file for the store: its CA, or its self-signed certificate. `none` trusts
+    /// the host's certificates
+    #[arg(long, value_name = "FILE")]
+    pub ca_file: Option<PathBuf>,
+}
+
+impl AccessArgs {
+    pub fn read_credentials(&self, input: &mut dyn BufRead) -> Result<Option<Credentials>, Failure> {
+        self.credentials_file.as_ref().map(|path| secret_file::read("--credentials-file", path, input)).transpose()
+    }
+
+    /// The file's text, or the word `none`.
+    pub fn read_ca(&self, input: &mut dyn BufRead) -> Result<Option<String>, Failure> {
+        match &self.ca_file {
+            Some(path) if path.as_os_str() == "none" => Ok(Some("none".into())),
+            path => path.as_ref().map(|path| secret_file::read("--ca-file", path, input)).transpose(),
+        }
+    }
+}
+
 impl LocationArgs {
     /// Reads the files that the options name.
     pub fn read(&self, input: &mut dyn BufRead) -> Result<(Location, Option<RecoveryKey>), Failure> {
-        let credentials = self
-            .credentials_file
-            .as_ref()
-            .map(|path| secret_file::read("--credentials-file", path, input))
-            .transpose()?;
         let location = Location {
             url: self.url.clone(),
             endpoint: self.endpoint.clone(),
             region: self.region.clone(),
-            append_only: false,
-            credentials,
+            credentials: self.access.read_credentials(input)?,
+            host_credentials_file: self.access.host_credentials_file.clone(),
+            virtual_hosted: self.virtual_hosted,
+            ca_pem: self.access.read_ca(input)?.filter(|pem| pem != "none"),
+            ..Location::default()
         };
         location.place().map_err(Failure::usage)?;
         Ok((
@@ -121,6 +172,8 @@ pub enum BackupCommands {
     },
     /// Read all backups and all WAL, even of a deleted cluster, and report what is damaged
     Verify(ArchiveArgs),
+    /// Delete backups at once, with the WAL that only they need. It works on a full store
+    Remove(RemoveArgs),
     /// Create a restore point, for a restore with --named
     Mark {
         /// Name or id
@@ -145,6 +198,27 @@ pub enum BackupCommands {
         #[command(flatten)]
         wait: WaitArgs,
     },
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct RemoveArgs {
+    #[command(flatten)]
+    pub of: ArchiveArgs,
+    /// The backups, as `pgstead backup list` shows them
+    #[arg(value_name = "ID", required_unless_present = "expired")]
+    pub ids: Vec<BackupId>,
+    /// Delete all that the cluster's policy no longer keeps, without the 24 hours of grace
+    #[arg(long, conflicts_with = "ids")]
+    pub expired: bool,
+    /// Allow the removal of the last good backup, or of the last one that reaches the newest state
+    #[arg(long, conflicts_with = "expired")]
+    pub including_last: bool,
+    /// Show what would be deleted and what stays restorable, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    pub yes: bool,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -278,10 +352,10 @@ pub struct BackupPolicyArgs {
     /// Send WAL and backups to these repositories, such as near,far; or none
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub repository: Vec<String>,
-    /// How often backups are taken and which are kept, such as "daily keep 14d, weekly keep 8w" [new clusters: daily keep 14d]
+    /// How often backups are taken and which are kept, such as "daily keep 14d, weekly keep 8w". Units: min (or m), h, d, w, mo, y [new clusters: daily keep 14d]
     #[arg(long, value_name = "SCHEDULE")]
     pub backups: Option<BackupSchedule>,
-    /// How far back point-in-time recovery reaches [new clusters: 7d]
+    /// How far back point-in-time recovery reaches, in min (or m), h, d, w, mo or y [new clusters: 7d]
     #[arg(long, value_name = "TIME")]
     pub recovery_window: Option<RecoveryWindow>,
     /// How often to run a test restore, such as weekly [new clusters: off]

@@ -1,6 +1,6 @@
 //! `pgstead backup create`, `list`, `show`, `verify`, `mark` and `drill`.
 
-use super::restore;
+use super::{removal, restore};
 use crate::args::{ArchiveArgs, BackupCommands};
 use crate::exit::{Exit, Failure};
 use crate::screen::Screen;
@@ -59,6 +59,7 @@ pub async fn run(command: &BackupCommands, client: &Client, screen: &mut Screen<
                 Err(Failure::failed(format!("backups or WAL in {} are missing or damaged; only the times above can be restored. Check the store", bad.repository)))
             })
         }
+        BackupCommands::Remove(args) => removal::run(args, client, screen).await,
         BackupCommands::Mark { cluster, name } => screen
             .show(&client.create_restore_point(cluster, name).await?, |point, _| {
                 format!("restore point {name} is at {}; restore to it with --named {name}", point.position)

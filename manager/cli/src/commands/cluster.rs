@@ -14,6 +14,9 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Create(args) => {
             let spec = spec::read(args, screen.input)?;
             let accepted = client.create_cluster(&spec).await?;
+            if !(spec.backups.is_default() && spec.recovery_window.is_default()) {
+                super::removal::note_policy(&spec, screen)?;
+            }
             let done = format!(
                 "cluster {0} serves; `pgstead cluster connection {0}` prints how to connect, and `pgstead psql {0}` \
                  opens a session",

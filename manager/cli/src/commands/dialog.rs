@@ -59,7 +59,7 @@ fn started(accepted: &AcceptedView) -> String {
 }
 
 /// Says what is about to be done, and goes on only if the name is typed.
-pub(super) fn type_the_name(name: &str, text: &str, doing: &str, screen: &mut Screen<'_>) -> Result<(), Failure> {
+pub fn type_the_name(name: &str, text: &str, doing: &str, screen: &mut Screen<'_>) -> Result<(), Failure> {
     if !screen.asks {
         return Err(Failure::usage(format!(
             "{doing} {name} needs an answer and there is no terminal; give --yes if you are sure"

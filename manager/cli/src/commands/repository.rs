@@ -1,47 +1,58 @@
-//! `pgstead repository`. A recovery key is made here and is in the operator's hands before any backup depends on it.
+//! `pgstead repository`.
 
 use super::dialog::type_the_name;
+use super::repository_add::{KEEP_IT, add, new_key, note_temporary_key};
 use crate::args::RepositoryCommands;
-use crate::exit::{Exit, Failure};
-use crate::render;
+use crate::exit::Failure;
 use crate::screen::Screen;
-use pgstead_api::backups::AddRepository;
+use crate::{render, secret_file};
 use pgstead_api::client::Client;
+use pgstead_api::stores::{RepairRepository, UpdateRepository};
 use pgstead_types::Secret;
 use pgstead_types::backups::RecoveryKey;
 use serde_json::json;
 
-const KEEP_IT: &str =
-    "Keep this key away from the database hosts. If they are all lost, only this key can decrypt the backups.";
-
 pub async fn run(command: &RepositoryCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
-        RepositoryCommands::Add { name, location: args, append_only } => {
-            let (location, key) = args.read(screen.input)?;
-            let recovery_key = match key {
-                Some(key) => key.written(),
-                None if args.no_encryption => Secret::new("none"),
-                None => confirm_new_key(screen)?.written(),
+        RepositoryCommands::Add { name, location, append_only } => {
+            let (mut place, key) = location.read(screen.input)?;
+            place.append_only = *append_only;
+            let key = key.map(|key| key.written()).or(location.no_encryption.then(|| Secret::new("none")));
+            add(name, place, key, client, screen).await
+        }
+        RepositoryCommands::Update { name, access, append_only } => {
+            let key = access.read_credentials(screen.input)?;
+            let change = UpdateRepository {
+                access_key_id: key.as_ref().map(|key| key.access_key_id.clone()),
+                secret_access_key: key.as_ref().map(|key| key.secret_access_key.clone()),
+                session_token: key.and_then(|key| key.session_token),
+                host_credentials_file: access.host_credentials_file.clone(),
+                ca_pem: access.read_ca(screen.input)?,
+                append_only: *append_only,
             };
-            let (access_key_id, secret_access_key) =
-                location.credentials.map(|key| (key.access_key_id, key.secret_access_key)).unzip();
-            let (url, endpoint, region) = (location.url, location.endpoint, location.region);
-            client
-                .add_repository(&AddRepository {
-                    name: name.clone(),
-                    append_only: *append_only,
-                    url,
-                    endpoint,
-                    region,
-                    access_key_id,
-                    secret_access_key,
-                    recovery_key,
-                })
-                .await?;
-            screen.show(&json!({ "added": name }), |_, _| {
-                format!(
-                    "repository {name} is added; `pgstead cluster update CLUSTER --repository {name}` starts backups"
-                )
+            client.update_repository(name, &change).await?;
+            screen.show(&json!({ "updated": name }), |_, _| format!("repository {name} is updated"))?;
+            change.session_token.map_or(Ok(()), |_| note_temporary_key(screen))
+        }
+        RepositoryCommands::Repair { name, recovery_key_file } => {
+            let key: Option<RecoveryKey> = recovery_key_file
+                .as_ref()
+                .map(|path| secret_file::read("--recovery-key-file", path, screen.input))
+                .transpose()?;
+            let body = RepairRepository { recovery_key: key.as_ref().map(RecoveryKey::written) };
+            screen.show(&client.repair_repository(name, &body).await?, |view, _| {
+                let objects = match view.written.join(" and ") {
+                    none if none.is_empty() => "FORMAT and FORMAT.copy are intact".to_string(),
+                    written => format!("wrote {written} again"),
+                };
+                let opens = match (view.has_new_recovery_key, key.is_some()) {
+                    (true, _) => {
+                        ". The old recovery key could not be checked; from now on only this one opens the repository"
+                    }
+                    (false, true) => "; this recovery key opens the repository",
+                    (false, false) => "",
+                };
+                format!("repository {name}: {objects}{opens}")
             })
         }
         RepositoryCommands::NewKey => print_new_key(screen),
@@ -75,37 +86,8 @@ pub async fn run(command: &RepositoryCommands, client: &Client, screen: &mut Scr
     }
 }
 
-fn new_key() -> Result<RecoveryKey, Failure> {
-    let mut key = [0; 20];
-    match rustix::rand::getrandom(&mut key, rustix::rand::GetRandomFlags::empty()) {
-        Ok(count) if count == key.len() => Ok(RecoveryKey(key)),
-        _ => Err(Failure::failed("cannot get random numbers from the kernel; try again")),
-    }
-}
-
 pub fn print_new_key(screen: &mut Screen<'_>) -> Result<(), Failure> {
     let key = new_key()?.written();
     screen.show(&json!({ "recovery_key": key }), |_, _| key.expose().to_string())?;
     screen.note(KEEP_IT)
-}
-
-fn confirm_new_key(screen: &mut Screen<'_>) -> Result<RecoveryKey, Failure> {
-    if !screen.asks {
-        return Err(Failure::usage(
-            "a repository needs a recovery key; save one with `(umask 077; pgstead repository new-key > FILE)`, and give --recovery-key-file FILE",
-        ));
-    }
-    let (key, mut typed) = (new_key()?, String::new());
-    write!(
-        screen.err,
-        "The recovery key is\n\n    {}\n\n{KEEP_IT}\nType it from your copy to continue: ",
-        key.written().expose()
-    )?;
-    screen.err.flush()?;
-    screen.input.read_line(&mut typed)?;
-    typed
-        .parse()
-        .ok()
-        .filter(|typed| *typed == key)
-        .ok_or_else(|| Failure::new(Exit::Refused, "that is not the key, so nothing was done; run the command again"))
 }

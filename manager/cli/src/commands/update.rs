@@ -70,6 +70,11 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         format!("members {members}, sync_replicas {needed}, durability {durability}{budget}{cascade}{logical}{sizes}")
     };
     let id = cluster.id.to_string();
+    change.check_schedule(&cluster.spec).map_err(Failure::usage)?;
+    super::removal::warn_of_expiry(&cluster, &wanted, client, screen).await?;
+    if change.backups.is_some() || change.recovery_window.is_some() {
+        super::removal::note_policy(&wanted, screen)?;
+    }
     if args.dry_run {
         return screen.show(&client.check_update(&id, &change).await?, |check, _| differences(&check.differences));
     }

@@ -129,6 +129,9 @@ fn archive(view: &ArchiveView, width: u16) -> String {
     facts.push(("stored", Bytes(view.stored_bytes).to_string()));
     facts.push(("verified", view.verified_at.clone().unwrap_or_else(|| "never".into())));
     facts.extend(view.damaged.iter().map(|name| ("damaged", name.clone())));
+    if view.damaged.iter().any(|name| name.starts_with("FORMAT")) {
+        facts.push(("to do", format!("run `pgstead repository repair {}`", view.repository)));
+    }
     facts.extend(
         view.backups
             .iter()

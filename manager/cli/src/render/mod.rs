@@ -8,6 +8,7 @@ mod lists;
 mod log;
 mod objects;
 mod placement;
+mod removals;
 mod slots;
 
 pub use backups::{
@@ -20,6 +21,7 @@ pub use lists::{Status, about_token, node, nodes, snapshots, status, volumes};
 pub use log::{event, events, operation, operations};
 pub use objects::{databases, extensions, roles};
 pub use placement::placement;
+pub use removals::removals;
 
 #[cfg(test)]
 mod tests;

@@ -206,7 +206,8 @@ fn of_backups() -> [Command; 4] {
         panic!("the sixth creates a cluster")
     };
     cluster.spec = ClusterSpec { members: 1, backups: "weekly keep 8w".parse().unwrap(), ..cluster.spec };
-    let credentials = Some(Credentials { access_key_id: "id".into(), secret_access_key: Secret::new("secret") });
+    let credentials =
+        Some(Credentials { access_key_id: "id".into(), secret_access_key: Secret::new("secret"), session_token: None });
     let location = Location { url: "s3://backups".into(), credentials, ..Location::default() };
     let repository = RepositoryRecord {
         id: RepositoryId::from_u128(600),
@@ -214,6 +215,7 @@ fn of_backups() -> [Command; 4] {
         location,
         key: Secret::new("key"),
         encrypted: true,
+        wrapped_key: None,
     };
     let restored = Restored {
         repository: "far".into(),

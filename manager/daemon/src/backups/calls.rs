@@ -23,7 +23,11 @@ pub enum Call {
     /// To any node: whether it finds this very repository.
     Find(RepositoryRecord),
     /// To any node: whether it can write there too.
+    CheckAccess(RepositoryRecord),
+    /// To any node: the same, and whether the key object is intact.
     Check(RepositoryRecord),
+    /// To the leader's node: the repository has changed, so its findings may be out of date.
+    Look { cluster: ClusterId, repository: String },
     /// To a member's node, answered by a `JobState<Copied>`.
     Copy(CopyAsked),
     /// To a member's node, answered by a `JobState<bool>`: whether the member had the WAL.
@@ -108,6 +112,11 @@ impl Nodes {
     pub async fn flush(&self, cluster: ClusterId, repository: &str, patience: Duration) -> bool {
         let call = Call::Flush { cluster, repository: repository.to_string() };
         matches!(tokio::time::timeout(patience, self.ask_leader(cluster, &call)).await, Ok(Ok(())))
+    }
+
+    /// A leader that misses this looks within the hour anyway.
+    pub async fn look_again(&self, cluster: ClusterId, repository: &str) {
+        let _ = self.ask_leader::<()>(cluster, &Call::Look { cluster, repository: repository.to_string() }).await;
     }
 
     pub async fn ask_leader<T: DeserializeOwned>(&self, cluster: ClusterId, call: &Call) -> anyhow::Result<T> {

@@ -65,6 +65,8 @@ pub struct Held {
     pub last_backup: Option<Moment>,
     pub source: Option<MemberId>,
     pub damage: Option<String>,
+    /// `FORMAT` or its copy.
+    pub damaged_format: Option<String>,
     pub unlogged_change: Option<String>,
     pub torn_map: Option<String>,
     /// The directory of a tablespace that the leader has now.
@@ -130,7 +132,8 @@ impl Keeper {
                 held.unlogged_change = newest.and_then(|backup| backup.contents.unlogged_change.clone());
                 held.torn_map = newest.and_then(|backup| backup.contents.torn_map.clone());
                 held.ends_at_tablespace = catalog.ends_at_tablespace();
-                held.damage = flawed.or(damaged.into_iter().next());
+                held.damage = flawed.or(damaged.into_iter().find(|name| !catalog.damaged_format.contains(name)));
+                held.damaged_format = catalog.damaged_format.first().cloned();
             });
         };
         blocking(move || work().inspect(remember)).await

@@ -4,7 +4,7 @@ use super::calls::Call;
 use super::keeper::Keeper;
 use super::state::Backups;
 use super::status::archive_view;
-use super::thread::blocking;
+use super::thread::{blocking, open_in_time};
 use super::{copying, filling, taking, upkeep};
 use anyhow::Context;
 use pgstead_api::backups::JobAsked;
@@ -18,8 +18,18 @@ use std::sync::Arc;
 /// The answer is JSON.
 pub async fn serve(backups: &Backups, call: Call) -> anyhow::Result<Vec<u8>> {
     Ok(match call {
-        Call::Find(repository) => to_vec(&blocking(move || Repository::open(&repository).map(drop)).await?),
-        Call::Check(repository) => to_vec(&blocking(move || Repository::check(&repository)).await?),
+        Call::Find(repository) => to_vec(&open_in_time(&repository).await.map(drop)?),
+        Call::CheckAccess(repository) => {
+            to_vec(&blocking(move || Repository::check_access(&repository).map(drop)).await?)
+        }
+        Call::Check(repository) => {
+            open_in_time(&repository).await?;
+            to_vec(&blocking(move || Repository::check(&repository)).await?)
+        }
+        Call::Look { cluster, repository } => {
+            backups.running(cluster, repository)?.keeper.look_now.notify_one();
+            to_vec(&())
+        }
         Call::Copy(asked) => to_vec(
             &backups
                 .copies

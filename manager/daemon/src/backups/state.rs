@@ -29,6 +29,9 @@ pub struct Backups {
     pub builds: Builds,
     /// On the controller: verifications of backups that no leader writes to.
     pub verifications: Arc<Jobs<Option<ArchiveView>>>,
+    /// On the controller: the jobs of `backup remove`, and the lock that lets one run at a time.
+    pub removals: Arc<Jobs<ArchiveView>>,
+    pub removal_turn: Arc<tokio::sync::Mutex<()>>,
     /// Of the members that cannot keep WAL for a repository.
     pub(super) slot_findings: watch::Sender<BTreeMap<MemberId, Finding>>,
     pub(super) instances: Instances,
@@ -45,6 +48,8 @@ impl Backups {
             restores: Restores::default(),
             builds: Builds::default(),
             verifications: Arc::new(Jobs::new()),
+            removals: Arc::new(Jobs::new()),
+            removal_turn: Arc::default(),
             slot_findings: watch::Sender::default(),
             instances,
             keepers: watch::Sender::default(),

@@ -106,6 +106,17 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
             ),
         ));
     }
+    if let Some(object) = &held.damaged_format {
+        let text = format!(
+            "{object} in repository {name} is missing or damaged. It holds the key that a restore needs after the loss of all hosts. Run `pgstead repository repair {name}`"
+        );
+        tell(Finding::error("repository_key_damaged", text));
+    } else if keeper.repository.encrypted && keeper.repository.wrapped_key.is_none() {
+        let text = format!(
+            "pgstead cannot tell whether the recovery key still opens repository {name}. When every host is upgraded, run `pgstead repository repair {name} --recovery-key-file FILE` once"
+        );
+        tell(Finding::info("recovery_key_unchecked", text));
+    }
     if let Some(page) = &held.unlogged_change {
         let text = format!(
             "{page} has changed without a WAL record that names it. Earlier backups in repository {name} may lack such changes; new ones read every page. Check earlier ones with `pgstead backup drill --backup`"

@@ -1,8 +1,15 @@
 //! Work on a repository blocks, for ever if a share hangs. It gets a thread that the daemon's end does not wait for.
 
-use pgstead_backups::Progress;
+use anyhow::anyhow;
+use pgstead_backups::{Progress, Repository};
+use pgstead_types::backups::{Location, Place};
+use pgstead_types::record::RepositoryRecord;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// For a few small requests. A bucket's own errors say more, and take up to 20 s with their retries. Nodes wait 30 s for each other.
+const DIRECTORY_TIME_MAX: Duration = Duration::from_secs(15);
+const BUCKET_TIME_MAX: Duration = Duration::from_secs(25);
 
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> pgstead_backups::Result<T> + Send + 'static,
@@ -10,6 +17,24 @@ pub async fn blocking<T: Send + 'static>(
     let (done, result) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().name("backups".into()).spawn(move || drop(done.send(work())))?;
     Ok(result.await??)
+}
+
+/// Runs a few small requests for a person who is waiting.
+pub async fn in_time<T: Send + 'static>(
+    location: &Location,
+    work: impl FnOnce() -> pgstead_backups::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    let (limit, remedy) = match location.place() {
+        Ok(Place::Folder(_)) => (DIRECTORY_TIME_MAX, "check the share's server and its mount"),
+        _ => (BUCKET_TIME_MAX, "check the store and the network"),
+    };
+    let silent = |_| anyhow!("{} did not answer within {} s; {remedy}", location.url, limit.as_secs());
+    tokio::time::timeout(limit, blocking(work)).await.map_err(silent)?
+}
+
+pub async fn open_in_time(record: &RepositoryRecord) -> anyhow::Result<Repository> {
+    let owned = record.clone();
+    in_time(&record.location, move || Repository::open(&owned)).await
 }
 
 /// Dropping the future stops the work.

@@ -100,6 +100,7 @@ async fn tidy(keeper: &Keeper) -> anyhow::Result<()> {
         if may_delete {
             expire(&archive, &cluster.spec.backups, cluster.spec.recovery_window, now, progress)?;
         }
+        archive.ensure_format_copy()?;
         let catalog = Catalog::read(&archive)?;
         merge(&archive, &catalog, progress).map(|()| catalog)
     })

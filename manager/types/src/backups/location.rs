@@ -4,6 +4,10 @@ use crate::Secret;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
 
+/// The record holds the certificates.
+const CA_BYTES_MAX: usize = 64 << 10;
+/// The token goes into a request header. Amazon's have about 1 kB.
+const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// S3 allows 1,024 bytes for a name, and the names within a repository take some of them.
 const URL_BYTES_MAX: usize = 512;
 
@@ -18,62 +22,138 @@ pub struct Location {
     /// The credentials cannot delete. Retention runs elsewhere, with others.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub append_only: bool,
+    /// The path of a file on every host that has the current access key, or names a command that prints it. It replaces `credentials`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_credentials_file: Option<String>,
+    /// Requests name the bucket in the host name, and not in the path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub virtual_hosted: bool,
+    /// The only certificates that are trusted for the store: CAs, or the store's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_pem: Option<String>,
+    /// Objects are stored under the prefix as it is written. Version 0.2.0 percent-encoded characters such as `~` and `ä` in it.
+    /// This is set only for a prefix that has such characters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub literal_prefix: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Credentials {
     pub access_key_id: String,
     pub secret_access_key: Secret,
+    /// Only a temporary key has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session_token: Option<Secret>,
+}
+
+/// Where the access key of a bucket comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AccessKey<'a> {
+    Recorded(&'a Credentials),
+    HostFile(&'a str),
 }
 
 /// A location that was checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Place<'a> {
     Folder(&'a str),
-    Bucket { bucket: &'a str, prefix: &'a str, credentials: &'a Credentials },
+    Bucket { bucket: &'a str, prefix: &'a str, key: AccessKey<'a> },
+}
+
+/// True if the text is of a sane length, and has only ASCII letters, digits and `others`.
+fn is_made_of(text: &str, others: &str) -> bool {
+    (1..=URL_BYTES_MAX).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
+}
+
+impl Credentials {
+    /// Refuses a key that cannot be put into a request header.
+    pub fn check(&self) -> Result<(), &'static str> {
+        if !is_made_of(&self.access_key_id, ".-_:@+=/$") {
+            return Err("the access key id is not valid; expected letters and digits without spaces");
+        }
+        let is_token = |token: &str| {
+            (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        match self.session_token.as_ref().is_none_or(|token| is_token(token.expose())) {
+            true => Ok(()),
+            false => Err("the session token is not valid; expected up to 16 KiB of ASCII without spaces"),
+        }
+    }
 }
 
 impl Location {
+    /// True if version 0.2.0 would ignore a part of it.
+    pub fn has_safeguards(&self) -> bool {
+        self.host_credentials_file.is_some()
+            || self.virtual_hosted
+            || self.ca_pem.is_some()
+            || self.literal_prefix
+            || self.credentials.as_ref().is_some_and(|key| key.session_token.is_some())
+    }
+
     /// A refusal never repeats the URL: people put passwords into URLs.
     pub fn place(&self) -> Result<Place<'_>, &'static str> {
         const EXPECTED: &str =
             "the URL names no repository; expected an absolute path such as /mnt/backups, or s3://bucket/prefix";
-        let of = |text: &str, others: &str| {
-            (1..=URL_BYTES_MAX).contains(&text.len())
-                && text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
-        };
         if self.url.len() > URL_BYTES_MAX || self.url.contains(char::is_control) {
             return Err(EXPECTED);
         }
         let Some(rest) = self.url.strip_prefix("s3://") else {
             let path = self.url.strip_prefix("file://").unwrap_or(&self.url);
             return match (path.starts_with('/'), &self.endpoint, &self.region, &self.credentials) {
-                (true, None, None, None) => Ok(Place::Folder(path)),
-                (true, ..) => Err("a folder has no endpoint, region or credentials; leave them out"),
+                (true, None, None, None) if !self.has_safeguards() => Ok(Place::Folder(path)),
+                (true, ..) => Err(
+                    "a directory has no endpoint, region, credentials or certificates; leave out the options for S3",
+                ),
                 (false, ..) => Err(EXPECTED),
             };
         };
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        if !of(bucket, ".-_") {
+        if !is_made_of(bucket, ".-_") {
             return Err(EXPECTED);
         }
         let is_server = |url: &str| {
-            url.strip_prefix("https://").or(url.strip_prefix("http://")).is_some_and(|host| of(host, ".-_:/[]"))
+            url.strip_prefix("https://").or(url.strip_prefix("http://")).is_some_and(|host| is_made_of(host, ".-_:/[]"))
         };
         if !self.endpoint.as_deref().is_none_or(is_server) {
             return Err(
                 "the endpoint is not a server's URL; expected one such as https://s3.example.com:9000, without a password",
             );
         }
-        if !self.region.as_deref().is_none_or(|region| of(region, "-_")) {
+        if !self.region.as_deref().is_none_or(|region| is_made_of(region, "-_")) {
             return Err("the region is not valid; expected a name such as eu-central-1");
         }
-        let credentials =
-            self.credentials.as_ref().ok_or("a bucket needs an access key; give it with --credentials-file")?;
-        if !of(&credentials.access_key_id, ".-_:@+=/$") {
-            return Err("the access key id is not valid; expected letters and digits without spaces");
+        self.check_ca()?;
+        Ok(Place::Bucket { bucket, prefix: prefix.trim_matches('/'), key: self.access_key()? })
+    }
+
+    fn access_key(&self) -> Result<AccessKey<'_>, &'static str> {
+        let is_path =
+            |path: &str| path.starts_with('/') && path.len() <= URL_BYTES_MAX && !path.contains(char::is_control);
+        match (&self.credentials, &self.host_credentials_file) {
+            (Some(credentials), None) => credentials.check().map(|()| AccessKey::Recorded(credentials)),
+            (None, Some(path)) if is_path(path) => Ok(AccessKey::HostFile(path)),
+            (None, Some(_)) => Err("the hosts' credentials file is not valid; expected an absolute path"),
+            (None, None) => {
+                Err("a bucket needs an access key; give it with --credentials-file or --host-credentials-file")
+            }
+            (Some(_), Some(_)) => Err("there are two access keys; give either a key or a file on the hosts"),
         }
-        Ok(Place::Bucket { bucket, prefix: prefix.trim_matches('/'), credentials })
+    }
+
+    fn check_ca(&self) -> Result<(), &'static str> {
+        match &self.ca_pem {
+            Some(pem) if pem.contains("PRIVATE KEY") => {
+                Err("the CA file holds a private key; give a file with certificates only")
+            }
+            Some(pem) if pem.len() > CA_BYTES_MAX || !pem.contains("-----BEGIN CERTIFICATE-----") => {
+                Err("the CA file is not valid; expected up to 64 KiB of certificates in PEM format")
+            }
+            Some(_) if self.endpoint.as_ref().is_some_and(|url| url.starts_with("http://")) => {
+                Err("an http:// endpoint has no certificate; use https://, or leave out the CA file")
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -87,12 +167,19 @@ impl FromStr for Credentials {
             let mut found = pairs.filter(|(name, _)| {
                 name.trim().to_lowercase().trim_start_matches("export ").trim_start_matches("aws_") == wanted
             });
-            match (found.next().and_then(|(_, value)| value.split_whitespace().next()), found.next()) {
-                (Some(value), None) => Ok(value.trim_matches(['"', '\'']).to_string()),
-                (None, _) => Err(format!("it has no {wanted}; expected a line {wanted} = \"...\"")),
-                (_, Some(_)) => Err(format!("it has {wanted} twice; expected the key of one profile only")),
+            let value = found.next().and_then(|(_, value)| value.split_whitespace().next());
+            match found.next() {
+                None => Ok(value.map(|value| value.trim_matches(['"', '\'']).to_string())),
+                Some(_) => Err(format!("it has {wanted} twice; expected the key of one profile only")),
             }
         };
-        Ok(Self { access_key_id: value("access_key_id")?, secret_access_key: Secret::new(value("secret_access_key")?) })
+        let required = |wanted: &str| {
+            value(wanted)?.ok_or_else(|| format!("it has no {wanted}; expected a line {wanted} = \"...\""))
+        };
+        Ok(Self {
+            access_key_id: required("access_key_id")?,
+            secret_access_key: Secret::new(required("secret_access_key")?),
+            session_token: value("session_token")?.filter(|token| !token.is_empty()).map(Secret::new),
+        })
     }
 }

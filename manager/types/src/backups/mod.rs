@@ -6,7 +6,7 @@ mod note;
 mod policy;
 mod recovery_key;
 
-pub use location::{Credentials, Location, Place};
+pub use location::{AccessKey, Credentials, Location, Place};
 pub use moment::Moment;
 pub use note::{BackupNote, OlderBackup};
 pub use policy::{BackupRule, BackupSchedule, DrillSchedule, RecoveryWindow};

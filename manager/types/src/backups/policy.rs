@@ -52,10 +52,24 @@ impl BackupRule {
         }
     }
 
+    fn in_words(&self) -> String {
+        let every = match NAMED.iter().find(|(_, time)| *time == self.every) {
+            Some((name, _)) => (*name).to_string(),
+            None => format!("every {}", in_words(self.every)),
+        };
+        match self.keep {
+            Keep::Count(count) => format!("{every} keep {count}"),
+            Keep::Age(age) => format!("{every} keep {}", in_words(age)),
+        }
+    }
+
     fn parse(text: &str) -> Result<Self, &'static str> {
         let (every, keep) = text.trim().split_once(" keep ").ok_or("a rule does not say what it keeps")?;
         let keep = keep.parse().ok().map(Keep::Count).or(time(keep).map(Keep::Age));
-        let rule = Self { every: interval(every)?, keep: keep.ok_or("keep needs a count or a time in m, h, d or w")? };
+        let rule = Self {
+            every: interval(every)?,
+            keep: keep.ok_or("keep needs a count, or a time in min, h, d, w, mo or y")?,
+        };
         if (1..=KEPT_MAX).contains(&rule.periods()) { Ok(rule) } else { Err("a rule keeps 1 to 1000 backups") }
     }
 }
@@ -70,6 +84,22 @@ impl BackupSchedule {
         self.0.iter().map(|rule| rule.every).min().unwrap_or(DAY)
     }
 
+    /// For answers to people. `Display` is the stored form.
+    pub fn in_words(&self) -> String {
+        self.0.iter().map(BackupRule::in_words).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Refuses a rule that keeps backups for less than its own interval. Call it for new input only: stored specs may have such rules.
+    pub fn check_new(&self) -> Result<(), String> {
+        match self.0.iter().find(|rule| matches!(rule.keep, Keep::Age(age) if age < rule.every)) {
+            Some(rule) => Err(format!(
+                "the rule \"{}\" keeps backups for less than its own interval; expected a count such as 12, or a longer time such as 12mo or 1y (m means minutes)",
+                rule.in_words()
+            )),
+            None => Ok(()),
+        }
+    }
+
     fn parse(text: &str) -> Result<Self, &'static str> {
         if text.split(',').count() > RULES_MAX {
             return Err("it has more than 5 rules");
@@ -79,8 +109,13 @@ impl BackupSchedule {
 }
 
 impl RecoveryWindow {
+    /// For answers to people. `Display` is the stored form.
+    pub fn in_words(&self) -> String {
+        in_words(self.0)
+    }
+
     fn parse(text: &str) -> Result<Self, &'static str> {
-        time(text).map(Self).ok_or("it is not a duration in m, h, d or w")
+        time(text).map(Self).ok_or("it is not a time in min, h, d, w, mo or y")
     }
 }
 
@@ -90,11 +125,26 @@ impl DrillSchedule {
     }
 }
 
+/// A month has 30 days and a year 365. Both are stored as days, which every version reads. `m` is a minute.
 fn time(text: &str) -> Option<Duration> {
-    match text.strip_suffix('w') {
-        Some(weeks) if weeks.len() <= 4 => schedule::time(&format!("{weeks}d")).map(|days| days * 7),
-        _ => schedule::time(text),
+    // The limits on digits keep the number of days within the six digits that `schedule::time` reads.
+    for (unit, days, digits_max) in [("w", 7, 4), ("mo", 30, 4), ("y", 365, 3)] {
+        if let Some(count) = text.strip_suffix(unit).filter(|count| count.len() <= digits_max) {
+            return schedule::time(&format!("{count}d")).map(|time| time * days);
+        }
     }
+    schedule::time(&text.strip_suffix("min").map_or_else(|| text.to_string(), |count| format!("{count}m")))
+}
+
+/// Spells the unit out, because other backup tools read `12m` as months.
+fn in_words(time: Duration) -> String {
+    let written = schedule::written(time);
+    let (count, unit) = match written.split_at(written.len() - 1) {
+        (count, "d") => (count, "day"),
+        (count, "h") => (count, "hour"),
+        (count, _) => (count, "minute"),
+    };
+    format!("{count} {unit}{}", if count == "1" { "" } else { "s" })
 }
 
 fn interval(text: &str) -> Result<Duration, &'static str> {

@@ -54,3 +54,34 @@ fn a_location_is_an_absolute_path_or_a_bucket_with_a_key() {
         assert!(at(bad).place().is_err(), "{bad}");
     }
 }
+
+#[test]
+fn months_and_years_are_stored_as_days_and_minutes_are_spelled_out() {
+    let schedule: BackupSchedule = "every 30min keep 90m, monthly keep 12mo, weekly keep 1y".parse().unwrap();
+    assert_eq!(schedule.to_string(), "every 30m keep 90m, monthly keep 360d, weekly keep 365d");
+    assert_eq!(schedule.in_words(), "every 30 minutes keep 90 minutes, monthly keep 360 days, weekly keep 365 days");
+    assert_eq!(schedule.check_new(), Ok(()));
+    for (text, words) in [("3M", "3 minutes"), ("3mo", "90 days"), ("60min", "1 hour"), ("999y", "364635 days")] {
+        let window: RecoveryWindow = text.parse().unwrap();
+        assert_eq!((window.in_words().as_str(), window.to_string().parse()), (words, Ok(window)));
+    }
+}
+
+#[test]
+fn a_rule_that_keeps_less_than_its_interval_is_refused_as_input_and_still_loads() {
+    let stored: BackupSchedule = serde_json::from_str("\"daily keep 14d, monthly keep 12m\"").unwrap();
+    assert_eq!(stored.rules()[1].periods(), 2);
+    assert!(stored.check_new().unwrap_err().contains("\"monthly keep 12 minutes\""));
+}
+
+#[test]
+fn a_session_token_is_read_and_must_fit_into_a_header() {
+    let read = |token: &str| {
+        format!("aws_access_key_id=id\naws_secret_access_key=s\naws_session_token={token}")
+            .parse::<Credentials>()
+            .unwrap()
+    };
+    assert_eq!(read("a/b==").session_token.unwrap().expose(), "a/b==");
+    assert_eq!(read("").session_token, None);
+    assert!(read("a\u{1}").check().is_err());
+}

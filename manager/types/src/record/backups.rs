@@ -33,6 +33,11 @@ impl Record {
             || self.clusters.values().any(|cluster| cluster.restored.is_some() || cluster.spec.names_backups())
     }
 
+    /// Version 0.2.0 would drop a part of a repository.
+    pub(super) fn has_newer_repositories(&self) -> bool {
+        self.repositories.values().any(RepositoryRecord::has_safeguards)
+    }
+
     pub fn repository(&self, name: &str) -> Result<&RepositoryRecord, Refusal> {
         self.repositories.get(name).ok_or_else(|| not_found("repository", name))
     }

@@ -14,6 +14,16 @@ pub struct RepositoryRecord {
     pub key: Secret,
     /// The repository holds that key only wrapped by a recovery key.
     pub encrypted: bool,
+    /// The wrapped key as the object `FORMAT` must hold it, in Base64. The recovery key has opened exactly these bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wrapped_key: Option<Secret>,
+}
+
+impl RepositoryRecord {
+    /// True if version 0.2.0 would drop a part of it.
+    pub fn has_safeguards(&self) -> bool {
+        self.wrapped_key.is_some() || self.location.has_safeguards()
+    }
 }
 
 /// Where the data of a restored cluster comes from.

@@ -3,7 +3,7 @@
 use super::Record;
 
 /// One check for each kind of such state.
-const CHECKS: &[fn(&Record) -> bool] = &[Record::has_overrides];
+const CHECKS: &[fn(&Record) -> bool] = &[Record::has_overrides, Record::has_newer_repositories];
 
 impl Record {
     /// True if the record holds state of the form [`super::SAFEGUARDS`].

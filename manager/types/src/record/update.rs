@@ -104,7 +104,7 @@ impl ClusterRecord {
                 true => String::new(),
                 false => format!(", io_limits: {}", spec.io_limits),
             };
-            let backups = if spec.names_backups() { format!(", {}", spec.backups_in_words()) } else { String::new() };
+            let backups = if spec.names_backups() { format!(", {}", spec.backups_as_stored()) } else { String::new() };
             format!("{members}{asked}{cascade}{logical}{sizes}{snapshots}{replaced}{placed}{limited}{backups}")
         };
         outcome.event("spec_changed", format!("asked for: {}; before: {}", text(spec), text(&self.spec)));

@@ -3,69 +3,34 @@
 pub mod drills;
 mod held;
 mod last_wal;
+mod removals;
 mod restored_spec;
 mod restores;
 mod sources;
 mod stored;
+mod stores;
 
 use super::context::NodeBackend;
 use crate::backups::calls::Call;
 use crate::backups::jobs::{ANSWER_AFTER, JobState};
 use crate::backups::status::archive_view;
-use crate::backups::thread::blocking;
+use crate::backups::thread::{blocking, open_in_time};
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{BackupService, JobAsked, RestoreBody};
 use pgstead_api::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
-use pgstead_backups::Repository;
 use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
-use pgstead_types::record::{BACKUPS, Command, NodeRecord, SAFEGUARDS};
+use pgstead_types::record::{Command, SAFEGUARDS};
 use pgstead_types::{BackupId, ClusterId, Lsn, WallTime};
 
 fn refused(why: impl std::fmt::Display) -> Rejected {
     Rejected::Conflict { why: format!("{why:#}") }
 }
 
-impl NodeBackend {
-    async fn reach(&self, nodes: Vec<&NodeRecord>, call: &Call) -> Vec<ReachView> {
-        let answers =
-            futures::future::join_all(nodes.iter().map(|node| self.backups.nodes.ask::<()>(node.id, call))).await;
-        let view = |(node, answer): (&NodeRecord, anyhow::Result<()>)| ReachView {
-            node: node.name.clone(),
-            failure: answer.err().map(|why| format!("{why:#}")),
-        };
-        nodes.into_iter().zip(answers).map(view).collect()
-    }
-}
-
 #[async_trait]
 impl BackupService for NodeBackend {
     async fn add_repository(&self, name: String, location: Location, key: Option<RecoveryKey>) -> Result<(), Rejected> {
-        self.check_known(BACKUPS, "a repository")?;
-        let (record, facts) = (self.consensus.record(), self.facts()?);
-        let is_new = !record.repositories.contains_key(&name);
-        let unlock = move || {
-            // A repository that is recorded and not found is never made again.
-            if is_new {
-                Repository::ensure(&location, key.as_ref())?;
-            }
-            let repository = Repository::unlock(&name, &location, key.as_ref())?;
-            // Others may be read-only, for restores alone.
-            if location.append_only {
-                Repository::check(&repository)?;
-            }
-            Ok(repository)
-        };
-        let repository = blocking(unlock).await.map_err(refused)?;
-        let reachable = record.nodes.values().filter(|node| facts.is_reachable(node.id)).collect();
-        for ReachView { node, failure } in self.reach(reachable, &Call::Find(repository.clone())).await {
-            if let Some(why) = failure {
-                return Err(refused(format!(
-                    "{node} cannot use the repository: {why}. Every host needs it. Add it again with the same recovery key"
-                )));
-            }
-        }
-        self.propose(Command::AddRepository { at: WallTime::now(), repository }).await.map(drop)
+        self.create_or_open_repository(name, location, key).await
     }
 
     async fn remove_repository(&self, name: String) -> Result<(), Rejected> {
@@ -81,7 +46,8 @@ impl BackupService for NodeBackend {
 
     async fn clusters_in(&self, repository: &str) -> Result<Vec<ClusterRef>, Rejected> {
         let repository = self.consensus.record().repository(repository)?.clone();
-        let held = blocking(move || Repository::open(&repository)?.clusters()).await.map_err(refused)?;
+        let repository = open_in_time(&repository).await.map_err(refused)?;
+        let held = blocking(move || repository.clusters()).await.map_err(refused)?;
         Ok(held.into_iter().map(|(id, name)| ClusterRef { id, name }).collect())
     }
 

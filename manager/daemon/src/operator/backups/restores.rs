@@ -167,6 +167,12 @@ impl NodeBackend {
             let (record, name, from_backup) = (self.consensus.record(), repository.clone(), asked.from_backup);
             let planned = async {
                 let Source { archive, catalog, .. } = found?;
+                // A drill uses the deployment's key, which a restore after the loss of all hosts does not have.
+                if let Some(object) = catalog.damaged_format.first().filter(|_| purpose == RestorePurpose::Drill) {
+                    anyhow::bail!(
+                        "{object} is missing or damaged; run `pgstead repository repair {name}` before a drill"
+                    );
+                }
                 blocking(move || {
                     let target = target.unwrap_or_else(|| default_target(purpose, &catalog, from_backup));
                     let mut plan = plan(&archive, &catalog, &target)?;

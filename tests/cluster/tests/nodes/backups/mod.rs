@@ -1,5 +1,6 @@
 //! Backups and restores of real clusters, by the commands that people type.
 
+mod buckets;
 mod building;
 mod checks;
 mod crashes;
@@ -7,6 +8,7 @@ mod disaster;
 mod gone;
 mod histories;
 mod lost_pages;
+mod maintenance;
 mod outages;
 mod protected;
 mod restores;

@@ -31,8 +31,21 @@ async fn backups_need_no_right_to_delete_and_retention_runs_with_another_key() -
     use_key("deleter")?;
     let line = format!("backup expire app {bucket} --recovery-window 1d --backups")
         .replace('@', &bed.folder().display().to_string());
-    let said = bed.pgstead(&line.split(' ').chain(["daily keep 1"]).collect::<Vec<_>>()).await?.output()?;
+    let expire =
+        async |more: &[&str]| bed.pgstead(&[&line.split(' ').collect::<Vec<_>>()[..], more].concat()).await?.output();
+    ensure!(expire(&["monthly keep 12m"]).await.is_err_and(|why| why.to_string().contains("12 minutes")));
+    let said = expire(&["daily keep 1", "--dry-run"]).await?;
+    ensure!(said.starts_with("0 B would be deleted"), "{said}");
+    let said = expire(&["daily keep 1"]).await?;
     ensure!(said.starts_with("0 B deleted") && !said.contains("; 0 B listed"), "{said}");
+    ensure!(expire(&["daily keep 1", "--now"]).await.is_err_and(|why| why.to_string().contains("--yes")));
+
+    // After a rollback, two clusters have had the name.
+    bed.typed(&format!("cluster rollback app --backup {} --yes", second.id)).await?;
+    bed.wait_protected("app").await?;
+    let said: Vec<serde_json::Value> =
+        serde_json::from_str(&expire(&["daily keep 1", "--now", "--yes", "--output", "json"]).await?)?;
+    ensure!(said.len() == 2 && said[0]["deleted_bytes"].as_u64() > Some(0), "{said:?}");
     bed.restores("", "1").await?;
     s3.wait()?;
     Ok(())

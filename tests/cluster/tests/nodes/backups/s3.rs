@@ -8,11 +8,18 @@ use std::process::Child;
 
 /// The server, which ends with its standard input, and the options that name its bucket.
 pub fn start_s3() -> anyhow::Result<(Child, String)> {
-    let server = in_checkout("tests/cluster/s3.py").display().to_string();
-    let mut s3 =
-        spawn_piped(&in_checkout("target/python/bin/python"), &[&server]).context("run scripts/setup.sh test")?;
-    let bucket = format!("--url s3://backups/prod --endpoint http://127.0.0.1:{}", answer(&mut s3)?);
+    let (s3, port) = start_server("s3.py", &[])?;
+    let bucket = format!("--url s3://backups/prod --endpoint http://127.0.0.1:{port}");
     Ok((s3, format!("{bucket} --credentials-file @/s3 --recovery-key-file @/key")))
+}
+
+/// Runs a script of `tests/cluster` that serves the bucket `backups`. Returns the process and its port.
+pub fn start_server(script: &str, arguments: &[&str]) -> anyhow::Result<(Child, String)> {
+    let script = in_checkout("tests/cluster").join(script).display().to_string();
+    let mut s3 = spawn_piped(&in_checkout("target/python/bin/python"), &[&[script.as_str()][..], arguments].concat())
+        .context("run scripts/setup.sh test")?;
+    let port = answer(&mut s3)?;
+    Ok((s3, port))
 }
 
 /// The pattern is a regular expression for the path, a space, and the range or `whole`.

@@ -1,0 +1,137 @@
+//! Buckets as people have them: other ways to address and trust a store, temporary keys, and keys with fewer rights.
+
+use super::s3::{refuse_reads, start_server};
+use crate::support::Bed;
+use anyhow::ensure;
+use std::fs::{Permissions, rename, set_permissions, write};
+use std::os::unix::fs::PermissionsExt;
+
+impl Bed {
+    /// Replaces the file `@/s3` in one step, because a daemon may be reading it.
+    fn put_credentials(&self, text: &str) -> anyhow::Result<()> {
+        let new = self.folder().join("s3.new");
+        write(&new, text)?;
+        set_permissions(&new, Permissions::from_mode(0o600))?;
+        Ok(rename(new, self.folder().join("s3"))?)
+    }
+
+    fn use_key(&self, id: &str) -> anyhow::Result<()> {
+        self.put_credentials(&format!("access_key_id = {id}\nsecret_access_key = secret\n"))
+    }
+}
+
+/// All that a store must do. `app` ends up with backups in `far`, which is virtual-hosted and has a prefix with unusual characters.
+async fn use_every_request(bed: &Bed, port: &str) -> anyhow::Result<()> {
+    let options = "--credentials-file @/s3 --recovery-key-file @/key";
+    let by_path = format!("--endpoint http://127.0.0.1:{port} {options}");
+    let far = format!("--url s3://backups/säker/a~b --virtual-hosted --endpoint http://s3.localhost:{port} {options}");
+    bed.use_key("deleter")?;
+    bed.refuses(&format!("repository add far --url s3://missing {by_path}"), "create the bucket").await?;
+    bed.refuses(&format!("repository add far {far} --append-only"), "hosts can delete").await?;
+    bed.says(&format!("repository add far {far}"), &["Created a new, empty repository"]).await?;
+    bed.typed("cluster update app --repository far").await?;
+    bed.wait_protected("app").await?;
+    let first = bed.take_backup().await?.id;
+    bed.insert(1).await?;
+    bed.take_backup().await?;
+    bed.typed(&format!("backup remove app {first} --yes")).await?;
+    bed.typed("backup verify app").await?;
+    bed.restores("", "1").await?;
+
+    bed.use_key("writer")?;
+    bed.refuses("repository update far --credentials-file @/s3", "with --append-only").await?;
+    bed.typed("repository update far --credentials-file @/s3 --append-only").await?;
+    bed.typed("repository update far --credentials-file @/s3").await?;
+    bed.typed("repository check far").await?;
+    bed.refuses(&format!("repository add far {far}"), "with --append-only").await?;
+    bed.refuses("backup remove app --expired --yes", "backup expire --now").await?;
+    bed.use_key("deleter")?;
+    bed.says(&format!("repository add far {far}"), &["no longer append-only"]).await?;
+
+    // Version 0.2.0 stored the prefix `c~d` as `c%7Ed`.
+    bed.typed(&format!("repository add old --url s3://backups/c%7Ed {by_path}")).await?;
+    bed.says(&format!("repository add old --url s3://backups/c~d {by_path}"), &["Opened a repository"]).await?;
+    bed.typed("repository check old").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_works_with_any_addressing_and_a_key_that_the_hosts_renew() -> anyhow::Result<()> {
+    let ((mut s3, port), bed) = (start_server("s3.py", &[])?, Bed::with_backups(1, "", "").await?);
+    use_every_request(&bed, &port).await?;
+
+    let update = "repository update far --credentials-file @/s3";
+    for (key, line, why) in [
+        ("wrong", update, "(SignatureDoesNotMatch); check the secret access key"),
+        ("reader", update, "cannot write"),
+        ("busy", format!("{update} --append-only").as_str(), "SlowDown"),
+        ("hosted", "repository update old --credentials-file @/s3", "with --virtual-hosted"),
+    ] {
+        bed.use_key(key)?;
+        bed.refuses(line, why).await?;
+    }
+    bed.typed(update).await?;
+
+    let temporary =
+        |token: &str| format!("aws_access_key_id=temporary\naws_secret_access_key=s\naws_session_token={token}");
+    bed.put_credentials(&temporary("valid-1"))?;
+    bed.typed(update).await?;
+    bed.typed("repository update far --host-credentials-file @/s3").await?;
+    bed.put_credentials(&temporary("very-secret"))?;
+    let said = bed.pgstead(&["repository", "check", "far"]).await?.stdout;
+    ensure!(said.contains("ExpiredToken") && !said.contains("very-secret") && !said.contains('<'), "{said}");
+    let printed = r#"{"Version": 1, "AccessKeyId": "temporary", "SecretAccessKey": "s", "SessionToken": "valid-2"}"#;
+    bed.put_credentials(&format!("credential_process = echo '{printed}'\n"))?;
+    bed.insert(2).await?;
+    bed.wait_protected("app").await?;
+
+    refuse_reads(&mut s3, "^/säker/a~b/FORMAT ")?;
+    bed.refuses("repository show far", "cannot read FORMAT").await?;
+    s3.wait()?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ca_file_trusts_its_own_certificates_and_those_that_they_signed() -> anyhow::Result<()> {
+    let bed = Bed::start(1).await?;
+    let in_bed = |name: &str| bed.folder().join(name).display().to_string();
+    // As `openssl req -x509` makes it: a CA's certificate that also names the server.
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_string()])?;
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let (ca_key, leaf_key) = (rcgen::KeyPair::generate()?, rcgen::KeyPair::generate()?);
+    write(in_bed("ca.crt"), params.self_signed(&ca_key)?.pem())?;
+    write(in_bed("ca.key"), ca_key.serialize_pem())?;
+    write(in_bed("other.crt"), params.self_signed(&rcgen::KeyPair::generate()?)?.pem())?;
+    let leaf = rcgen::CertificateParams::new(["127.0.0.1".to_string()])?;
+    write(in_bed("leaf.crt"), leaf.signed_by(&leaf_key, &rcgen::Issuer::new(params, ca_key))?.pem())?;
+    write(in_bed("leaf.key"), leaf_key.serialize_pem())?;
+    bed.use_key("deleter")?;
+    for name in ["ca", "leaf"] {
+        let (mut s3, port) =
+            start_server("s3.py", &[&in_bed(&format!("{name}.crt")), &in_bed(&format!("{name}.key"))])?;
+        let add = format!(
+            "repository add {name} --url s3://backups --endpoint https://127.0.0.1:{port} --credentials-file @/s3 --no-encryption"
+        );
+        let other = format!("{add} --ca-file @/other.crt");
+        tokio::try_join!(bed.refuses(&add, "with --ca-file"), bed.refuses(&other, "certificate is refused"))?;
+        bed.refuses(&format!("{add} --ca-file @/ca.key"), "private key").await?;
+        bed.typed(&format!("{add} --ca-file @/ca.crt")).await?;
+        bed.typed(&format!("repository check {name}")).await?;
+        s3.wait()?;
+    }
+    Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs SeaweedFS: `weed` in the path, or PGSTEAD_WEED"]
+    async fn seaweedfs_serves_every_request_and_checks_the_signatures() -> anyhow::Result<()> {
+        let ((mut s3, port), bed) = (start_server("seaweedfs.py", &[])?, Bed::with_backups(1, "", "").await?);
+        use_every_request(&bed, &port).await?;
+        bed.put_credentials("access_key_id = deleter\nsecret_access_key = wrong\n")?;
+        bed.refuses("repository update far --credentials-file @/s3", "check the secret access key").await?;
+        s3.wait()?;
+        Ok(())
+    }
+}
