@@ -2,7 +2,6 @@
 
 use crate::catalog::Catalog;
 use crate::error::Error;
-use crate::wal::piece::Piece;
 use pgstead_types::backups::OlderBackup;
 use pgstead_types::{BackupId, Lsn};
 
@@ -13,8 +12,6 @@ pub const DETOURS_MAX: usize = 16;
 pub struct Damage {
     /// Names the object and its fault.
     pub why: String,
-    /// Set if the object is WAL.
-    pub piece: Option<Piece>,
     /// The catalog without the object.
     pub rest: Catalog,
 }
@@ -35,18 +32,16 @@ impl Damage {
         let mut verified = catalog.verified.clone().unwrap_or_default();
         verified.names.insert(name.to_string()).then(|| Self {
             why: format!("{name} in the repository {fault}"),
-            piece: Piece::parse(name),
             rest: catalog.clone().with_verified(verified),
         })
     }
 
     /// The error for a restore that cannot get from `backup` to `stop`. It names an older backup, or the last time before the damage.
     pub fn explain(self, backup: BackupId, stop: Lsn) -> Error {
-        let Self { why, piece, rest } = self;
+        let Self { why, rest } = self;
         if let Some(older) = find_older(&rest, backup, stop) {
             return Error::NeedsOlderBackup { why, older };
         }
-        let limit = piece.map_or(stop, |piece| piece.to);
         let runs = rest.replayable_runs();
         let before = runs.iter().rev().filter(|run| run.from < limit).find_map(|run| rest.times_of(run));
         Error::Refused(match before {

@@ -183,3 +183,26 @@ pub fn protection(view: &ProtectionView) -> String {
     let deletion = if view.append_only { "append-only" } else { "every host can delete it" };
     format!("{}: {range}; {proven}; {deletion}", view.repository)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_api::view::RangeView;
+
+    #[test]
+    fn the_prompt_of_a_deletion_says_how_far_a_repository_reaches_and_whether_it_is_behind() {
+        let line = |until: Option<&str>, wal_age_ms| {
+            reach_before_deletion(&ProtectionView {
+                repository: "far".into(),
+                restorable: until.map(|until| RangeView { from: "09:00".into(), until: until.into() }),
+                wal_age_ms,
+                proven_at: None,
+                restore_took_ms: None,
+                append_only: false,
+            })
+        };
+        assert_eq!(line(Some("14:03"), Some(3000)), "Repository far can restore it up to 14:03.");
+        assert!(line(Some("14:03"), Some(60_000)).contains("IS BEHIND: it can restore only up to 14:03"));
+        assert!(line(None, Some(0)).contains("NO COMPLETE BACKUP") && line(None, None).contains("MAY LACK"));
+    }
+}

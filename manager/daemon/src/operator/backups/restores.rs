@@ -5,6 +5,7 @@ use super::{held, restored_spec};
 use crate::backups::thread::blocking;
 use crate::operator::context::NodeBackend;
 use crate::operator::rollback::free_name;
+use crate::operator::settings_change::refuse_apply_delay;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{RestoreBody, RestorePurpose};
 use pgstead_api::view::{AcceptedView, RestoreView};
@@ -60,6 +61,7 @@ impl NodeBackend {
         let (spec, left_out) = restored_spec::for_restore(&record, live, &source_spec, &asked)?;
         let who = Who::Restore { of: cluster, major: plan.backup.postgres_major };
         spec.check()?;
+        refuse_apply_delay(&source_spec.settings, &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, who).refused.is_none()).await;
         let mut new = self.new_cluster(spec.clone(), who).map_err(|why| self.with_lacking_software(why, &spec, who))?;
         if live.is_none() {
