@@ -4,6 +4,7 @@
 use crate::cancel::KeySwap;
 use crate::commit_watch::{CommitWatch, NoticeScan, Withheld};
 use crate::shared_snapshots::ExportScan;
+use crate::standby_check::{Login, judge_login, says_standby};
 use crate::window::Window;
 
 /// Type byte and length word.
@@ -19,6 +20,8 @@ pub enum Stop {
     Withheld(Withheld),
     #[error("not a message of the Postgres protocol: type {kind}, length {length}")]
     NotAMessage { kind: u8, length: u32 },
+    #[error("a read-write session has reached a standby")]
+    Standby,
 }
 
 impl From<Withheld> for Stop {
@@ -47,11 +50,17 @@ pub struct ServerFrames {
     notice: Option<NoticeScan>,
     /// Taken by the first BackendKeyData.
     swap: Option<KeySwap>,
+    refuses_standby: bool,
 }
 
 impl ServerFrames {
     pub fn new(swap: KeySwap) -> Self {
-        Self { left: 0, notice: None, swap: Some(swap) }
+        Self { left: 0, notice: None, swap: Some(swap), refuses_standby: false }
+    }
+
+    /// For a read-write session.
+    pub fn refuse_standby(&mut self) {
+        self.refuses_standby = true;
     }
 
     /// Everything that was passed so far ends with a whole message.
@@ -76,6 +85,14 @@ impl ServerFrames {
             }
             self.notice = None;
             let Some((kind, total)) = header(window.unjudged())? else { return Ok(()) };
+            if kind == b'R' && self.refuses_standby {
+                match judge_login(window.unjudged()) {
+                    Login::Standby => return Err(Stop::Standby),
+                    Login::Incomplete if window.unjudged().len() < HELD_BYTES_MAX => return Ok(()),
+                    // After many notices, the parameter is still judged when it comes by.
+                    Login::Incomplete | Login::Passes => {}
+                }
+            }
             let decides =
                 matches!(kind, b'C' | b'Z' | b'K') || (matches!(kind, b'N' | b'S') && total <= HELD_BYTES_MAX);
             if !decides {
@@ -94,6 +111,7 @@ impl ServerFrames {
                 b'C' => watch.on_command_complete(body.strip_suffix(&[0]).unwrap_or(body))?,
                 b'Z' => watch.on_ready(body.first().copied().unwrap_or(0))?,
                 b'N' => NoticeScan::new().feed(body)?,
+                b'S' if self.refuses_standby && says_standby(body) => return Err(Stop::Standby),
                 b'S' => watch.on_parameter(body),
                 _ => {
                     if let Some(swap) = self.swap.take() {
@@ -169,6 +187,7 @@ mod tests {
     /// Sends `bytes` through in pieces of `step`; what came out, and whether it was stopped.
     fn pass(bytes: &[u8], step: usize, watch: &CommitWatch) -> (Vec<u8>, Result<(), Stop>, bool) {
         let (mut frames, mut window, mut out) = (frames(), Window::new(), Vec::new());
+        frames.refuse_standby();
         for piece in bytes.chunks(step) {
             let mut piece = piece;
             while !piece.is_empty() {
@@ -213,6 +232,25 @@ mod tests {
         let (out, verdict, between) = pass(&bytes, 1000, &CommitWatch::default());
         assert_eq!(verdict, Err(Stop::Withheld(Withheld::WaitCancelled)));
         assert!(!between && !out.windows(6).any(|piece| piece == b"COMMIT"));
+    }
+
+    #[test]
+    fn the_login_of_a_standby_is_stopped_before_its_success_at_any_cut() {
+        let (last_step, success) = (message(b'R', b"\0\0\0\x0cv=proof"), message(b'R', &[0; 4]));
+        let login = |before: &[u8], value: &str| {
+            let parameter = message(b'S', format!("in_hot_standby\0{value}\0").as_bytes());
+            [&last_step[..], &success, before, &parameter, &message(b'Z', b"I")].concat()
+        };
+        let other = message(b'S', b"DateStyle\0ISO\0");
+        let (standby, primary) = (login(&other, "on"), login(&other, "off"));
+        let refused = [success.clone(), message(b'E', b"C3D000\0\0")].concat();
+        for step in 1..standby.len() {
+            assert_eq!(pass(&standby, step, &CommitWatch::default()), (last_step.clone(), Err(Stop::Standby), true));
+            assert_eq!(pass(&primary, step, &CommitWatch::default()), (primary.clone(), Ok(()), true));
+            assert_eq!(pass(&refused, step, &CommitWatch::default()), (refused.clone(), Ok(()), true));
+        }
+        let (_, verdict, _) = pass(&login(&message(b'N', &[b'x'; 20_000]), "on"), 1000, &CommitWatch::default());
+        assert_eq!(verdict, Err(Stop::Standby));
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod session;
 mod shared;
 mod shared_snapshots;
 mod sockets;
+mod standby_check;
 mod startup;
 mod state_dir;
 mod table;

@@ -24,6 +24,8 @@ pub enum Ended {
     Stopped,
     Withheld(Withheld),
     Protocol(Stop),
+    /// The member of a read-write session is a standby.
+    Standby,
 }
 
 impl From<Stop> for Ended {
@@ -31,6 +33,7 @@ impl From<Stop> for Ended {
         match why {
             Stop::Withheld(why) => Self::Withheld(why),
             Stop::NotAMessage { .. } => Self::Protocol(why),
+            Stop::Standby => Self::Standby,
         }
     }
 }
@@ -67,6 +70,11 @@ impl Relay {
         let to_client = Direction { window: Window::with(answer), frames: ServerFrames::new(swap), unflushed: false };
         let to_member = Direction { window: Window::with(early), frames: ClientFrames::new(exports), unflushed: false };
         Self { watch, to_client, to_member }
+    }
+
+    /// For a read-write session.
+    pub fn refuse_standby(&mut self) {
+        self.to_client.frames.refuse_standby();
     }
 
     /// The client has been given whole messages only, and no part of another.

@@ -162,12 +162,15 @@ impl Session {
         let Greeted { stream: mut member, answer, .. } = greeted;
         let mut relay = Relay::new(swap, watch, exports, &self.early, &answer);
         drop(answer);
+        if self.access == Access::ReadWrite {
+            relay.refuse_standby();
+        }
         let ended = {
             let deposed = search::until_deposed(&self.shared, self.cluster, &target);
             relay.run(&mut self.stream, &mut member, deposed, self.shared.stopping.subscribe()).await
         };
         lease.end();
-        if matches!(ended, Ended::Withheld(_)) {
+        if matches!(ended, Ended::Withheld(_) | Ended::Standby) {
             relay.write_passed(&mut self.stream).await;
         }
         let why = match ended {
@@ -179,6 +182,11 @@ impl Session {
                         .hint("If a commit was under way, its outcome is unknown."),
                     None => Fatal::new("57P01", format!("this standby of cluster {name} left; reconnect")),
                 })
+            }
+            Ended::Standby => {
+                tracing::warn!(cluster = %name, member = %target.member.endpoint.member, "the leader in the routes is a standby");
+                let text = format!("this gateway does not know the new leader of cluster {name} yet; try again");
+                Some(Fatal::new("57P03", text).hint("Another host of the connection string may know it already."))
             }
             Ended::Stopped => Some(search::stopped()),
             Ended::Withheld(why) => {

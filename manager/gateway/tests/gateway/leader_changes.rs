@@ -138,3 +138,25 @@ async fn sessions_of_a_replica_end_when_it_leaves_and_survive_a_new_leader() {
     let _ = soon("the session is cut", task).await.unwrap();
     assert!(client.is_closed());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_routes_give_no_standby_to_a_writer_and_libpq_goes_on_to_the_next_gateway() {
+    let mut stale = World::new().await;
+    let mut current = World::with(stale.certificates.clone(), |_| {}).await;
+    let former = Postgres::start_standby(&stale.certificates).await;
+    let leader = Postgres::start(&stale.certificates).await;
+    stale.lead(Some(former.endpoint())).await;
+    current.lead(Some(leader.endpoint())).await;
+    let error = soon("it is refused", stale.connect(&stale.read_write())).await.expect_err("no session");
+    assert_eq!(code(&error), "57P03");
+    let reads = stale.psql(&stale.conninfo(&stale.read_only()), "select pg_is_in_recovery()").await;
+    assert_eq!(reads.as_deref(), Ok("t"), "a reader may still use it");
+    let port = |world: &World| world.read_write().rsplit_once(':').unwrap().1.to_string();
+    let both = format!(
+        "{} host=127.0.0.1,127.0.0.1 port={},{}",
+        stale.conninfo(&stale.read_write()),
+        port(&stale),
+        port(&current)
+    );
+    assert_eq!(stale.psql(&both, "show port").await, Ok(leader.port.to_string()));
+}
