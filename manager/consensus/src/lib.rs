@@ -9,14 +9,16 @@ mod leadership;
 mod membership;
 mod network;
 mod node;
+mod pre_votes;
 mod recovery;
 mod store;
+mod timing;
 mod type_config;
 
 pub use leadership::{Ended, Leadership, Watched};
 pub use membership::{Membership, MembershipError, Peer};
 pub use network::{AppendReply, RaftCall, RaftReply, RaftRpc, Transport, TransportError};
-pub use node::{Consensus, InitializeError, LogPolicy, OpenError, OpenOptions, ProposeError, Timing};
+pub use node::{Consensus, InitializeError, LogPolicy, OpenError, OpenOptions, ProposeError};
 pub use openraft::AsyncRuntime;
 pub use openraft::impls::TokioRuntime;
 pub use recovery::{RecoveryError, StoreSeen, check_lost, inspect, recover_quorum, start_anew};
@@ -24,4 +26,5 @@ pub use store::envelope::{
     Ballot, Envelope, LogPosition, SnapshotEnvelope, StoredEntry, StoredMembership, StoredSnapshot,
 };
 pub use store::{Flush, StoreAt, StoreError};
+pub use timing::Timing;
 pub use type_config::RaftAddress;

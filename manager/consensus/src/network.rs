@@ -3,8 +3,10 @@
 //! A message names its deployment, sender and receiver, so that one that reaches the wrong node (an address that was
 //! given to another host) is refused rather than believed.
 
+use crate::pre_votes::PreVotes;
 use crate::store::AddressBook;
 use crate::store::envelope::{Ballot, LogPosition, StoredEntry, StoredSnapshot};
+use crate::timing::Timing;
 use crate::type_config::{LogId, RaftAddress, Snapshot, TypeConfig, Vote};
 use futures::future::{BoxFuture, Either, select};
 use openraft::errors::{
@@ -127,8 +129,8 @@ pub(crate) struct NetworkFactory {
     pub node: NodeId,
     pub transport: Arc<dyn Transport>,
     pub addresses: AddressBook,
-    /// How long entries may take. Longer than a heartbeat's time, which would be too short for a long way.
-    pub append_timeout: Duration,
+    pub timing: Timing,
+    pub pre_votes: PreVotes,
 }
 
 pub(crate) struct Connection {
@@ -138,9 +140,8 @@ pub(crate) struct Connection {
     to: NodeId,
     transport: Arc<dyn Transport>,
     addresses: AddressBook,
-    append_timeout: Duration,
-    /// Between tries to reach a peer that cannot be reached.
-    retry_every: Duration,
+    timing: Timing,
+    pre_votes: PreVotes,
 }
 
 impl<R: AsyncRuntime> RaftNetworkFactory<TypeConfig<R>> for NetworkFactory {
@@ -157,13 +158,18 @@ impl<R: AsyncRuntime> RaftNetworkFactory<TypeConfig<R>> for NetworkFactory {
             to: target,
             transport: self.transport.clone(),
             addresses: self.addresses.clone(),
-            append_timeout: self.append_timeout,
-            retry_every: self.append_timeout / 4,
+            timing: self.timing,
+            pre_votes: self.pre_votes.clone(),
         }
     }
 }
 
 impl Connection {
+    /// For a call without a payload. openraft cuts it off at the hard limit of `option`.
+    fn answer_limit(&self, option: &RPCOption) -> Duration {
+        option.soft_ttl().max(self.timing.answer_limit())
+    }
+
     async fn call<R: AsyncRuntime>(
         &self,
         action: RPCTypes,
@@ -210,8 +216,8 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         let limit = match rpc.entries.is_empty() {
-            true => option.soft_ttl(), // A heartbeat: openraft cuts it off at the hard limit.
-            false => option.soft_ttl().max(self.append_timeout),
+            true => self.answer_limit(&option),
+            false => option.soft_ttl().max(self.timing.append_limit()),
         };
         let call = RaftCall::Append {
             ballot: rpc.vote.into(),
@@ -236,7 +242,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         let (ballot, last, leadership_transfer) = vote_parts::<R>(rpc);
-        self.ask_for_vote(RaftCall::Vote { ballot, last, leadership_transfer }, option.soft_ttl()).await
+        self.ask_for_vote(RaftCall::Vote { ballot, last, leadership_transfer }, self.answer_limit(&option)).await
     }
 
     async fn pre_vote(
@@ -245,7 +251,8 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         let (ballot, last, leadership_transfer) = vote_parts::<R>(rpc);
-        self.ask_for_vote(RaftCall::PreVote { ballot, last, leadership_transfer }, option.soft_ttl()).await
+        let _unanswered = self.pre_votes.begin(self.to, last);
+        self.ask_for_vote(RaftCall::PreVote { ballot, last, leadership_transfer }, self.answer_limit(&option)).await
     }
 
     async fn full_snapshot(
@@ -276,7 +283,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
             to: *rpc.to_node_id(),
             last: rpc.last_log_id().copied().map(Into::into),
         };
-        match self.call::<R>(RPCTypes::TransferLeader, call, option.soft_ttl()).await? {
+        match self.call::<R>(RPCTypes::TransferLeader, call, self.answer_limit(&option)).await? {
             RaftReply::TransferLeader { refused: None } => Ok(Ok(())),
             RaftReply::TransferLeader { refused: Some(why) } => Err(NetworkError::from_string(why).into()),
             other => Err(unexpected::<R>("transfer of leadership", &other)),
@@ -284,7 +291,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        let every = self.retry_every;
+        let every = self.timing.election_min / 4;
         Some(Backoff::new(std::iter::repeat(every)))
     }
 }

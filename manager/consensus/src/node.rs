@@ -2,9 +2,11 @@
 
 use crate::leadership::{Leadership, Watched};
 use crate::network::{AppendReply, NetworkFactory, RaftCall, RaftReply, RaftRpc, Transport};
+use crate::pre_votes::PreVotes;
 use crate::store::state_machine::StateMachine;
 use crate::store::writer::Writer;
 use crate::store::{AddressBook, Flush, Store, StoreAt, StoreError, chain};
+use crate::timing::{Timing, pace_heartbeats};
 use crate::type_config::{Change, RaftAddress, TypeConfig};
 use openraft::async_runtime::watch::{Watch, WatchReceiver, WatchSender};
 use openraft::async_runtime::{Oneshot, OneshotSender};
@@ -21,26 +23,6 @@ use pgstead_types::{DeploymentId, NodeId, RecoveryId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-
-/// Raft's times. The heartbeat must be longer than a round trip to the farthest voter with its sync, or heartbeats go
-/// unanswered and the leader stops taking proposals; the elections several times longer than the heartbeat.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Timing {
-    pub heartbeat: Duration,
-    pub election_min: Duration,
-    pub election_max: Duration,
-}
-
-impl Default for Timing {
-    /// For voters in one region. A dead leader is replaced about a second after its last heartbeat.
-    fn default() -> Self {
-        Self {
-            heartbeat: Duration::from_millis(100),
-            election_min: Duration::from_millis(500),
-            election_max: Duration::from_millis(900),
-        }
-    }
-}
 
 /// How much log is kept. A start replays up to `snapshot_every` entries, and a node that lags by more than `keep` behind
 /// a snapshot gets the whole record.
@@ -115,6 +97,7 @@ pub(crate) struct Inner<R: AsyncRuntime> {
     pub timing: Timing,
     pub raft: Raft<TypeConfig<R>, StateMachine<R>>,
     pub addresses: AddressBook,
+    pre_votes: PreVotes,
     writer: Arc<Writer>,
     record: Watched<R, Arc<Record>>,
     leadership: Watched<R, Leadership>,
@@ -137,19 +120,24 @@ impl<R: AsyncRuntime> Consensus<R> {
         let Store { log, state_machine, writer, addresses, recovery } =
             Store::<R>::open(store, flush, node, deployment)?;
         let record = Watched::new(state_machine.watch_record());
+        let pre_votes = PreVotes::default();
         let network = NetworkFactory {
             deployment,
             recovery,
             node,
             transport,
             addresses: addresses.clone(),
-            append_timeout: timing.election_min,
+            timing,
+            pre_votes: pre_votes.clone(),
         };
         let raft = Raft::new(node, Arc::new(config), network, log, state_machine).await.map_err(|fatal| {
             let why = writer.failure().map_or_else(|| fatal.to_string(), |failure| chain(&failure));
             OpenError::Start { why }
         })?;
         let (leadership, stopped) = follow(&raft, &writer);
+        if timing.allows_for_distance() {
+            drop(R::spawn(pace_heartbeats(raft.clone(), leadership.clone(), timing.heartbeat)));
+        }
         // openraft reports what it found in the store only once its task has begun.
         let found = raft.with_raft_state(|state| *state.membership_state.effective().log_id()).await;
         if let Ok(found) = found {
@@ -165,6 +153,7 @@ impl<R: AsyncRuntime> Consensus<R> {
             timing,
             raft,
             addresses,
+            pre_votes,
             writer,
             record,
             leadership,
@@ -292,6 +281,13 @@ impl<R: AsyncRuntime> Consensus<R> {
         if rpc.to != self.inner.node {
             return refused(format!("this is node {}, not {}", self.inner.node, rpc.to));
         }
+        if let RaftCall::PreVote { last, .. } = rpc.call
+            && self.inner.timing.allows_for_distance()
+            && self.inner.pre_votes.outranks(self.inner.node, rpc.from, last)
+        {
+            let ballot = self.inner.raft.metrics().borrow_watched().vote.into();
+            return RaftReply::Vote { ballot, granted: false, last: None };
+        }
         self.answer(rpc.call).await.unwrap_or_else(|fatal| refused(self.why_stopped(&fatal)))
     }
 
@@ -394,11 +390,11 @@ fn raft_config(deployment: DeploymentId, timing: Timing, log: LogPolicy) -> Resu
     let ms = |of: Duration| u64::try_from(of.as_millis()).unwrap_or(u64::MAX);
     let config = openraft::Config {
         cluster_name: deployment.to_string(),
-        heartbeat_interval: ms(timing.heartbeat),
-        election_timeout_min: ms(timing.election_min),
+        heartbeat_interval: ms(timing.openraft_heartbeat_interval()),
+        enable_heartbeat: !timing.allows_for_distance(),
+        election_timeout_min: ms(timing.openraft_election_min()),
         election_timeout_max: ms(timing.election_max),
-        // The whole record in one message; a few megabytes over a slow line.
-        install_snapshot_timeout: ms(timing.election_max * 10),
+        install_snapshot_timeout: ms(timing.snapshot_limit()),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(log.snapshot_every),
         max_in_snapshot_log_to_keep: log.keep,
         // Must exceed the two together, or a snapshot would be sent that does not end the lag.

@@ -4,7 +4,8 @@
 mod support;
 
 use openraft_rt_sim::SimRuntime;
-use pgstead_consensus::{AsyncRuntime, Consensus, Flush, Leadership, LogPolicy, OpenOptions, StoreAt};
+use pgstead_consensus::{AsyncRuntime, Consensus, Flush, Leadership, LogPolicy, OpenOptions, StoreAt, Timing};
+use pgstead_types::timing::TimingConfig;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -172,4 +173,61 @@ fn followers_that_are_told_of_their_leaders_end_do_not_wait_for_its_silence() {
         assert!(told < Duration::from_millis(100), "seed {seed}: {told:?}");
         assert!(untold > told * 3, "seed {seed}: {untold:?} without a word of it");
     }
+}
+
+/// The daemon's defaults.
+fn default_timing() -> Timing {
+    let config = TimingConfig::default();
+    Timing {
+        heartbeat: Duration::from_millis(config.raft_heartbeat_ms),
+        election_min: Duration::from_millis(config.raft_election_ms_min),
+        election_max: Duration::from_millis(config.raft_election_ms_max),
+        round_trip_max: config.round_trip_max(),
+    }
+}
+
+/// Three voters rest for a while, and then their leader falls silent. Returns how long no node leads, and how many terms that takes.
+fn silent_leader(seed: u64, timing: Timing, round_trip: Duration) -> (Duration, u64) {
+    SimRuntime::with_seed(seed).block_on(async move {
+        let wire = Wire::<SimRuntime>::with_delays(round_trip / 2, round_trip / 2);
+        let mut nodes = Vec::new();
+        for n in 1..=3 {
+            nodes.push(open(&wire, OpenOptions { timing, ..at(n, &wire, &Medium::default()) }).await.unwrap());
+        }
+        nodes[0].initialize(address(1)).await.unwrap();
+        let leader = leader_of(&nodes[..1]).await;
+        leader.propose(found(), LIMIT).await.unwrap().unwrap();
+        for n in 2..=3 {
+            leader.add_learner(id(n), address(n), LIMIT).await.unwrap();
+        }
+        leader.change_voters(BTreeSet::from([id(1), id(2), id(3)]), LIMIT).await.unwrap();
+        let term = leader.leadership().term;
+        SimRuntime::sleep(Duration::from_millis(5000 + 37 * seed)).await;
+        assert_eq!(leader.leadership(), Leadership { leader: Some(id(1)), term, am_leader: true }, "seed {seed}");
+        let is_heard = |ago: Option<Duration>| ago.is_some_and(|ago| ago < Duration::from_secs(1));
+        assert!(leader.peers().values().all(|peer| is_heard(peer.heard_ago)), "seed {seed}: {:?}", leader.peers());
+        wire.cut(id(1));
+        let begun = <SimRuntime as AsyncRuntime>::Instant::now();
+        let next = SimRuntime::timeout(LIMIT, leader_of(&nodes[1..])).await.unwrap();
+        let passed = <SimRuntime as AsyncRuntime>::Instant::now() - begun;
+        next.propose(token(1), LIMIT).await.unwrap().unwrap();
+        (passed, next.leadership().term - term)
+    })
+}
+
+#[test]
+fn voters_300_ms_apart_stay_calm_and_elect_without_a_split_vote() {
+    for seed in 1..=8 {
+        let (passed, terms) = silent_leader(seed, default_timing(), Duration::from_millis(300));
+        assert_eq!(terms, 1, "seed {seed}: after {passed:?}");
+    }
+}
+
+#[test]
+fn allowing_for_distance_does_not_slow_the_election_of_near_voters() {
+    // Virtual time: no machine is too slow for it.
+    let mean =
+        |timing| (1..=6).map(|seed| silent_leader(seed, timing, Duration::from_millis(2)).0).sum::<Duration>() / 6;
+    let (with, without) = (mean(default_timing()), mean(Timing { round_trip_max: Duration::ZERO, ..default_timing() }));
+    assert!(with <= without + without / 50, "{with:?} instead of {without:?}");
 }

@@ -28,6 +28,7 @@ const CALM: Timing = Timing {
     heartbeat: Duration::from_millis(200),
     election_min: Duration::from_secs(3),
     election_max: Duration::from_secs(4),
+    round_trip_max: Duration::from_millis(400),
 };
 
 struct World {

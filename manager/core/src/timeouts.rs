@@ -3,7 +3,7 @@
 use pgstead_types::lease::{LeaseTimes, SILENCE_MS_DEFAULT};
 use std::time::Duration;
 
-/// Times by which the controller judges. The defaults are for nodes within one region.
+/// Times by which the controller judges. The defaults are for nodes within one region; see [`Policy::at_distance`].
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     /// Silence of a node for so long makes it suspect. Never below 1 s: a busy host is silent for parts of that. About as
@@ -107,5 +107,38 @@ impl Default for Policy {
             cascade_patience: Duration::from_secs(5),
             cascade_pause: Duration::from_secs(60),
         }
+    }
+}
+
+impl Policy {
+    /// The same with more time for each wait that includes messages between nodes. `round_trip` is the longest one that was measured.
+    /// Leases stay as they are: no safety rests on a measurement.
+    pub fn at_distance(self, round_trip: Duration) -> Self {
+        Self {
+            // A node hears of the new controller and reports to it, or hears of the new epoch and promises.
+            first_report: self.first_report + 2 * round_trip,
+            promise_patience: self.promise_patience + round_trip,
+            preferred_patience: self.preferred_patience + 2 * round_trip,
+            witness_silence: self.witness_silence + round_trip,
+            // A WAL receiver needs seven round trips to connect, and may try once before it is admitted.
+            cut_patience: self.cut_patience + 14 * round_trip,
+            // It needs about twenty to confirm a new timeline.
+            degrade_after: self.degrade_after + 20 * round_trip,
+            commits_patience: self.commits_patience + 20 * round_trip,
+            ..self
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn distance_keeps_the_order_of_the_waits_and_leaves_leases_alone() {
+        let (near, far) = (Policy::default(), Policy::default().at_distance(Duration::from_millis(300)));
+        assert!(near.cut_patience < far.cut_patience && far.cut_patience < far.degrade_after);
+        assert!(far.degrade_after < far.commits_patience && far.commits_patience < far.shrink_after);
+        assert_eq!((far.lease, far.suspicion), (near.lease, near.suspicion));
     }
 }

@@ -394,7 +394,7 @@ fn one_way(node: &NodeRecord, why: &str) -> Finding {
     let text = format!(
         "{name} sends reports, but the controller cannot reach it at {host}:{port}: {why}. Until it can, {name} \
          receives no changes and its vote does not count. Check that `host` in its node.toml is that host's \
-         address, and that its daemon's port is open"
+         address, and that its daemon's port is open. If there is a finding node_too_far, follow that instead"
     );
     Finding::error("node_unreached", text).on_node(node.id)
 }

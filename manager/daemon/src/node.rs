@@ -22,7 +22,7 @@ use crate::network::peers::Peers;
 use crate::network::presence::Presence;
 use crate::network::raft_transport::RaftTransport;
 use crate::network::tls::Shown;
-use crate::network::{internal_routes, pki, server, tls};
+use crate::network::{internal_routes, lines, pki, server, tls};
 use crate::operator::context::NodeBackend;
 use crate::operator::memory::drains::Draining;
 use crate::operator::memory::drills::Drills;
@@ -71,15 +71,18 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let run_as = run_as(&config)?;
     let postgres = postgres(&config)?;
     // Bound before anything is promised to anyone: a taken port ends the start with one sentence.
-    let listener = TcpListener::bind((config.host.as_str(), config.port)).await.with_context(|| {
+    let listener = TcpListener::bind((config.listen_host(), config.port)).await.with_context(|| {
         format!(
-            "cannot listen on {}:{}; is another program using the port, or does the address not belong to this host?",
-            config.host, config.port
+            "cannot listen on {}:{}; is another program using the port, or does the address not belong to this host? \
+             Behind NAT, set `listen` in node.toml",
+            config.listen_host(),
+            config.port
         )
     })?;
     let drivers = open_pools(&config, &layout, identity.node).await?;
 
-    let peers = Peers::new(tls::client(&identity.ca_pem, &identity.pair())?);
+    let peers = Peers::new(tls::client(&identity.ca_pem, &identity.pair())?)
+        .listening_on(identity.node, config.local_address());
     let consensus = open_consensus(&config, &layout, &identity, peers.clone()).await?;
     if consensus.record().removed_nodes.contains(&identity.node) {
         bail!(Removed);
@@ -100,10 +103,17 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let (raft_ends, raft_closed) = mpsc::unbounded_channel();
     let ends = server::Ends { reports: report_ends, raft: raft_ends };
     let ended = Ended::default();
-    tokio::spawn(succession::run(consensus.clone(), raft_closed, ended.clone(), stop.clone()));
+    tokio::spawn(succession::run(
+        consensus.clone(),
+        raft_closed,
+        ended.clone(),
+        peers.round_trips().clone(),
+        stop.clone(),
+    ));
     let suspicion = Duration::from_millis(config.timing.suspicion_ms());
     let policy = Policy { suspicion, ..Policy::default() };
-    let controller = controller::start(consensus.clone(), policy, closed, ended, stop.clone());
+    let controller =
+        controller::start(consensus.clone(), policy, peers.round_trips().clone(), closed, ended, stop.clone());
 
     let instances = Instances::default();
     let (leases, asks) = (Leases::new(), Asks::default());
@@ -159,6 +169,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     found(&config, &layout, &identity, &consensus).await?;
     tokio::spawn(address.run(stop.clone()));
     tokio::spawn(presence.clone().run(consensus.clone(), peers.clone(), stop.clone()));
+    tokio::spawn(lines::keep_open(consensus.clone(), peers.clone(), stop.clone()));
     tokio::spawn(membership::run(consensus.clone(), stop.clone()));
     tokio::spawn(certificates::run(consensus.clone(), stop.clone()));
     tokio::spawn(backend.clone().drain(stop.clone()));
@@ -199,7 +210,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         reports,
         gateway: gateway.clone(),
         storage: storage.clone(),
-        heartbeat: config.timing.heartbeat(),
+        timing: config.timing,
         software,
         session,
         leases,
@@ -211,6 +222,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let feed = GatewayFeed {
         layout,
         config: config.gateway,
+        listen: config.listen,
         node: identity.node,
         consensus: consensus.clone(),
         health: gateway.clone(),
@@ -359,6 +371,7 @@ async fn open_consensus(
             heartbeat: Duration::from_millis(config.timing.raft_heartbeat_ms),
             election_min: Duration::from_millis(config.timing.raft_election_ms_min),
             election_max: Duration::from_millis(config.timing.raft_election_ms_max),
+            round_trip_max: config.timing.round_trip_max(),
         },
         log: LogPolicy::default(),
     };

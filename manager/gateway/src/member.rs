@@ -61,7 +61,8 @@ async fn connect_unbounded(member: &Member) -> Result<TlsStream<TcpStream>, Conn
     let Endpoint { host, port, .. } = member.endpoint.clone();
     let name = ServerName::try_from(host.clone()).map_err(|_| ConnectError::Name { host: host.clone() })?;
     let tcp = |source| ConnectError::Tcp { host: host.clone(), port, source };
-    let mut stream = TcpStream::connect((host.as_str(), port)).await.map_err(tcp)?;
+    let dialled = member.endpoint.local_address.map_or_else(|| host.clone(), |address| address.to_string());
+    let mut stream = TcpStream::connect((dialled, port)).await.map_err(tcp)?;
     sockets::ensure_alive_checked(&stream, &sockets::MEMBER).map_err(tcp)?;
     stream.write_all(&SSL_REQUEST_PACKET).await.map_err(tcp)?;
     let mut answer = [0];
@@ -158,7 +159,12 @@ fn is_not_now(code: &[u8], user: &str) -> bool {
 #[cfg(test)]
 impl Member {
     pub fn for_tests() -> Self {
-        let endpoint = Endpoint { member: pgstead_types::MemberId::from_u128(1), host: "127.0.0.1".into(), port: 1 };
+        let endpoint = Endpoint {
+            member: pgstead_types::MemberId::from_u128(1),
+            host: "127.0.0.1".into(),
+            port: 1,
+            local_address: None,
+        };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -16,7 +16,8 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 /// The same while others wait for this one to find out, and how often it may be the one.
 const FIRST_RETRY_MAX: Duration = Duration::from_millis(40);
 const FIRST_ATTEMPTS_MAX: u32 = 20;
-const ATTEMPT_MIN: Duration = Duration::from_secs(1);
+/// A member on another continent answers after five round trips of 300 ms.
+const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
 /// How the wait for a member ended without one.
 pub enum NoMember {

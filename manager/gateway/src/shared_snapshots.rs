@@ -113,7 +113,7 @@ mod tests {
         let watch = Arc::new(CommitWatch::default());
         watch.on_ready(b'I').unwrap();
         watch.on_client_message(b'Q');
-        let member = Endpoint { member: MemberId::from_u128(member), host: "db".into(), port: 1 };
+        let member = Endpoint { member: MemberId::from_u128(member), host: "db".into(), port: 1, local_address: None };
         (ExportScan::new(snapshots, reader(host), member, watch.clone()), watch)
     }
 

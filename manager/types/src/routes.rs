@@ -45,4 +45,7 @@ pub struct Endpoint {
     /// Host name or IP address as in the certificate.
     pub host: String,
     pub port: u16,
+    /// Dialled instead of `host`, for a member on the gateway's own node: a NAT may not lead back to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_address: Option<std::net::IpAddr>,
 }

@@ -4,7 +4,7 @@ use crate::lease::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, SILENCE_MS_DEFA
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Times in milliseconds. The defaults are for nodes within a region.
+/// Times in milliseconds. The defaults work with round trips of up to 300 ms between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TimingConfig {
@@ -12,6 +12,7 @@ pub struct TimingConfig {
     pub heartbeat_ms: u64,
     /// How often a member's Postgres is looked at when nothing hints at a change.
     pub probe_ms: u64,
+    /// Twice this is the longest round trip between two nodes.
     pub raft_heartbeat_ms: u64,
     pub raft_election_ms_min: u64,
     pub raft_election_ms_max: u64,
@@ -64,7 +65,47 @@ impl TimingConfig {
     pub fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.heartbeat_ms)
     }
+    /// The longest round trip between two nodes that these times allow for.
+    pub fn round_trip_max(&self) -> Duration {
+        Duration::from_millis(self.raft_heartbeat_ms.saturating_mul(2))
+    }
+    /// Says which keys to raise if `round_trip` is too long for these times. An eighth more than the limit is tolerated: a measurement
+    /// includes the work of both hosts.
+    pub fn check_round_trip(&self, round_trip: Duration) -> Result<(), String> {
+        let limit = self.round_trip_max();
+        if round_trip <= limit.saturating_add(limit / 8) {
+            return Ok(());
+        }
+        let heartbeat_ms = round_trip.as_millis().div_ceil(100) * 50;
+        Err(format!(
+            "the round trip takes {} ms, and [timing] in node.toml allows for {} ms. On every node, raise raft_heartbeat_ms to \
+             {heartbeat_ms}, with raft_election_ms_min at least {} and raft_election_ms_max at least {}. Then restart the daemons",
+            round_trip.as_millis(),
+            limit.as_millis(),
+            4 * heartbeat_ms,
+            6 * heartbeat_ms
+        ))
+    }
     pub fn probe(&self) -> Duration {
         Duration::from_millis(self.probe_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_trip_beyond_the_limit_gets_values_that_allow_for_it() {
+        let (default, far) = (TimingConfig::default(), Duration::from_millis(480));
+        assert_eq!(default.check_round_trip(Duration::from_millis(310)), Ok(()));
+        let advice = default.check_round_trip(far).unwrap_err();
+        for part in ["takes 480 ms", "for 300 ms", "raft_heartbeat_ms to 250", "min at least 1000", "max at least 1500"]
+        {
+            assert!(advice.contains(part), "{advice}");
+        }
+        let raised =
+            TimingConfig { raft_heartbeat_ms: 250, raft_election_ms_min: 1000, raft_election_ms_max: 1500, ..default };
+        assert_eq!((raised.check(), raised.check_round_trip(far)), (Ok(()), Ok(())));
     }
 }

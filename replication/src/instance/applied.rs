@@ -49,6 +49,9 @@ pub struct Follow {
     pub of: Upstream,
     pub host: String,
     pub port: u16,
+    /// Set if the upstream is too far for the usual `wal_receiver_timeout`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub receiver_timeout_ms: Option<u64>,
 }
 
 impl Shape {
@@ -297,7 +300,7 @@ mod tests {
 
     fn following() -> Shape {
         let of = Upstream::of(MemberId::from_u128(1), Epoch(1));
-        let upstream = Some(Follow { of, host: "a".to_string(), port: 1 });
+        let upstream = Some(Follow { of, host: "a".to_string(), port: 1, receiver_timeout_ms: None });
         Shape { upstream, ..Shape::at_start(ClientAccess::Holding) }
     }
 

@@ -93,7 +93,8 @@ fn render_conf(config: &InstanceConfig, applied: &Applied) -> String {
         set("wal_retrieve_retry_interval", "50ms");
         // A receiver asks its sender for a sign of life after half of this, and gives up after all of it. Shorter would cut
         // streams at every hiccup of a disk; longer hides a dead network behind a stream that looks alive.
-        set("wal_receiver_timeout", &format!("{SILENCE_MS_DEFAULT}ms"));
+        let timeout_ms = follow.and_then(|follow| follow.receiver_timeout_ms).unwrap_or(SILENCE_MS_DEFAULT);
+        set("wal_receiver_timeout", &format!("{timeout_ms}ms"));
         set("wal_receiver_status_interval", "1s");
     }
     // A database is for the worker that copies logical slots; a WAL receiver connects to none, whatever this says.

@@ -5,6 +5,7 @@ use super::applied::Follow;
 use super::own_sessions::{self, Who};
 use super::{Instance, InstanceConfig, InstanceError, hba};
 use crate::files::{self, Survives};
+use pgstead_types::lease::SILENCE_MS_DEFAULT;
 use pgstead_types::report::Upstream;
 use pgstead_types::{Epoch, Secret, Tick};
 use rustls::pki_types::pem::PemObject;
@@ -21,6 +22,16 @@ const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
 /// receivers' status interval. For members alone: a consumer of logical slots may pause for longer.
 const SENDER_TIMEOUT: &str = "10s";
 
+/// Beyond this, an idle standby would be silent for so long that the controller takes it for cut off (`witness_silence`).
+const RECEIVER_TIMEOUT_MS_MAX: u64 = 2200;
+
+/// A longer `wal_receiver_timeout` for a far upstream; `None` if the usual one is enough. An idle receiver asks for a keepalive after half
+/// of the timeout. The other half must hold the answer and one lost packet: two round trips, TCP's 200 ms, and two naps of the receiver.
+fn far_receiver_timeout_ms(round_trip: Duration) -> Option<u64> {
+    let needed = u64::try_from(2 * (2 * round_trip.as_millis() + 400)).unwrap_or(u64::MAX);
+    (needed > SILENCE_MS_DEFAULT).then_some(needed.min(RECEIVER_TIMEOUT_MS_MAX))
+}
+
 /// Where to stream from, and the client certificate for it. Its common name is `<incarnation>.e<epoch>`.
 #[derive(Clone, Debug)]
 pub struct UpstreamSource {
@@ -29,13 +40,15 @@ pub struct UpstreamSource {
     /// Whose Postgres it is, as in its certificate.
     pub host: String,
     pub port: u16,
+    pub round_trip: Duration,
     pub cert_pem: String,
     pub key_pem: Secret,
 }
 
 impl UpstreamSource {
     pub(super) fn follow(&self) -> Follow {
-        Follow { of: self.of, host: self.host.clone(), port: self.port }
+        let receiver_timeout_ms = far_receiver_timeout_ms(self.round_trip);
+        Follow { of: self.of, host: self.host.clone(), port: self.port, receiver_timeout_ms }
     }
 }
 
@@ -63,7 +76,8 @@ impl Follow {
             word("sslcert", &cert),
             word("sslkey", &key),
             word("gssencmode", "disable"),
-            word("connect_timeout", "2"),
+            // A login takes five round trips, and libpq may give up a second early.
+            word("connect_timeout", "6"),
             // Noticing a dead network within seconds, whatever the kernel's defaults.
             word("keepalives_idle", "1"),
             word("keepalives_interval", "1"),
@@ -202,12 +216,19 @@ mod tests {
     const CONNINFO_BYTES_MAX: usize = 1023;
 
     #[test]
+    fn only_the_receiver_of_a_far_upstream_waits_longer() {
+        let timeouts = [0, 200, 300, 900].map(|ms| far_receiver_timeout_ms(Duration::from_millis(ms)));
+        assert_eq!(timeouts, [None, None, Some(2000), Some(RECEIVER_TIMEOUT_MS_MAX)]);
+    }
+
+    #[test]
     fn a_receiver_reads_all_of_its_connection_string() {
         for major in [15, 16, 17, 18] {
             let run_dir = PathBuf::from(format!("/{}", "r".repeat(RUN_DIR_BYTES_MAX - 1)));
             let config = InstanceConfig { major, run_dir, port: 65535, ..config(major) };
             let of = Upstream::of(MemberId::from_u128(u128::MAX), Epoch(99_999));
-            let follow = Follow { of, host: format!("{}.example", "h".repeat(60)), port: 65535 };
+            let follow =
+                Follow { of, host: format!("{}.example", "h".repeat(60)), port: 65535, receiver_timeout_ms: None };
             let text = format!("{} dbname='postgres'", follow.conninfo(&config));
             assert!(text.len() <= CONNINFO_BYTES_MAX, "{major}: {} bytes", text.len());
         }

@@ -168,6 +168,7 @@ impl Cluster {
             of: Upstream::of(leader.incarnation().member, Epoch(epoch)),
             host: "127.0.0.1".to_string(),
             port: leader.port(),
+            round_trip: std::time::Duration::ZERO,
             cert_pem,
             key_pem: Secret::new(key.serialize_pem()),
         }

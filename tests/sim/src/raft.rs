@@ -34,6 +34,7 @@ const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(400),
     election_min: Duration::from_millis(1200),
     election_max: Duration::from_millis(1900),
+    round_trip_max: Duration::ZERO,
 };
 /// One way between two nodes.
 const WAY: Duration = Duration::from_millis(1);

@@ -33,12 +33,16 @@ pub struct Wire<R: AsyncRuntime> {
     /// Records that were sent whole.
     pub snapshots: AtomicU64,
     delay: Duration,
+    answer_delay: Duration,
 }
 
 impl<R: AsyncRuntime> Wire<R> {
     pub fn new(delay: Duration) -> Arc<Self> {
+        Self::with_delays(delay, Duration::ZERO)
+    }
+    pub fn with_delays(delay: Duration, answer_delay: Duration) -> Arc<Self> {
         let (peers, cut, called_at, snapshots) = Default::default();
-        Arc::new(Self { peers, cut, called_at, snapshots, delay })
+        Arc::new(Self { peers, cut, called_at, snapshots, delay, answer_delay })
     }
     pub fn plug(&self, node: &Consensus<R>) {
         self.peers.lock().unwrap().insert(node.node(), node.clone());
@@ -83,6 +87,9 @@ impl<R: AsyncRuntime> Transport for Plug<R> {
                 wire.snapshots.fetch_add(1, Ordering::Relaxed);
             }
             let reply = peer.handle(rpc.clone()).await;
+            if !wire.answer_delay.is_zero() {
+                R::sleep(wire.answer_delay).await;
+            }
             if !wire.reaches(&rpc) {
                 return Err(lost()); // The answer is lost as well when the cut comes between the two.
             }

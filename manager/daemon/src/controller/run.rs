@@ -4,6 +4,7 @@
 use super::granting::{Asked, Granting, Round};
 use super::handle::{Arrived, ControllerHandle, View};
 use super::succession::Ended;
+use crate::network::round_trips::RoundTrips;
 use crate::network::server::Closed;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
 use pgstead_core::{Connection, Memory, Observed, Plan, Policy, decide};
@@ -24,7 +25,10 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Controller {
     consensus: Consensus<TokioRuntime>,
+    /// As configured, and with the time that the measured round trips add.
+    near_policy: Policy,
     policy: Policy,
+    round_trips: RoundTrips,
     view: Arc<Mutex<Option<View>>>,
     observed: Observed,
     /// What this node has seen of others' ends before it became the controller.
@@ -48,6 +52,7 @@ struct Controller {
 pub fn start(
     consensus: Consensus<TokioRuntime>,
     policy: Policy,
+    round_trips: RoundTrips,
     closed: mpsc::UnboundedReceiver<Closed>,
     ended: Ended,
     stop: watch::Receiver<bool>,
@@ -59,7 +64,9 @@ pub fn start(
     let (granting, rounds) = Granting::new();
     let controller = Controller {
         consensus,
+        near_policy: policy,
         policy,
+        round_trips,
         view: view.clone(),
         observed: Observed::default(),
         ended,
@@ -224,6 +231,7 @@ impl Controller {
         let record = self.consensus.record();
         self.observed.revision = record.revision;
         self.observed.places = record.nodes.iter().map(|(id, node)| (*id, node.place())).collect();
+        self.policy = self.near_policy.at_distance(self.round_trips.longest(now));
         self.policy.lease = crate::lease::times(&record);
         for cluster in record.clusters.values() {
             let due = self.wake.get(&cluster.id).is_some_and(|at| *at <= now);

@@ -5,6 +5,7 @@
 //! asks for votes, and each of the others only where the ones before it have not come to lead. A controller that begins
 //! like this need not wait for the dead node's first report either.
 
+use crate::network::round_trips::RoundTrips;
 use crate::network::server::Closed;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::{NodeId, Tick};
@@ -15,9 +16,9 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
-/// A host that is there refuses in much less.
+/// A host that is there refuses in much less, after a round trip.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Each voter lets those before it have so long: a round of votes with its writes to disk.
+/// Each voter lets those before it have so long: a round of votes with its writes to disk. Two round trips are added.
 const TURN: Duration = Duration::from_millis(200);
 /// For so long a refusal is news to a new controller.
 const FRESH: Duration = Duration::from_secs(2);
@@ -44,6 +45,7 @@ pub async fn run(
     consensus: Consensus<TokioRuntime>,
     mut closed: mpsc::UnboundedReceiver<Closed>,
     ended: Ended,
+    round_trips: RoundTrips,
     mut stop: watch::Receiver<bool>,
 ) {
     loop {
@@ -51,13 +53,14 @@ pub async fn run(
             () = crate::stop::stopped(&mut stop) => return,
             closed = closed.recv() => match closed { Some(closed) => closed, None => return },
         };
-        if consensus.leadership().leader != Some(closed.node) || !refuses(&consensus, closed.node).await {
+        let limit = PROBE_TIMEOUT + 2 * round_trips.to(closed.node).unwrap_or_default();
+        if consensus.leadership().leader != Some(closed.node) || !refuses(&consensus, closed.node, limit).await {
             continue;
         }
         tracing::info!(node = %closed.node, "the node that leads Raft has stopped");
         ended.note(closed.node, Tick::now());
         let Some(turn) = turn(&consensus.membership().voters, closed.node, consensus.node()) else { continue };
-        tokio::time::sleep(TURN * turn).await;
+        tokio::time::sleep((TURN + 2 * round_trips.longest(Tick::now())) * turn).await;
         if let Err(why) = consensus.succeed(closed.node).await {
             tracing::info!(%why, "no early election");
         }
@@ -65,10 +68,10 @@ pub async fn run(
 }
 
 /// Whether the host of a node is there and says that nobody listens.
-async fn refuses(consensus: &Consensus<TokioRuntime>, node: NodeId) -> bool {
+async fn refuses(consensus: &Consensus<TokioRuntime>, node: NodeId, limit: Duration) -> bool {
     let record = consensus.record();
     let Some(at) = record.nodes.get(&node) else { return false };
-    let attempt = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect((at.host.as_str(), at.port))).await;
+    let attempt = tokio::time::timeout(limit, TcpStream::connect((at.host.as_str(), at.port))).await;
     matches!(attempt, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
 }
 

@@ -68,6 +68,7 @@ impl GatewayHealth {
 pub struct GatewayFeed {
     pub layout: Layout,
     pub config: GatewayConfig,
+    pub listen: Option<std::net::IpAddr>,
     pub node: NodeId,
     pub consensus: Consensus<TokioRuntime>,
     pub health: GatewayHealth,
@@ -151,7 +152,7 @@ impl GatewayFeed {
     /// The routes of this record as a line, unless they say what was sent last.
     fn line(&self, record: &Record, sent: &mut Option<Vec<pgstead_types::routes::ClusterRoute>>) -> Option<Vec<u8>> {
         let here: &NodeRecord = record.nodes.get(&self.node)?;
-        let routes = routes::routes(record, here);
+        let routes = routes::routes(record, here, self.listen);
         if sent.as_ref() == Some(&routes.clusters) {
             return None;
         }

@@ -1,24 +1,32 @@
 //! What this node's gateway must know, derived from the record: the published leader of each confirmed epoch.
 
+use crate::host::config::dialled_locally;
 use pgstead_api::servers::authority;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, NodeRecord, Record};
 use pgstead_types::routes::{ClusterRoute, Endpoint, Routes};
+use std::net::IpAddr;
 
 /// The structure's version; see `Routes`.
 const VERSION: u32 = 1;
 
-/// The routes for a gateway on `here`.
-pub fn routes(record: &Record, here: &NodeRecord) -> Routes {
+/// The routes for a gateway on `here`, whose configuration has this `listen`.
+pub fn routes(record: &Record, here: &NodeRecord, listen: Option<IpAddr>) -> Routes {
     let clusters = record.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
     Routes {
         version: VERSION,
         revision: record.revision,
-        clusters: clusters.map(|cluster| route(record, cluster, here)).collect(),
+        clusters: clusters.map(|cluster| route(record, cluster, here, listen)).collect(),
     }
 }
 
-fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord) -> ClusterRoute {
-    let leader = published(cluster).and_then(|member| endpoint(record, cluster, member));
+fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, listen: Option<IpAddr>) -> ClusterRoute {
+    let listen_host = listen.map_or_else(|| here.host.clone(), |address| address.to_string());
+    let endpoint = |member: &MemberRecord| {
+        let host = record.nodes.get(&member.node)?.host.clone();
+        let local_address = listen.filter(|_| member.node == here.id).map(dialled_locally);
+        Some(Endpoint { member: member.id, host, port: cluster.ports.postgres, local_address })
+    };
+    let leader = published(cluster).and_then(endpoint);
     // Members of the sync set follow the leader closely; others may be catching up or being made.
     let config = cluster.config();
     let replicas = cluster
@@ -32,14 +40,14 @@ fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord) -> Cluster
                 false => config.sync_set.members.contains(&member.current()),
             })
         })
-        .filter_map(|member| endpoint(record, cluster, member))
+        .filter_map(endpoint)
         .collect();
     ClusterRoute {
         cluster: cluster.id,
         name: cluster.spec.name.clone(),
         epoch: cluster.epoch,
-        read_write: authority(&here.host, cluster.ports.read_write),
-        read_only: authority(&here.host, cluster.ports.read_only),
+        read_write: authority(&listen_host, cluster.ports.read_write),
+        read_only: authority(&listen_host, cluster.ports.read_only),
         leader,
         replicas,
         closed: cluster.deleted().map(|deleted| {
@@ -63,9 +71,4 @@ fn published(cluster: &ClusterRecord) -> Option<&MemberRecord> {
     let draining =
         cluster.switchover.as_ref().is_some_and(|switchover| switchover.draining && switchover.from == leader);
     cluster.members.get(&leader).filter(|_| !draining && takes_clients(cluster))
-}
-
-fn endpoint(record: &Record, cluster: &ClusterRecord, member: &MemberRecord) -> Option<Endpoint> {
-    let node = record.nodes.get(&member.node)?;
-    Some(Endpoint { member: member.id, host: node.host.clone(), port: cluster.ports.postgres })
 }

@@ -8,7 +8,7 @@ use pgstead_types::timing::TimingConfig;
 use pgstead_volumes::{DirConfig, FileSystemKind, LvmConfig};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::ToSocketAddrs;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 /// A real configuration has a few hundred bytes. The limit keeps a wrong path, such as a device, from using up the memory.
@@ -22,8 +22,11 @@ const POOLS_MAX: usize = 32;
 pub struct NodeConfig {
     /// A label, unique in the deployment.
     pub name: String,
-    /// The host name or IP address by which clients and other nodes reach this one. Everything on the node listens there.
+    /// The host name or IP address by which clients and other nodes reach this one.
     pub host: String,
+    /// The address that the daemon, the gateway and Postgres listen on. Default: `host`. They differ behind a 1:1 NAT.
+    #[serde(default)]
+    pub listen: Option<IpAddr>,
     /// Port of the daemon: its API and the other nodes' connections.
     #[serde(default = "default_port")]
     pub port: u16,
@@ -244,6 +247,36 @@ impl NodeConfig {
         Ok(config)
     }
 
+    pub fn listen_host(&self) -> String {
+        self.listen.map_or_else(|| self.host.clone(), |address| address.to_string())
+    }
+
+    /// How this host reaches its own listeners; `None` if that is by `host`.
+    pub fn local_address(&self) -> Option<IpAddr> {
+        self.listen.map(dialled_locally)
+    }
+
+    /// The names in the node's certificate.
+    pub fn certified_hosts(&self) -> BTreeSet<String> {
+        self.local_address().map(|address| address.to_string()).into_iter().chain([self.host.clone()]).collect()
+    }
+
+    /// Whether the address is this host's. The port is not tried: it may be free by the time the daemon starts.
+    pub fn check_can_listen(&self) -> Result<(), String> {
+        let Err(error) = std::net::TcpListener::bind((self.listen_host(), 0)) else { return Ok(()) };
+        Err(match self.listen {
+            Some(listen) => format!(
+                "cannot listen on {listen}: {error}; expected an address of this host, as `ip address` shows it: change `listen` in \
+                 node.toml"
+            ),
+            None => format!(
+                "cannot listen on {}: {error}; expected an address of this host: change `host` in node.toml. If that is the host's \
+                 public address behind NAT, add `listen` with its private address",
+                self.host
+            ),
+        })
+    }
+
     fn fill_in(&mut self) {
         if self.pool.is_empty() {
             let path = self.data_dir.join("pools/default");
@@ -347,6 +380,15 @@ impl NodeConfig {
     }
 }
 
+/// The address by which a host reaches its own listener on `listen`, which may be a wildcard.
+pub fn dialled_locally(listen: IpAddr) -> IpAddr {
+    match listen {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        address => address,
+    }
+}
+
 /// An entry of the user database.
 #[derive(Clone, Debug, PartialEq)]
 pub struct User {
@@ -414,6 +456,17 @@ mod tests {
         assert!(load("[timing]\nheartbeat_ms = 600\nsuspicion_ms = 1600\n").unwrap_err().contains("suspicion_ms"));
         assert_eq!(load("[timing]\nheartbeat_ms = 600\n").unwrap().timing.suspicion_ms(), 1800);
         assert!(load("[[pool]]\nname = \"p\"\ndriver = \"zfs\"\npath = \"/x\"\n").unwrap_err().contains("zfs"));
+    }
+
+    #[test]
+    fn a_node_listens_on_its_host_unless_told_otherwise() {
+        let plain = load("").unwrap();
+        assert_eq!((plain.listen_host().as_str(), plain.local_address()), ("127.0.0.1", None));
+        let everywhere = load("listen = '::'\n").unwrap();
+        assert_eq!((everywhere.listen_host().as_str(), everywhere.local_address()), ("::", "::1".parse().ok()));
+        assert!(load("listen = '10.0.0.7:7480'\n").unwrap_err().contains("listen"));
+        let foreign = load("listen = '192.0.2.7'\n").unwrap().check_can_listen().unwrap_err();
+        assert!(foreign.contains("192.0.2.7") && foreign.contains("change `listen`"), "{foreign}");
     }
 
     #[test]

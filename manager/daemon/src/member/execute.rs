@@ -211,7 +211,11 @@ impl Executor<'_> {
 
     fn source(&self, of: Upstream) -> Result<pgstead_replication::instance::UpstreamSource, SetupError> {
         let record = self.context.consensus.record();
-        setup::upstream(&record, self.cluster, self.record()?, of)
+        let mut source = setup::upstream(&record, self.cluster, self.record()?, of)?;
+        let measured = self.context.peers.round_trips().settled(pgstead_types::Tick::now());
+        let node = self.cluster.members.get(&of.source()).map(|member| member.node);
+        source.round_trip = node.and_then(|node| measured.get(&node).copied()).unwrap_or(source.round_trip);
+        Ok(source)
     }
 
     /// Before Postgres 17 the leader's logical slots can be copied only to a member that is down. It starts without where that fails.

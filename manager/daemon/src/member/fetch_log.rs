@@ -14,7 +14,7 @@ use pgstead_types::{ClusterId, Epoch, MemberId, Position};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// For one segment, 16 MiB.
+/// For one segment, 16 MiB. Sixty round trips are added, for TCP's slow start and HTTP/2's window.
 const SEGMENT_TIME_MAX: Duration = Duration::from_secs(5);
 /// The other node may not know of the order yet, or be about to start again.
 const TRIES: usize = 10;
@@ -92,7 +92,8 @@ impl Executor<'_> {
         let to = PeerAddress { node: node.id, host: node.host.clone(), port: node.port };
         let request = LogRequest { cluster: self.cluster.id, epoch, segment: segment.name.clone() };
         let body = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
-        let answer = self.context.peers.post_json(&to, Lane::Log, "/internal/log", body, SEGMENT_TIME_MAX).await;
+        let limit = self.context.peers.with_round_trips(SEGMENT_TIME_MAX, 60, node.id);
+        let answer = self.context.peers.post_json(&to, Lane::Log, "/internal/log", body, limit).await;
         let answer = answer.map_err(|error| error.to_string())?;
         if answer.status().is_success() {
             return Ok(answer.into_body().to_vec());

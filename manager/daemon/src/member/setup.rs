@@ -9,6 +9,7 @@ use pgstead_replication::instance::{ServerTls, UpstreamSource};
 use pgstead_replication::{GuardLaunch, Instance, InstanceConfig, InstanceError};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::report::Upstream;
+use pgstead_types::timing::TimingConfig;
 use pgstead_types::{MemberId, Step};
 use pgstead_volumes::Volume;
 use std::collections::BTreeMap;
@@ -47,7 +48,7 @@ pub fn instance_config(
         wal_dir: volume.and_then(|volume| volume.wal.as_ref()).map(|wal| wal.path.clone()),
         run_dir,
         run_as: context.run_as,
-        listen_host: context.config.host.clone(),
+        listen_host: context.config.listen_host(),
         port: cluster.ports.postgres,
         incarnation: member.current(),
         tls: ServerTls {
@@ -112,10 +113,14 @@ pub fn upstream(
     let node = record.nodes.get(&sends.node).ok_or_else(|| unknown("node of member"))?;
     let ca = Pair { cert_pem: cluster.secrets.ca_cert_pem.clone(), key_pem: cluster.secrets.ca_key_pem.clone() };
     let pair = pki::make_replica(&ca, member.current(), of.epoch)?;
+    // A guess by the regions, for callers that have no measurement.
+    let is_near = record.nodes.get(&member.node).is_none_or(|here| here.region == node.region);
+    let round_trip = if is_near { Default::default() } else { TimingConfig::default().round_trip_max() };
     Ok(UpstreamSource {
         of,
         host: node.host.clone(),
         port: cluster.ports.postgres,
+        round_trip,
         cert_pem: pair.cert_pem,
         key_pem: pair.key_pem,
     })

@@ -97,7 +97,9 @@ async fn task(
     growth.opened(volume.as_ref(), context.storage.limits_size(member.volume));
     let config = setup::instance_config(context, cluster, member, volume.as_ref())?;
     let instance = Arc::new(Instance::open(config).await.context("cannot open its Postgres")?);
-    moved::end_at_old_address(&instance, &context.config.host).await.context("cannot stop it at the old address")?;
+    moved::end_at_old_address(&instance, &context.config.listen_host())
+        .await
+        .context("cannot stop it at the old address")?;
     context.instances.put(member.id, instance.clone());
     let notes = Notes::open(&context.layout.members(), member.id).context("cannot read the member's saved state")?;
     let slots = SlotWatch::found(&notes);

@@ -95,7 +95,8 @@ impl Address {
         let ca = Pair { cert_pem: deployment.ca_cert_pem.clone(), key_pem: deployment.ca_key_pem.clone() };
         // An older daemon looks for the recorded name until the record has the new one.
         let before = record.nodes.get(&self.identity.node).map(|held| held.host.as_str());
-        let hosts: BTreeSet<&str> = before.into_iter().chain([self.config.host.as_str()]).collect();
+        let present = self.config.certified_hosts();
+        let hosts: BTreeSet<&str> = before.into_iter().chain(present.iter().map(String::as_str)).collect();
         let pair = pki::make_node(&ca, self.identity.node, hosts)?;
         self.identity.cert_pem = pair.cert_pem.clone();
         self.identity.key_pem = pair.key_pem.clone();

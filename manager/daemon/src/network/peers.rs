@@ -3,23 +3,25 @@
 //! What their answers say of this node beside the matter is kept here: that it was removed. And where a node has said that it is now:
 //! the record may not be able to say so before that node is reached.
 
+use super::round_trips::RoundTrips;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use pgstead_api::servers::authority;
-use pgstead_types::NodeId;
 use pgstead_types::record::NodeRecord;
+use pgstead_types::{NodeId, Tick};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-/// A connection that takes longer than this to open is as good as refused.
+/// For TCP's handshake, and again for that of TLS, which also gets the measured round trips. A lost SYN is sent again no sooner.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
 /// No answer between nodes is larger: a snapshot of the record travels in requests, not in answers.
 const ANSWER_MAX: usize = 64 << 20;
@@ -83,12 +85,29 @@ pub struct Peers {
     /// Why Raft's last message to a node got no answer. None of those that answer.
     troubles: Arc<Mutex<BTreeMap<NodeId, String>>>,
     removed: watch::Sender<bool>,
+    round_trips: RoundTrips,
+    /// This node, and the address that it listens on if that is not its `host`.
+    local: Option<(NodeId, IpAddr)>,
 }
 
 impl Peers {
     pub fn new(tls: Arc<ClientConfig>) -> Self {
-        let (slots, moved, troubles) = Default::default();
-        Self { tls, slots, moved, troubles, removed: watch::Sender::new(false) }
+        let (slots, moved, troubles, round_trips) = Default::default();
+        Self { tls, slots, moved, troubles, removed: watch::Sender::new(false), round_trips, local: None }
+    }
+
+    /// Calls to this node itself go to `listen`: a NAT may not lead back from its `host`.
+    pub fn listening_on(self, me: NodeId, listen: Option<IpAddr>) -> Self {
+        Self { local: listen.map(|address| (me, address)), ..self }
+    }
+
+    pub fn round_trips(&self) -> &RoundTrips {
+        &self.round_trips
+    }
+
+    /// `limit`, and the time of `count` round trips to the node.
+    pub fn with_round_trips(&self, limit: Duration, count: u32, node: NodeId) -> Duration {
+        limit + count * self.round_trips.to(node).unwrap_or_default()
     }
 
     /// Turns true when another node has said that this one was removed.
@@ -153,8 +172,13 @@ impl Peers {
 
     /// Whether that very node's daemon answers there.
     pub async fn answers(&self, to: &PeerAddress) -> bool {
+        self.ping(to, Lane::Api).await
+    }
+
+    /// The same on any lane, which is opened if need be.
+    pub async fn ping(&self, to: &PeerAddress, lane: Lane) -> bool {
         let request = http::Request::get("/healthz").body(Bytes::new()).expect("a request made of constants is valid");
-        self.call(to, Lane::Api, request, CONNECT_TIMEOUT).await.is_ok()
+        self.call(to, lane, request, self.with_round_trips(CONNECT_TIMEOUT, 3, to.node)).await.is_ok()
     }
 
     /// The same for JSON, which is what nodes speak among themselves.
@@ -193,7 +217,12 @@ impl Peers {
         parts.headers.remove(http::header::HOST);
         parts.headers.remove(http::header::CONNECTION);
         let request = http::Request::from_parts(parts, Full::new(body));
+        let sent = Tick::now();
         let answer = sender.send_request(request).await.map_err(|error| PeerError::Broken(error.to_string()))?;
+        // Requests on the other lanes may all be slow to answer.
+        if matches!(lane, Lane::Raft | Lane::Report) {
+            self.round_trips.note(to.node, sent, Tick::now());
+        }
         let (parts, body) = answer.into_parts();
         let body = Limited::new(body, ANSWER_MAX).collect().await.map_err(|e| PeerError::Broken(e.to_string()))?;
         Ok(http::Response::from_parts(parts, body.to_bytes()))
@@ -204,19 +233,30 @@ impl Peers {
             let mut slots = self.slots.lock().expect("nothing panics while it holds the slots");
             slots.entry((to.node, lane)).or_default().clone()
         };
-        let mut slot = slot.lock().await;
+        let mut slot = slot.lock_owned().await;
         if let Some(sender) = slot.as_ref().filter(|sender| !sender.is_closed()) {
             return Ok(sender.clone());
         }
-        let sender =
-            self.connect(to).await.map_err(|why| PeerError::Connect { host: to.host.clone(), port: to.port, why })?;
-        *slot = Some(sender.clone());
-        Ok(sender)
+        // The attempt outlives its caller. On a long line it takes longer than a heartbeat may, and the next heartbeat uses it.
+        let (peers, address) = (self.clone(), to.clone());
+        let attempt = tokio::spawn(async move {
+            let connected = peers.connect(&address).await;
+            *slot = connected.as_ref().ok().cloned();
+            connected
+        });
+        let connected = attempt.await.unwrap_or_else(|ended| Err(ended.to_string()));
+        connected.map_err(|why| PeerError::Connect { host: to.host.clone(), port: to.port, why })
     }
 
     async fn connect(&self, to: &PeerAddress) -> Result<Sender, String> {
+        let local = self.local.filter(|(me, _)| *me == to.node);
+        let host = local.map_or_else(|| to.host.clone(), |(_, address)| address.to_string());
+        let begun = Tick::now();
+        let tcp = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((host.as_str(), to.port))).await;
+        let tcp = tcp.map_err(|_| format!("no connection within {CONNECT_TIMEOUT:?}"))?;
+        let tcp = tcp.map_err(|error| error.to_string())?;
+        self.round_trips.note(to.node, begun, Tick::now());
         let connect = async {
-            let tcp = TcpStream::connect((to.host.as_str(), to.port)).await.map_err(|error| error.to_string())?;
             tcp.set_nodelay(true).map_err(|error| error.to_string())?;
             // Unanswered data for so long ends the connection, well before any retransmission timer would.
             rustix::net::sockopt::set_tcp_user_timeout(&tcp, 5000).map_err(|error| error.to_string())?;
@@ -235,9 +275,10 @@ impl Peers {
             tokio::spawn(async move { drop(connection.await) });
             Ok(sender)
         };
-        match tokio::time::timeout(CONNECT_TIMEOUT, connect).await {
+        let limit = self.with_round_trips(CONNECT_TIMEOUT, 2, to.node);
+        match tokio::time::timeout(limit, connect).await {
             Ok(result) => result,
-            Err(_) => Err(format!("no connection within {CONNECT_TIMEOUT:?}")),
+            Err(_) => Err(format!("no TLS handshake within {limit:.1?}")),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `pgstead init` and `pgstead node join`: how a host becomes a node. Both write the node's keys and identity, whole or
 //! not at all, and leave the rest to the first start.
 
+use super::distance;
 use crate::host::config::NodeConfig;
 use crate::host::files;
 use crate::host::files::Layout;
@@ -45,12 +46,13 @@ fn check_new(layout: &Layout) -> anyhow::Result<()> {
 pub fn init(config: &NodeConfig) -> anyhow::Result<PathBuf> {
     let layout = Layout::new(&config.data_dir);
     check_new(&layout)?;
+    config.check_can_listen().map_err(anyhow::Error::msg)?;
     let deployment = DeploymentId::from_uuid(Uuid::now_v7());
     let node = NodeId::from_uuid(Uuid::now_v7());
     // Fails early where Postgres is missing or broken.
     describe(config, node, WallTime::now())?;
     let ca = pki::make_ca(&pki::ca_name(deployment))?;
-    let pair = pki::make_node(&ca, node, [config.host.as_str()])?;
+    let pair = pki::make_node(&ca, node, config.certified_hosts().iter().map(String::as_str))?;
     let admin = pki::random_secret();
     let founding = Founding {
         deployment: Deployment {
@@ -64,8 +66,11 @@ pub fn init(config: &NodeConfig) -> anyhow::Result<PathBuf> {
             lease_ms: config.timing.lease_ms,
         },
     };
-    let server = format!("https://{}", authority(&config.host, config.port));
-    let profile = Profile { servers: vec![server], ca_pem: ca.cert_pem.clone(), token: admin };
+    // The local address is for commands on this host, if its NAT does not lead back to it.
+    let local = config.local_address().map(|address| address.to_string()).filter(|local| *local != config.host);
+    let server = |host: &String| format!("https://{}", authority(host, config.port));
+    let servers = [&config.host].into_iter().chain(&local).map(server).collect();
+    let profile = Profile { servers, ca_pem: ca.cert_pem.clone(), token: admin };
     let identity = NodeIdentity {
         node,
         deployment,
@@ -88,6 +93,7 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
     let body = parse_token(token.expose())?;
     check_new(&layout)?;
     check_host(&config.host, &body.servers).await?;
+    config.check_can_listen().map_err(anyhow::Error::msg)?;
     let about = describe(config, NodeId::default(), WallTime::now())?;
     let (csr_pem, key_pem) = pki::make_request()?;
     let request = JoinRequest {
@@ -118,6 +124,9 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
                     recovery: answer.recovery,
                 };
                 files::write_json(&layout.identity(), &identity)?;
+                if let Some(why) = distance::warning(&identity.peers, identity.node, &config.timing).await {
+                    eprintln!("Warning: {why}");
+                }
                 return Ok(identity.node);
             }
             Err(Asked::Refused(why)) => bail!("the deployment refused: {why}"),

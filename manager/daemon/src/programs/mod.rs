@@ -1,6 +1,7 @@
 //! The commands that run without a daemon.
 
 pub mod backup;
+mod distance;
 pub mod founding;
 pub(crate) mod inject;
 pub mod make_pool;

@@ -4,5 +4,4 @@ mod health_metrics;
 pub mod members;
 pub mod metrics;
 pub mod report;
-pub mod round_trips;
 pub mod software;

@@ -1,7 +1,6 @@
 //! Sends this node's report to the controller: at once on a change, briefly every heartbeat.
 
 use super::members::Reports;
-use super::round_trips::RoundTrips;
 use super::software::Software;
 use crate::backups::{Backups, status};
 use crate::controller::{Arrived, ControllerHandle, granting};
@@ -9,6 +8,7 @@ use crate::gateway::process::GatewayHealth;
 use crate::host::command;
 use crate::lease::{Held, Leases};
 use crate::member::instances::Instances;
+use crate::network::lines;
 use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
 use crate::network::presence::Presence;
 use crate::storage::Pools;
@@ -18,12 +18,13 @@ use pgstead_types::lease::LeaseGrant;
 use pgstead_types::record::Record;
 use pgstead_types::report::NodeReport;
 use pgstead_types::software::SoftwareSeen;
+use pgstead_types::timing::TimingConfig;
 use pgstead_types::{Finding, NodeId, Tick};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// One report that hangs and the next attempt come well before the silence that makes a node suspect.
+/// One report that hangs and the next attempt come well before the silence that makes a node suspect. A round trip is added.
 const SEND_TIMEOUT: Duration = Duration::from_millis(700);
 /// After a report that could not be delivered.
 const RETRY: Duration = Duration::from_millis(100);
@@ -60,7 +61,7 @@ pub struct Reporter {
     pub reports: Reports,
     pub gateway: GatewayHealth,
     pub storage: Pools,
-    pub heartbeat: Duration,
+    pub timing: TimingConfig,
     /// Random per start of the daemon.
     pub session: u64,
     pub leases: Leases,
@@ -74,11 +75,13 @@ impl Reporter {
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut leadership = self.consensus.watch_leadership();
         let mut sequence = 0;
-        let (mut told, mut trips) = (Told::default(), RoundTrips::default());
+        let mut told = Told::default();
         loop {
             sequence += 1;
-            let delivered = self.send(sequence, &mut told, &mut trips).await;
-            let wait = if delivered { self.heartbeat } else { RETRY };
+            let begun = Tick::now();
+            let delivered = self.send(sequence, &mut told).await;
+            // Counted from the last report's start, or a far node would report less often and be suspected sooner.
+            let wait = if delivered { (begun + self.timing.heartbeat()).since(Tick::now()) } else { RETRY };
             tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
                 () = self.reports.changed.notified() => {}
@@ -106,7 +109,7 @@ impl Reporter {
         findings
     }
 
-    async fn send(&self, sequence: u64, told: &mut Told, trips: &mut RoundTrips) -> bool {
+    async fn send(&self, sequence: u64, told: &mut Told) -> bool {
         let leadership = self.consensus.leadership();
         let Some(leader) = leadership.leader else { return false };
         let controller = (leader, leadership.term);
@@ -118,6 +121,14 @@ impl Reporter {
         let mut findings = self.gateway.findings();
         findings.extend(self.storage.findings());
         findings.extend(self.older_builds(&record).await);
+        let round_trips = self.peers.round_trips();
+        findings.extend(lines::too_far(
+            &record,
+            self.consensus.node(),
+            &round_trips.settled(Tick::now()),
+            &self.timing,
+        ));
+        let round_trip = if is_own { Some(Duration::ZERO) } else { round_trips.to(leader) };
         let backups = status::report(&self.backups, &mut findings);
         let report = NodeReport {
             node: self.consensus.node(),
@@ -127,7 +138,7 @@ impl Reporter {
             members: self.reports.all(),
             findings,
             storage,
-            round_trip_us: if is_own { Some(0) } else { trips.shortest_us(leader) },
+            round_trip_us: round_trip.and_then(|took| u64::try_from(took.as_micros()).ok()),
             version: Some(env!("CARGO_PKG_VERSION").to_string()),
             software: software.as_ref().map(|(_, seen)| Arc::clone(seen)),
             backups,
@@ -157,12 +168,13 @@ impl Reporter {
                 return false;
             }
         };
+        let limit = self.peers.with_round_trips(SEND_TIMEOUT, 1, leader);
         if asks {
             // A grant waits for a quorum; the next report does not wait for the grant.
             let (peers, leases, reports) = (self.peers.clone(), self.leases.clone(), self.reports.clone());
             let presence = self.presence.clone();
             tokio::spawn(async move {
-                let limit = granting::GRANT_TIME_MAX + SEND_TIMEOUT;
+                let limit = granting::GRANT_TIME_MAX + limit;
                 let answer = peers.post_json(&to, Lane::Report, "/internal/report?lease=true", body, limit).await;
                 let answer = answer.ok().filter(|answer| answer.status().is_success());
                 answer.iter().for_each(|answer| note_quorum(&presence, answer));
@@ -174,13 +186,11 @@ impl Reporter {
             });
             return true;
         }
-        match self.peers.post_json(&to, Lane::Report, "/internal/report", body, SEND_TIMEOUT).await {
+        match self.peers.post_json(&to, Lane::Report, "/internal/report", body, limit).await {
             Ok(answer) => {
                 let delivered = answer.status().is_success();
                 note_quorum(&self.presence, &answer);
                 if delivered {
-                    // Those that ask for a lease wait for a quorum, and are not measured.
-                    trips.note(leader, Tick::now().since(sent));
                     told.told(controller, look, says);
                     self.tell_software(controller, software);
                 }

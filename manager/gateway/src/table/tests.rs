@@ -4,7 +4,7 @@ use super::*;
 use pgstead_types::{MemberId, Secret};
 
 fn endpoint(number: u128) -> Endpoint {
-    Endpoint { member: MemberId::from_u128(number), host: format!("127.0.0.{number}"), port: 5432 }
+    Endpoint { member: MemberId::from_u128(number), host: format!("127.0.0.{number}"), port: 5432, local_address: None }
 }
 
 fn routes(revision: u64, epoch: u64, leader: Option<u128>, replicas: &[u128]) -> Routes {

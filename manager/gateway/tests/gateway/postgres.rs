@@ -133,7 +133,12 @@ impl Postgres {
     }
 
     pub fn endpoint(&self) -> Endpoint {
-        Endpoint { member: MemberId::from_u128(self.port.into()), host: "127.0.0.1".into(), port: self.port }
+        Endpoint {
+            member: MemberId::from_u128(self.port.into()),
+            host: "127.0.0.1".into(),
+            port: self.port,
+            local_address: None,
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
-use pgstead_cluster_tests::Target;
+use pgstead_cluster_tests::{Setup, Target};
 use pgstead_types::spec::ClusterSpec;
 
 /// Where a node is after its move; nothing else listens there.
@@ -75,5 +75,29 @@ async fn two_of_three_hosts_come_back_with_other_addresses_and_find_the_third() 
         is_at_home(&bed, number).await?;
     }
     bed.wait_healthy("app", LATER).await?;
+    Ok(())
+}
+
+/// The node's `host` is an address that nothing listens on, as behind a NAT that does not lead back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_listens_on_another_address_than_the_one_that_others_dial() -> anyhow::Result<()> {
+    let mut bed = Bed::prepared(Setup { nodes: 1, ..Setup::default() }).await?;
+    let (path, private, public) = (bed.node(1).config(), bed.node(1).host.clone(), elsewhere(9));
+    let written = std::fs::read_to_string(&path)?;
+    let with_host = |lines: &str| std::fs::write(&path, written.replace(&format!("host = \"{private}\""), lines));
+    with_host("host = '192.0.2.7'")?;
+    let refused = format!("{:#}", bed.found().await.err().context("it was founded on another host's address")?);
+    ensure!(refused.contains("cannot listen on 192.0.2.7") && refused.contains("add `listen`"), "{refused}");
+    with_host(&format!("host = '{public}'\nlisten = '{private}'"))?;
+    bed.found().await?;
+    bed.wait_reachable(1).await?;
+    let created = bed.pgstead(&["cluster", "create", "app", "--members", "1"]).await?;
+    created.output()?;
+    let connection = bed.connection("app").await?;
+    ensure!(connection.read_write.hosts == [public.clone()], "{:?}", connection.read_write.hosts);
+    for port in [connection.read_write.port, connection.direct.port] {
+        let target = Target::under_name(&connection, &public, private.parse()?, port)?;
+        target.in_a_session(async |client| client.batch_execute("create table if not exists t ()").await).await?;
+    }
     Ok(())
 }

@@ -1,0 +1,74 @@
+//! Raft's times, and how they become openraft's. openraft has one setting for both the interval of heartbeats and their time limit.
+//! It gets the time limit here, and [`pace_heartbeats`] supplies the interval.
+
+use crate::leadership::{Leadership, Watched};
+use crate::store::state_machine::StateMachine;
+use crate::type_config::TypeConfig;
+use openraft::{AsyncRuntime, Raft};
+use std::time::Duration;
+
+/// The elections must be several times longer than the heartbeat.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Timing {
+    /// Between two heartbeats.
+    pub heartbeat: Duration,
+    pub election_min: Duration,
+    pub election_max: Duration,
+    /// The longest round trip between two nodes. Zero if every answer comes well within `heartbeat`.
+    pub round_trip_max: Duration,
+}
+
+impl Default for Timing {
+    /// A dead leader is replaced about a second and a half after its last heartbeat.
+    fn default() -> Self {
+        Self {
+            heartbeat: Duration::from_millis(100),
+            election_min: Duration::from_millis(500),
+            election_max: Duration::from_millis(900),
+            round_trip_max: Duration::from_millis(200),
+        }
+    }
+}
+
+impl Timing {
+    /// For the answer to a heartbeat or a vote request. openraft needs it below the election timeout.
+    pub(crate) fn answer_limit(&self) -> Duration {
+        (self.round_trip_max * 3 / 2).min(self.election_min * 3 / 4)
+    }
+
+    /// For a batch of entries, which TCP's slow start spreads over several round trips.
+    pub(crate) fn append_limit(&self) -> Duration {
+        self.election_min + 6 * self.round_trip_max
+    }
+
+    /// For the whole record in one message: a few megabytes over a slow line.
+    pub(crate) fn snapshot_limit(&self) -> Duration {
+        10 * self.election_max + 60 * self.round_trip_max
+    }
+
+    /// An answer may come after the next heartbeat is due.
+    pub(crate) fn allows_for_distance(&self) -> bool {
+        self.answer_limit() > self.heartbeat
+    }
+
+    pub(crate) fn openraft_heartbeat_interval(&self) -> Duration {
+        self.answer_limit().max(self.heartbeat)
+    }
+
+    /// openraft looks at its election timer every 13/64 of its heartbeat interval. A longer interval makes that look later, so the
+    /// timer starts earlier by the difference, and elections are as fast on average as without distance.
+    pub(crate) fn openraft_election_min(&self) -> Duration {
+        self.election_min.saturating_sub((self.openraft_heartbeat_interval() - self.heartbeat) * 13 / 64)
+    }
+}
+
+/// Triggers a heartbeat at every `interval` while this node leads. Ends when the node stops.
+pub(crate) async fn pace_heartbeats<R: AsyncRuntime>(
+    raft: Raft<TypeConfig<R>, StateMachine<R>>,
+    mut leadership: Watched<R, Leadership>,
+    interval: Duration,
+) {
+    while leadership.wait_until(|now| now.am_leader).await.is_ok() && raft.trigger().heartbeat().await.is_ok() {
+        R::sleep(interval).await;
+    }
+}
