@@ -147,6 +147,11 @@ bench-failover: ## Measure failovers beside a plain Postgres pair, and the cost 
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-failover
 	ROUNDS=$(ROUNDS) FAULTS=$(FAULTS) target/release/bench-failover
 
+.PHONY: bench-regions
+bench-regions: ## Lose each of three distant regions in turn under pgbench, and print the write gaps, as root (PGSTEAD_BIN names a binary)
+	@scripts/setup.sh postgres faults
+	@binary=$$(scripts/binary.sh); scripts/bench-regions.py "$$binary" target/bench-regions
+
 MINUTES ?= 30
 
 .PHONY: bench-calm

@@ -8,6 +8,9 @@ use pgstead_api::parse_duration;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// As `--command-timeout` has it.
+pub const COMMAND_TIMEOUT_DEFAULT: Duration = Duration::from_mins(30);
+
 #[derive(Subcommand, Clone, Debug)]
 pub enum Commands {
     /// Run drills on a throwaway cluster on this machine, or on a real one. Exits with 1 if an expectation is not met

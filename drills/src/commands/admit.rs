@@ -5,8 +5,10 @@ use crate::drill::aim::aim;
 use crate::drill::check::{check_drill, check_faults, check_throwaway};
 use crate::drill::file;
 use crate::drill::library::{self, LIBRARY};
+use crate::drill::lines::Lines;
 use crate::drill::parts::{Action, Drill, Origin};
 use crate::measure::Measure;
+use crate::run::site::say;
 use crate::stage::deployment::{Deployment, spread, unwell};
 use crate::stage::real::{self, Real, needs_confirmation};
 use crate::stage::throwaway;
@@ -29,7 +31,8 @@ pub fn refusal(asked: &str, why: impl Display) -> Failure {
 /// The drill and its text.
 pub fn read(asked: &str) -> Result<(Drill, String), Failure> {
     let (name, text) = library::find(asked).map_err(|why| refusal(asked, why))?;
-    Ok((file::parse(&name, &text).map_err(|mistake| refusal(asked, mistake))?, text))
+    let drill = file::parse(&name, &text).map_err(|mistake| refusal(asked, mistake))?;
+    Ok((Drill { lines_are_optional: LIBRARY.iter().any(|(name, _)| *name == asked), ..drill }, text))
 }
 
 /// The drills as the options change them.
@@ -76,8 +79,15 @@ fn admitted(drill: Drill, unsupported: Option<String>, args: &RunArgs) -> Result
     }
 }
 
-pub fn on_this_machine(drill: Drill, args: &RunArgs) -> Result<Admitted, Failure> {
-    let unsupported = throwaway::unsupported(&drill);
+pub fn on_this_machine(mut drill: Drill, args: &RunArgs) -> Result<Admitted, Failure> {
+    let mut unsupported = throwaway::unsupported(&drill);
+    if let Some(why) = unsupported.take_if(|_| drill.lines_are_optional && !drill.lines.is_empty()) {
+        drill.lines = Lines::default();
+        unsupported = throwaway::unsupported(&drill);
+        if unsupported.is_none() {
+            say(&drill, &format!("warning: it runs without delay between the regions: {why}"));
+        }
+    }
     admitted(drill, unsupported, args)
 }
 

@@ -20,6 +20,11 @@ pub fn aim(fault: &Fault, spread: &Spread) -> Result<Hit, String> {
     for aim in &fault.on {
         hit.extend(find(*aim, spread, &hit)?.into_iter().map(|host| host.name.clone()));
     }
+    other_end(fault, spread, &hit)?;
+    if let Some(region) = &fault.to_region {
+        let has_member = spread.hosts.iter().any(|host| host.place.region == *region && host.part != Part::NoMember);
+        return has_member.then_some(hit).ok_or(format!("region {region} has no member; name another one in `to`"));
+    }
     match fault.action {
         Action::Switchover => return find(Aim::Standby, spread, &hit).map(|_| hit),
         action if !action.takes_host() && fault.on.contains(&Aim::Quorum) => {
@@ -36,6 +41,12 @@ pub fn aim(fault: &Fault, spread: &Spread) -> Result<Hit, String> {
         return Ok(hit);
     }
     survived(spread, &hit).map(|_| hit)
+}
+
+/// The hosts at the other end of a cut line from `hit`. Empty for any other fault.
+pub fn other_end(fault: &Fault, spread: &Spread, hit: &Hit) -> Result<Hit, String> {
+    let Some(aim) = fault.other_end else { return Ok(Hit::new()) };
+    Ok(find(aim, spread, hit)?.into_iter().map(|host| host.name.clone()).collect())
 }
 
 pub fn survived(spread: &Spread, hit: &Hit) -> Result<LossEffect, String> {

@@ -41,7 +41,7 @@ fn check_length(drill: &Drill) -> Result<(), Mistake> {
 fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
     let between_writes = Duration::from_secs(1) / drill.per_second;
     let is_silent = drill.faults.iter().any(|fault| fault.replaces_leader() && fault.action.is_silent());
-    let changes = |fault: &&Fault| fault.replaces_leader() || fault.action.is_planned();
+    let changes = |fault: &&Fault| fault.replaces_leader() || (fault.action.is_planned() && fault.to_region.is_none());
     let changes: usize = drill.faults.iter().filter(changes).map(|fault| fault.times).sum();
     for (measure, &(most, origin)) in &drill.limits {
         let why = match (measure, most) {

@@ -1,5 +1,6 @@
 //! Reads a drill from TOML. Every refusal names its line.
 
+use super::lines::{Lines, RTT_MAX, parse_loss_per_million};
 use super::parts::{Action, Aim, CLUSTER, Drill, Fault, Mistake, Origin};
 use crate::measure::{Amount, Limit, Measure};
 use pgstead_api::parse_duration;
@@ -8,7 +9,7 @@ use pgstead_types::survival::Place;
 use pgstead_types::timing::TimingConfig;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use toml::Spanned;
@@ -26,6 +27,8 @@ struct File {
     description: String,
     hosts: Option<Spanned<Vec<String>>>,
     #[serde(default)]
+    line: Vec<Spanned<LineTable>>,
+    #[serde(default)]
     timing: BTreeMap<Spanned<String>, u32>,
     #[serde(default)]
     cluster: Keys,
@@ -35,6 +38,14 @@ struct File {
     fault: Vec<FaultTable>,
     #[serde(default)]
     expect: Keys,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LineTable {
+    between: Option<Spanned<Vec<String>>>,
+    rtt: Option<Spanned<Value>>,
+    loss: Option<Spanned<Value>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -55,14 +66,19 @@ struct FaultTable {
     lasts: Option<Spanned<Value>>,
     times: Option<Spanned<i64>>,
     delay: Option<Spanned<Value>>,
+    between: Option<Spanned<Value>>,
+    to: Option<Spanned<Value>>,
 }
 
 pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
     let source = Source(text);
     let file: File = toml::from_str(text).map_err(|error| {
         let at = error.span().map(|span| span.start);
-        let is_single = at.and_then(|at| text.get(at..)).is_some_and(|rest| rest.starts_with("[fault]"));
-        let why = if is_single { "each fault needs double brackets; write [[fault]]" } else { error.message() };
+        let why = match at.and_then(|at| text.get(at..)).unwrap_or_default() {
+            rest if rest.starts_with("[fault]") => "each fault needs double brackets; write [[fault]]",
+            rest if rest.starts_with("[line]") => "each line needs double brackets; write [[line]]",
+            _ => error.message(),
+        };
         at.map_or(Origin::Default, |at| source.line(at)).refuses(why)
     })?;
     if !(1..=FAULTS_MAX).contains(&file.fault.len()) {
@@ -79,10 +95,13 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
         let limit = Limit::parse(key.get_ref(), &bare(value)).map_err(|why| source.of(key).refuses(why))?;
         limits.insert(limit.measure, (limit.most, source.of(key)));
     }
+    let hosts = source.hosts(file.hosts, &spec)?;
     Ok(Drill {
         name: name.to_string(),
         description: file.description,
-        hosts: source.hosts(file.hosts, &spec)?,
+        lines: source.lines(file.line, &hosts)?,
+        lines_are_optional: false,
+        hosts,
         timing: source.timing(&file.timing)?,
         spec,
         spec_origin,
@@ -175,10 +194,66 @@ impl Source<'_> {
         named.iter().map(place).collect()
     }
 
+    /// A later table changes what an earlier one has set.
+    fn lines(&self, tables: Vec<Spanned<LineTable>>, hosts: &[Place]) -> Result<Lines, Mistake> {
+        let all: BTreeSet<&str> = hosts.iter().map(|host| host.region.as_str()).collect();
+        let mut lines = Lines::default();
+        for table in tables {
+            let (origin, LineTable { between, rtt, loss }) = (self.of(&table), table.into_inner());
+            if all.len() < 2 {
+                return Err(origin.refuses("a line needs two regions; name them in `hosts`, as in \"eu/a\""));
+            }
+            let regions = match &between {
+                Some(named) => {
+                    let regions: BTreeSet<&str> = named.get_ref().iter().map(String::as_str).collect();
+                    if regions.len() != 2 || !regions.is_subset(&all) {
+                        return Err(self.of(named).refuses(format!("expected two of the hosts' regions: {all:?}")));
+                    }
+                    regions
+                }
+                None => all.clone(),
+            };
+            let rtt_origin = rtt.as_ref().map_or(origin, |rtt| self.of(rtt));
+            let rtt = self.time(rtt)?;
+            if rtt.is_some_and(|rtt| rtt > RTT_MAX) {
+                return Err(rtt_origin.refuses(format!("that is too long; expected at most {RTT_MAX:?}")));
+            }
+            let loss = loss
+                .map(|loss| parse_loss_per_million(&bare(loss.get_ref())).map_err(|why| self.of(&loss).refuses(why)))
+                .transpose()?;
+            if rtt.is_none() && loss.is_none() {
+                return Err(origin.refuses("this line changes nothing; give it `rtt`, `loss` or both"));
+            }
+            for one in &regions {
+                for other in regions.iter().filter(|other| one < *other) {
+                    lines.change(one, other, |line| {
+                        line.rtt = rtt.unwrap_or(line.rtt);
+                        line.loss_per_million = loss.unwrap_or(line.loss_per_million);
+                    });
+                }
+            }
+        }
+        Ok(lines)
+    }
+
+    /// One end of a cut line is always a standby's region. This is the other one.
+    fn other_end(&self, between: Option<&Spanned<Value>>) -> Result<Aim, Mistake> {
+        let Some(between) = between else { return Ok(Aim::LeaderRegion) };
+        match self.aims(between).unwrap_or_default()[..] {
+            [Aim::StandbyRegion, Aim::StandbyRegion] => Ok(Aim::StandbyRegion),
+            [Aim::LeaderRegion, Aim::StandbyRegion] | [Aim::StandbyRegion, Aim::LeaderRegion] => Ok(Aim::LeaderRegion),
+            _ => Err(self
+                .of(between)
+                .refuses(r#"expected ["leader-region", "standby-region"] or ["standby-region", "standby-region"]"#)),
+        }
+    }
+
     fn fault(&self, table: FaultTable) -> Result<Fault, Mistake> {
         let action = *table.action.get_ref();
         for (key, value, applies) in [
-            ("on", &table.on, action.hits_hosts()),
+            ("on", &table.on, action.hits_hosts() && action != Action::LineCut),
+            ("between", &table.between, action == Action::LineCut),
+            ("to", &table.to, action == Action::Switchover),
             ("for", &table.lasts, action.lasts()),
             ("delay", &table.delay, action == Action::SlowDisk),
         ] {
@@ -195,12 +270,15 @@ impl Source<'_> {
             action,
             on: match &table.on {
                 Some(on) => self.aims(on)?,
+                None if action == Action::LineCut => vec![Aim::StandbyRegion],
                 None if action.hits_hosts() => vec![Aim::Leader],
                 None => Vec::new(),
             },
             lasts: self.time(table.lasts)?.unwrap_or_default(),
             times: self.number(table.times, 1..=100)?.map_or(1, usize::from),
             delay,
+            other_end: (action == Action::LineCut).then(|| self.other_end(table.between.as_ref())).transpose()?,
+            to_region: table.to.map(|to| bare(to.get_ref())),
         })
     }
 

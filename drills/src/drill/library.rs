@@ -21,6 +21,7 @@ pub const LIBRARY: &[(&str, &str)] = library!(
     "control-plane-lost",
     "zone-lost",
     "region-lost",
+    "line-cut",
     "rolling-restart",
     "ten-switchovers",
     "repository-lost",

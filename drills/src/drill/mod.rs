@@ -5,6 +5,7 @@ pub mod aim;
 pub mod check;
 pub mod file;
 pub mod library;
+pub mod lines;
 pub mod losses;
 pub mod parts;
 

@@ -1,5 +1,6 @@
 //! What a drill consists of: hosts, a cluster, a load, faults and expectations.
 
+use super::lines::Lines;
 use crate::measure::{Amount, Measure};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::survival::Place;
@@ -47,8 +48,11 @@ impl fmt::Display for Mistake {
 pub struct Drill {
     pub name: String,
     pub description: String,
-    /// These three are for a throwaway cluster.
+    /// The fields from here to `spec` are for a throwaway cluster.
     pub hosts: Vec<Place>,
+    pub lines: Lines,
+    /// A machine that cannot delay packets runs the drill without its lines. Set for the library's drills.
+    pub lines_are_optional: bool,
     pub timing: TimingConfig,
     pub spec: ClusterSpec,
     pub spec_origin: Origin,
@@ -71,6 +75,10 @@ pub struct Fault {
     pub times: usize,
     /// Of each flush of a slow disk.
     pub delay: Duration,
+    /// Of a cut line: the region at its other end from `on`.
+    pub other_end: Option<Aim>,
+    /// Of a switchover: the region that is to lead.
+    pub to_region: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -83,6 +91,7 @@ pub enum Action {
     CutOff,
     CutInbound,
     CutOutbound,
+    LineCut,
     SlowDisk,
     FillDisk,
     Switchover,
@@ -112,7 +121,7 @@ impl Action {
         matches!(self, Self::Switchover | Self::Restart)
     }
     pub fn is_cut(self) -> bool {
-        matches!(self, Self::CutOff | Self::CutInbound | Self::CutOutbound)
+        matches!(self, Self::CutOff | Self::CutInbound | Self::CutOutbound | Self::LineCut)
     }
     /// Nobody is told: only a timeout finds it.
     pub fn is_silent(self) -> bool {
@@ -137,9 +146,13 @@ impl Action {
     pub fn needs_root(self) -> bool {
         self.is_cut() || matches!(self, Self::FillDisk | Self::SlowDisk)
     }
-    /// It could outlast the runner on a real cluster.
+    /// It could outlast the runner on a real cluster. The guards have no forecast for a cut line.
     pub fn is_throwaway_only(self) -> bool {
-        self.needs_repository() || self == Self::FillDisk
+        self.needs_repository() || matches!(self, Self::FillDisk | Self::LineCut)
+    }
+    /// `drill inject` holds it, on each node that is hit.
+    pub fn is_injected(self) -> bool {
+        self.hits_hosts() && self != Self::FillDisk
     }
 }
 
@@ -159,6 +172,10 @@ impl Fault {
 impl Drill {
     pub fn has(&self, kind: impl Fn(Action) -> bool) -> bool {
         self.faults.iter().any(|fault| kind(fault.action))
+    }
+
+    pub fn needs_root(&self) -> bool {
+        self.has(Action::needs_root) || !(self.lines.is_empty() || self.lines_are_optional)
     }
 
     /// How long to wait for what is measured. Longer than expected, so that the verdict can say by how much it was missed.

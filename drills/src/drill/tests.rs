@@ -20,7 +20,7 @@ fn every_drill_of_the_library_can_pass() {
 
 #[test]
 fn a_mistake_is_refused_with_its_line_and_reason() {
-    // `;` ends a line, and `F` stands for the two lines of a fault.
+    // `;` ends a line, and `F` stands for the two lines of a fault. `R` gives three regions.
     for (text, line, reason) in [
         ("", 1, "it has 0 faults"),
         ("colour = 1;F", 1, "unknown field `colour`"),
@@ -60,7 +60,20 @@ fn a_mistake_is_refused_with_its_line_and_reason() {
         ("F;[cluster];members = 2", 2, "writes wait"),
         ("hosts = ['a', 'a', 'b', 'b', 'c'];F;on = 'leader-zone';[cluster];members = 5", 3, "may lack commits"),
         ("[[fault]];do = 'switchover';[cluster];members = 1", 2, "too few standbys"),
+        ("F;[[line]];rtt = '10ms'", 3, "needs two regions"),
+        ("R;[line];rtt = '10ms';F", 2, "write [[line]]"),
+        ("R;F;[[line]];between = ['a', 'x'];rtt = '10ms'", 5, "two of the hosts' regions"),
+        ("R;F;[[line]];between = ['a', 'a'];rtt = '10ms'", 5, "two of the hosts' regions"),
+        ("R;F;[[line]];between = ['a', 'b']", 4, "changes nothing"),
+        ("R;F;[[line]];rtt = '3s'", 5, "at most 2s"),
+        ("R;F;[[line]];loss = 0.01", 5, "\"0%\" to \"20%\""),
+        ("R;F;[[line]];loss = 'nan%'", 5, "no share"),
+        ("[[fault]];do = 'line-cut'", 2, "outside of the leader's region"),
+        ("R;[[fault]];do = 'line-cut';on = 'leader'", 4, "takes no `on`"),
+        ("R;[[fault]];do = 'line-cut';between = ['a', 'b']", 4, "standby-region"),
+        ("R;[[fault]];do = 'switchover';to = 'x'", 3, "region x has no member"),
     ] {
+        let text = &text.replace('R', "hosts = ['a/z', 'b/z', 'c/z']");
         let refused = checked(&text.replace('F', "[[fault]];do = 'freeze-host'").replace(';', "\n")).expect_err(text);
         assert!(refused.origin == Origin::Line(line) && refused.why.contains(reason), "{text}: {refused}");
     }
@@ -77,4 +90,13 @@ fn a_file_from_windows_is_read_and_a_huge_one_is_not() {
         assert_eq!((name.as_str(), checked(&text).unwrap().spec.setting("max_connections")), ("Mine", Some("50")));
     }
     assert!(find("/dev/zero").unwrap_err().contains("larger than"));
+}
+
+#[test]
+fn a_later_line_changes_an_earlier_one() {
+    let text = "hosts = ['a/z', 'b/z', 'c/z'];[[fault]];do = 'restart';[[line]];rtt = '80ms';\
+                [[line]];between = ['c', 'a'];loss = '0.5%';[[line]];between = ['b', 'c'];rtt = '0ms'";
+    let drill = checked(&text.replace(';', "\n")).unwrap();
+    assert_eq!(drill.lines.to_string(), "a to b 80 ms, a to c 80 ms with 0.5 % loss");
+    assert!(drill.needs_root());
 }

@@ -38,7 +38,7 @@ pub fn inject(node: &LocalNode) -> anyhow::Result<()> {
                 let slow = SlowDisk::begin(node.postmaster(order.member)?, delay).await?;
                 hold(runner, &slow, || slow.is_in_force()).await
             }
-            Action::CutOff | Action::CutInbound | Action::CutOutbound => {
+            Action::CutOff | Action::CutInbound | Action::CutOutbound | Action::LineCut => {
                 let cut = Cut(Rules::checked(&order)?);
                 hold(runner, &cut, || cut.renew()).await
             }

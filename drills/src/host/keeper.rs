@@ -2,6 +2,7 @@
 //! everything that it started, so nothing escapes.
 
 use super::lifeline::Lifeline;
+use super::long_lines::keep_lines;
 use super::order::READY;
 use super::processes::{Stopped, is_postgres};
 use crate::command;
@@ -34,6 +35,8 @@ pub enum Kept {
     Node { directory: PathBuf, config: String },
     /// Reads processes, one on each line, and lets them go on in the end
     Stopped,
+    /// Reads a plan, and delays the packets between regions
+    Lines,
     /// Runs a shell command, and ends with its exit status
     Command { text: String },
 }
@@ -70,6 +73,7 @@ pub fn keep(kept: &Kept) -> anyhow::Result<u8> {
             }
             Ok(u8::from(stopped.iter().filter(|process| process.signal(Signal::CONT).is_err()).count() > 0))
         }
+        Kept::Lines => keep_lines(runner).await.map(|()| 0),
         Kept::Command { text } => {
             let ran = run(runner, &mut command::of(&["sh", "-c", text])).await;
             end(|_| true, Signal::TERM, QUIT_TIME).await;

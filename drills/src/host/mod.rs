@@ -5,6 +5,8 @@ mod cut;
 pub mod inject;
 pub mod keeper;
 mod lifeline;
+pub mod long_lines;
 pub mod order;
 pub mod processes;
 mod slow_disk;
+pub mod tun;

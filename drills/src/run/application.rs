@@ -1,19 +1,27 @@
 //! The user's own commands, with the cluster's connection strings in their environment.
 
+use super::log::CommandRun;
 use super::site::{DATABASE, Site, Stage, say};
+use crate::args::COMMAND_TIMEOUT_DEFAULT;
 use crate::command;
 use crate::load::Target;
 use crate::stage::helper::Helper;
 use crate::stage::scratch::open_to_all;
 use crate::sudo::caller;
 use anyhow::{Context, anyhow, bail, ensure};
-use std::cell::Cell;
+use pgstead_types::Tick;
+use std::cell::{Cell, RefCell};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// These would lead libpq to another server than the drilled one.
 const MISLEADING: [&str; 2] = ["PGHOSTADDR", "PGSERVICE"];
+
+/// A repeated command gets this long to leave a silent host, beyond three times its longest run. Drivers with timeouts need less.
+const HANG_TIME: Duration = Duration::from_secs(120);
+/// Further runs are not drawn, unless they fail. Twice as many are kept at most.
+const RUNS_KEPT: usize = 500;
 
 /// Between two looks for the command's sessions, which may be short.
 const SESSION_POLL: Duration = Duration::from_millis(10);
@@ -25,8 +33,9 @@ pub struct Application<'a> {
     site: &'a Site<'a>,
     environment: Vec<(&'static str, String)>,
     pub failures: Cell<usize>,
-    /// Runs of the command that have ended.
-    runs: watch::Sender<usize>,
+    pub runs: RefCell<Vec<CommandRun>>,
+    /// The number of runs that have ended.
+    ended: watch::Sender<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,7 +82,7 @@ impl<'a> Application<'a> {
             let field = |place| entry.split(':').nth(place).unwrap_or_default().to_string();
             environment.extend([("USER", field(0)), ("LOGNAME", field(0)), ("HOME", field(5))]);
         }
-        Ok(Self { site, environment, failures: Cell::new(0), runs: watch::Sender::new(0) })
+        Ok(Self { site, environment, failures: Cell::new(0), runs: RefCell::default(), ended: watch::Sender::new(0) })
     }
 
     async fn run(&self, text: &str) -> anyhow::Result<ExitStatus> {
@@ -125,26 +134,40 @@ impl<'a> Application<'a> {
     }
 
     /// Waits for the end of the present run, unless that has further faults to meet.
-    pub async fn gets_through(&self, faults: Faults) {
+    pub async fn gets_through(&self, faults: Faults) -> anyhow::Result<()> {
         let args = self.site.application;
         if args.command.is_some() && (args.repeat || faults == Faults::Felt) {
             say(self.site.drill, "the fault stays until this run of the command ends");
-            let present = if args.repeat { *self.runs.borrow() + 1 } else { 1 };
-            self.has_run(present).await;
+            let present = if args.repeat { *self.ended.borrow() + 1 } else { 1 };
+            // Without an earlier run, nothing says how long one takes.
+            let longest = self.runs.borrow().iter().map(|run| run.ended.since(run.begun)).max();
+            let limit = longest.filter(|_| args.command_timeout == COMMAND_TIMEOUT_DEFAULT);
+            let limit = limit.map_or(args.command_timeout, |longest| HANG_TIME + 3 * longest);
+            tokio::time::timeout(limit, self.has_run(present)).await.map_err(|_| {
+                anyhow!(
+                    "the command hung on a silent host for {limit:.0?}; give its connections and statements a timeout, or wait \
+                     longer with --command-timeout"
+                )
+            })?;
         }
+        Ok(())
     }
 
     async fn has_run(&self, times: usize) {
         // It fails only without a sender.
-        let _ = self.runs.subscribe().wait_for(|runs| *runs >= times).await;
+        let _ = self.ended.subscribe().wait_for(|runs| *runs >= times).await;
     }
 
     pub async fn run_during(&self, faults: &Cell<Faults>) -> anyhow::Result<()> {
         let args = self.site.application;
         let Some(text) = &args.command else { return Ok(()) };
         loop {
+            let begun = Tick::now();
             let status = self.run(text).await?;
-            self.runs.send_modify(|runs| *runs += 1);
+            if self.runs.borrow().len() < if status.success() { RUNS_KEPT } else { 2 * RUNS_KEPT } {
+                self.runs.borrow_mut().push(CommandRun { begun, ended: Tick::now(), succeeded: status.success() });
+            }
+            self.ended.send_modify(|runs| *runs += 1);
             if !status.success() {
                 self.failures.set(self.failures.get() + 1);
                 ensure!(faults.get() != Faults::Ahead, "the command failed before the first fault ({status})");

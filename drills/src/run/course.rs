@@ -7,7 +7,7 @@ use super::log::Log;
 use super::restore::restore_to_now;
 use super::site::{Site, Stage, say};
 use super::watch::Watch;
-use crate::drill::aim::{Hit, aim};
+use crate::drill::aim::{Hit, aim, other_end};
 use crate::drill::parts::{Action, Aim, Fault};
 use crate::load::{Appends, Target};
 use crate::measure::{Amount, Measure, millis};
@@ -63,21 +63,33 @@ impl Course<'_> {
     async fn go_through(&self, fault: &Fault, then: Faults, held: &mut Held, log: &mut Log) -> anyhow::Result<()> {
         let Site { drill, deployment, .. } = *self.site;
         let (scene, hit, terms) = self.prepare(fault, held).await?;
+        let in_region = |member: &&MemberView| {
+            scene.nodes.iter().any(|node| node.id == member.node.id && Some(&node.region) == fault.to_region.as_ref())
+        };
+        let mut targets = scene.cluster.members.iter().filter(in_region);
+        if targets.clone().any(|member| member.role == Role::Leader) {
+            say(drill, "no switchover is needed: the leader is in that region");
+            self.faults.set(then);
+            return Ok(());
+        }
         let bystanders = Bystanders::of(self.site, &scene, fault, &hit)?;
         self.faults.set(Faults::Begun);
         let span = log.faults.push_mut(FaultSpan {
             action: fault.action,
             nodes: hit.clone(),
+            other_end: other_end(fault, &spread(&scene.cluster, &scene.nodes), &hit).map_err(Error::msg)?,
+            write_gap_ms: None,
             from_ms: self.now_ms(),
             until_ms: None,
             recovered_ms: None,
             took_controller: fault.action.takes_host()
+                && fault.other_end.is_none()
                 && scene.nodes.iter().any(|node| node.controller && hit.contains(&node.name)),
         });
         say(drill, &span.to_string());
         let hold = async || self.hold(fault, &scene.cluster, &hit, then).await;
         match fault.action {
-            Action::Switchover => deployment.switch_over(None).await?,
+            Action::Switchover => deployment.switch_over(targets.next().map(|member| member.name.clone())).await?,
             Action::Restart => {
                 let accepted = deployment.api.restart_cluster(&deployment.cluster, None).await?;
                 deployment.finish(accepted, STEP_TIME * u32::from(scene.cluster.spec.members)).await?;
@@ -120,12 +132,15 @@ impl Course<'_> {
         let deployment = self.site.deployment;
         deployment.let_controller_settle().await;
         let (scene, hit, terms) = self.guarded(fault).await?;
-        self.watch.ask_through(deployment.api_beside(&scene.nodes, &hit)?);
+        // Either end of a cut line may have lost the controller.
+        let ends = &hit | &other_end(fault, &spread(&scene.cluster, &scene.nodes), &hit).map_err(Error::msg)?;
+        let avoided = if ends.len() < scene.nodes.len() { &ends } else { &hit };
+        self.watch.ask_through(deployment.api_beside(&scene.nodes, avoided)?);
         if let Stage::Real(real) = self.site.stage {
             // Since the start, the setup command may have made such data, or another cluster's leader may have come here.
             real.check_losses(deployment, &scene, fault, &hit).await.map_err(Error::msg)?;
         }
-        if fault.action.hits_hosts() && !fault.action.is_throwaway_only() {
+        if fault.action.is_injected() {
             held.prepare(self.site, &scene, fault, &hit).await?;
         }
         if let Stage::Throwaway(_) = self.site.stage {
@@ -166,7 +181,7 @@ impl Course<'_> {
         self.faults.set(then);
         // A session on a silent host goes on when the host is back. A real host is not kept away for an application that hangs.
         if fault.action.is_silent() && matches!(self.site.stage, Stage::Throwaway(_)) {
-            self.application.gets_through(then).await;
+            self.application.gets_through(then).await?;
         }
         if self.site.drill.limits.contains_key(&Measure::ClientGap) {
             self.load.all_append_again(Tick::now(), self.site.drill.patience(Measure::ClientGap)).await?;
@@ -207,6 +222,8 @@ fn has_reacted(fault: &Fault, before: &ClusterView, now: &ClusterView, hit: &Hit
     let has_new_leader = now.epoch > before.epoch && now.phase == Phase::Confirmed;
     match fault.action {
         Action::LoseRepository => now.backups.iter().all(|one| one.wal_age_ms > Some(WAL_LATE_MS)),
+        // Nothing needs the line between two standbys' regions, unless the controller is in one of them.
+        Action::LineCut => fault.other_end == Some(Aim::StandbyRegion) || !now.members.iter().all(MemberView::is_well),
         // The same member may lead again.
         Action::KillPostmaster if leader_is_hit(before) => has_new_leader,
         action if action.ends_leader() && leader_is_hit(before) => has_new_leader && !leader_is_hit(now),

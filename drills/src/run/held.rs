@@ -2,11 +2,11 @@
 
 use super::site::{Site, Stage};
 use crate::command;
-use crate::drill::aim::Hit;
+use crate::drill::aim::{Hit, other_end};
 use crate::drill::parts::Fault;
 use crate::host::order::{HEARTBEAT, HELD, Order, READY};
 use crate::measure::millis;
-use crate::stage::deployment::{Scene, member_on};
+use crate::stage::deployment::{Scene, member_on, spread};
 use crate::stage::helper::Helper;
 use anyhow::{Context, anyhow};
 use futures::future::join_all;
@@ -20,7 +20,11 @@ pub struct Held(BTreeMap<String, Helper>);
 impl Held {
     /// Every node checks its order. No fault begins unless all of them can.
     pub async fn prepare(&mut self, site: &Site<'_>, scene: &Scene, fault: &Fault, hit: &Hit) -> anyhow::Result<()> {
-        let (nodes, others): (Vec<_>, Vec<_>) = scene.nodes.iter().partition(|node| hit.contains(&node.name));
+        let (nodes, mut others): (Vec<_>, Vec<_>) = scene.nodes.iter().partition(|node| hit.contains(&node.name));
+        if fault.other_end.is_some() {
+            let end = other_end(fault, &spread(&scene.cluster, &scene.nodes), hit).map_err(anyhow::Error::msg)?;
+            others.retain(|node| end.contains(&node.name));
+        }
         let mut ports: BTreeSet<u16> = scene.nodes.iter().map(|node| node.port).collect();
         for member in nodes.iter().flat_map(|node| &node.members).filter(|_| fault.action.is_cut()) {
             ports.insert(site.deployment.api.cluster(&member.cluster.id.to_string()).await?.ports.postgres);

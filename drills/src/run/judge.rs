@@ -1,11 +1,11 @@
 //! From what the clients and the watch saw to a verdict. Pure.
 
-use super::log::{Lists, Log, Restored};
+use super::log::{CommandRun, Lists, Log, Restored};
 use super::watch::Watched;
 use crate::drill::parts::{Action, Drill};
 use crate::load::{Fault, History};
 use crate::measure::{Amount, Measure, millis};
-use crate::verdict::record::{Expectation, Outcome, Point, Timeline, Verdict};
+use crate::verdict::record::{Expectation, Outcome, Point, RunSpan, Timeline, Verdict};
 use pgstead_types::Tick;
 use std::collections::BTreeSet;
 
@@ -26,6 +26,7 @@ pub struct Evidence {
     pub asynchronous: bool,
     /// `None` without a command.
     pub command_failures: Option<usize>,
+    pub command_runs: Vec<CommandRun>,
     pub aborted: Option<String>,
 }
 
@@ -37,7 +38,20 @@ struct Damage {
 }
 
 impl Evidence {
-    pub fn judge(self, drill: &Drill) -> Verdict {
+    pub fn judge(mut self, drill: &Drill) -> Verdict {
+        let gaps = self.gaps(None);
+        for fault in &mut self.log.faults {
+            let during = |(from, until): &&(u64, u64)| {
+                *until > fault.from_ms && fault.recovered_ms.is_none_or(|end| *from < end)
+            };
+            fault.write_gap_ms = gaps.iter().filter(during).map(|(from, until)| until - from).max();
+        }
+        let run_span = |run: &CommandRun| RunSpan {
+            from_ms: self.offset_ms(run.begun),
+            until_ms: self.offset_ms(run.ended),
+            succeeded: run.succeeded,
+        };
+        let command_runs = self.command_runs.iter().map(run_span).collect();
         let (gap_from_ms, gap_until_ms) = self.longest_gap(None);
         let clients: BTreeSet<usize> = self.history.appends.iter().map(|append| append.client).collect();
         let client_gap =
@@ -85,6 +99,7 @@ impl Evidence {
                 gap_until_ms,
                 faults: self.log.faults,
                 lanes,
+                command_runs,
                 step_ms,
                 points,
             },
@@ -97,14 +112,20 @@ impl Evidence {
     }
 
     /// Of one client or of all together, from the first acknowledgement on. A gap that had not ended counts until the end.
-    fn longest_gap(&self, client: Option<usize>) -> (u64, u64) {
+    fn gaps(&self, client: Option<usize>) -> Vec<(u64, u64)> {
         let own =
             self.history.acknowledged().filter(|(append, ..)| client.is_none_or(|client| append.client == client));
         let times = own.map(|(_, at, _, _)| at).chain([self.ended]);
         let mut times: Vec<u64> = times.map(|at| self.offset_ms(at)).collect();
         times.sort_unstable();
-        let gaps = times.windows(2).map(|pair| (pair[0], pair[1]));
-        gaps.max_by_key(|(from, until)| until - from).unwrap_or((0, self.offset_ms(self.ended)))
+        times.windows(2).map(|pair| (pair[0], pair[1])).collect()
+    }
+
+    fn longest_gap(&self, client: Option<usize>) -> (u64, u64) {
+        self.gaps(client)
+            .into_iter()
+            .max_by_key(|(from, until)| until - from)
+            .unwrap_or((0, self.offset_ms(self.ended)))
     }
 
     fn damage(&self, lists: &Lists) -> Damage {
@@ -194,6 +215,18 @@ mod tests {
             missed(Evidence { ended: Tick::from_millis(1601), ..evidence() }, "write_gap = '700ms'"),
             [Measure::WriteGap]
         );
+    }
+
+    #[test]
+    fn each_fault_gets_the_longest_gap_that_touches_it() {
+        let fault = |(from_ms, end): (u64, u64)| {
+            let times = serde_json::json!({ "action": "restart", "nodes": [], "from_ms": from_ms, "until_ms": end, "recovered_ms": end });
+            serde_json::from_value(times).unwrap()
+        };
+        let log = Log { faults: [(110, 190), (500, 950)].map(fault).into(), ..Log::default() };
+        let verdict = Evidence { log, ..evidence() }.judge(&parse("mine", "[[fault]]\ndo = 'restart'").unwrap());
+        let gaps: Vec<_> = verdict.timeline.faults.iter().map(|fault| fault.write_gap_ms).collect();
+        assert_eq!(gaps, [Some(100), Some(700)]);
     }
 
     #[test]

@@ -21,3 +21,11 @@ pub struct Restored {
     pub took: Duration,
     pub lists: Lists,
 }
+
+/// One run of the user's command.
+#[derive(Clone, Copy)]
+pub struct CommandRun {
+    pub begun: Tick,
+    pub ended: Tick,
+    pub succeeded: bool,
+}

@@ -74,6 +74,9 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
     site.interrupt.or(check_alone(site)).await?;
     site.interrupt.or(Appends::prepare(target)).await?;
     let cluster = deployment.api.cluster(&deployment.cluster).await?;
+    if let Stage::Throwaway(nodes) = site.stage {
+        nodes.begin_losing_packets().await;
+    }
     let (watch, begun) = (Watch::new(Client::new(&deployment.profile)?), Tick::now());
     let load = Appends::start_at((0..drill.clients).map(|number| target.beginning_with(number)), drill.per_second);
     let (mut held, mut log, faults) = (Held::default(), Log::default(), Cell::new(Faults::Ahead));
@@ -112,6 +115,7 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
         watched: watch.seen.into_inner(),
         asynchronous: cluster.spec.is_asynchronous(),
         command_failures: site.application.command.as_ref().map(|_| application.failures.get()),
+        command_runs: application.runs.borrow().clone(),
         aborted: (!troubles.is_empty()).then(|| troubles.join("; ")),
     };
     let (spec, major) = (&cluster.spec, cluster.postgres_major);
@@ -120,10 +124,13 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
     } else {
         "Throwaway cluster".to_string()
     };
-    let setting = format!(
+    let mut setting = format!(
         "{name}: Postgres {major}, {} members, durability {}, survives a {}. {} clients, each at {} statements a second.",
         spec.members, spec.durability, spec.survive, drill.clients, drill.per_second
     );
+    if matches!(site.stage, Stage::Throwaway(_)) && !drill.lines.is_empty() {
+        setting += &format!(" Round trips: {}.", drill.lines);
+    }
     Ok(Verdict { setting, ..evidence.judge(drill) })
 }
 

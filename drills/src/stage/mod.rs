@@ -3,6 +3,7 @@
 
 pub mod deployment;
 mod disk;
+mod distance;
 pub mod helper;
 mod network;
 pub mod real;

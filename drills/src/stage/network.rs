@@ -1,9 +1,11 @@
-//! The addresses of throwaway nodes: a block of loopback addresses, or a network namespace for each node on a bridge.
+//! The addresses of throwaway nodes: a block of loopback addresses, or a network namespace for each node on a bridge. Packets between
+//! regions take another way if the drill has lines.
 //!
 //! The runner and the user's command stay in the machine's own network. The one link that is added to it vanishes with the bridge's
 //! namespace, so with its keeper.
 
 use crate::command;
+use crate::host::long_lines::{Node, device_name};
 use anyhow::{Context, bail};
 use std::net::{Ipv4Addr, TcpListener};
 
@@ -84,5 +86,19 @@ impl Network {
         ip(keeper, &format!("address add {}/24 dev eth0", self.address(node)))?;
         ip(keeper, "link set eth0 up")?;
         ip(keeper, "link set lo up").map(drop)
+    }
+
+    /// Moves a node's end of the long lines from the bridge's namespace to its keeper's, and routes the far nodes into it.
+    pub fn attach_lines(&self, node: &Node, keeper: u32) -> anyhow::Result<()> {
+        let Link::Bridge { pid } = self.link else { return Ok(()) };
+        let (device, own) = (device_name(node.address), node.address);
+        ip(pid, &format!("link set {device} netns {keeper}"))?;
+        // A whole window of TCP may be sent before the first packet is read.
+        ip(keeper, &format!("link set {device} txqueuelen 8192 up"))?;
+        // Reverse-path filters refuse packets on a device without an address.
+        ip(keeper, &format!("address add {own}/32 dev {device}"))?;
+        node.lines
+            .keys()
+            .try_for_each(|far| ip(keeper, &format!("route add {far}/32 dev {device} src {own}")).map(drop))
     }
 }

@@ -2,15 +2,17 @@
 
 use super::deployment::{Deployment, STEP_TIME, is_reachable, wait_for};
 use super::disk::Disk;
+use super::distance::Distance;
 use super::helper::Helper;
 use super::network::{CLUSTER_PORTS, NODE_PORT, Network};
 use super::scratch::{Scratch, open_to_all};
 use crate::drill::parts::{Action, Aim, CLUSTER, Drill};
 use crate::host::keeper::JOINED;
 use crate::host::order::READY;
+use crate::host::tun;
 use crate::{command, sudo};
 use anyhow::{Context, anyhow, bail};
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use pgstead_api::backups::AddRepository;
 use pgstead_api::client::Profile;
 use pgstead_api::view::Role;
@@ -28,6 +30,7 @@ const MEMORY: MemorySize = MemorySize(Bytes(512 << 20));
 pub struct Throwaway {
     pub scratch: Scratch,
     network: Network,
+    distance: Option<Distance>,
     /// Both by the node's name.
     keepers: BTreeMap<String, Helper>,
     disks: BTreeMap<String, Disk>,
@@ -35,9 +38,13 @@ pub struct Throwaway {
 
 /// Why this machine cannot run the drill.
 pub fn unsupported(drill: &Drill) -> Option<String> {
-    let action = drill.faults.iter().map(|fault| fault.action).find(|action| action.needs_root())?;
+    let action = drill.faults.iter().map(|fault| fault.action).find(|action| action.needs_root());
+    let action = action.map(|action| action.to_string()).or((!drill.lines.is_empty()).then(|| "[[line]]".into()))?;
     if command::output(&["unshare", "--net", "--mount", "true"]).is_err() {
         return Some(format!("{action} needs root; use sudo, or a privileged container"));
+    }
+    if !drill.lines.is_empty() && File::options().read(true).write(true).open(tun::DEVICE).is_err() {
+        return Some(format!("[[line]] needs {}; load the module tun, or give the container that device", tun::DEVICE));
     }
     let programs = [
         (["ip", "-V"], "iproute2", true),
@@ -52,10 +59,14 @@ pub fn unsupported(drill: &Drill) -> Option<String> {
 impl Throwaway {
     /// Without nodes yet.
     pub async fn new(drill: &Drill) -> anyhow::Result<Self> {
-        let is_bridged = drill.has(Action::needs_root);
+        let is_bridged = drill.has(Action::needs_root) || !drill.lines.is_empty();
         let scratch = Scratch::make(if is_bridged { &["unshare", "--net"] } else { &[] }).await?;
         let network = if is_bridged { Network::bridged(scratch.keeper.pid)? } else { Network::loopback()? };
-        Ok(Self { scratch, network, keepers: BTreeMap::new(), disks: BTreeMap::new() })
+        let distance = match drill.lines.is_empty() {
+            true => None,
+            false => Some(Distance::start(drill, &network, &scratch).await?),
+        };
+        Ok(Self { scratch, network, distance, keepers: BTreeMap::new(), disks: BTreeMap::new() })
     }
 
     /// Starts the nodes, and waits until the cluster is healthy.
@@ -158,6 +169,9 @@ impl Throwaway {
         };
         keeper.expect(READY).await.map_err(failed)?;
         self.network.attach(number, keeper.pid)?;
+        if let Some(distance) = &self.distance {
+            self.network.attach_lines(&distance.plan[usize::from(number) - 1], keeper.pid)?;
+        }
         if drill.has(|action| action == Action::FillDisk) {
             self.disks.insert(name.clone(), Disk::make(keeper.pid, disk)?);
         }
@@ -175,6 +189,13 @@ impl Throwaway {
                 [&self.scratch.binary, "drill", "inject", "--config", &self.file(node, "node.toml")].map(String::from),
             )
             .collect()
+    }
+
+    /// From now on, the lines lose the packets that the drill says.
+    pub async fn begin_losing_packets(&self) {
+        if let Some(distance) = &self.distance {
+            distance.begin_losing().await;
+        }
     }
 
     pub fn disk(&self, node: &str) -> anyhow::Result<&Disk> {
@@ -223,6 +244,8 @@ impl Throwaway {
     pub async fn end(mut self) -> anyhow::Result<()> {
         // A keeper that failed has said so at the start.
         join_all(self.keepers.values_mut().map(Helper::end)).await;
-        self.scratch.keeper.end().await.with_context(|| format!("cannot remove {}", self.scratch.path.display()))
+        let lines = OptionFuture::from(self.distance.map(Distance::end)).await;
+        self.scratch.keeper.end().await.with_context(|| format!("cannot remove {}", self.scratch.path.display()))?;
+        lines.unwrap_or(Ok(()))
     }
 }

@@ -1,8 +1,9 @@
 //! One page that needs no script and no network.
 
 use super::record::{Outcome, Report, Verdict};
-use super::text::{HEAD, about, figures, or_dash, reason, tally};
+use super::text::{COLUMNS, HEAD, about, or_dash, tally};
 use super::timeline::timeline;
+use crate::measure::Measure;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 pub fn page(report: &Report) -> String {
@@ -19,7 +20,7 @@ pub fn page(report: &Report) -> String {
             body {
                 header {
                     h1 { "Failover drills " (badge(report.outcome())) }
-                    p.quiet { (tally(report)) " · " (about(report)) }
+                    p.quiet { (tally(report)) " · " (about(report).replace(&report.started_at, &readable_time(&report.started_at))) }
                 }
                 main {
                     @if report.drills.len() > 1 { section { (overview(report)) } }
@@ -30,11 +31,32 @@ pub fn page(report: &Report) -> String {
             }
         }
     };
-    page.into_string()
+    // maud escapes markup, but not control characters. They would reach the terminal of whoever prints the file.
+    page.into_string().replace(|letter: char| letter.is_control() && !matches!(letter, '\n' | '\t'), "\u{fffd}")
 }
 
 fn badge(outcome: Outcome) -> Markup {
     html! { span class={ "badge " (outcome) } { (outcome) } }
+}
+
+/// Marked if it misses its limit.
+fn figure(verdict: &Verdict, measure: Measure) -> Markup {
+    let is_missed = verdict.missed().any(|one| one.measure == measure && one.measured.is_some());
+    html! { span.missed[is_missed] { (or_dash(verdict.measured(measure))) } }
+}
+
+/// Why a drill did not pass, in the words of its table.
+fn banner(verdict: &Verdict) -> String {
+    let missed = verdict.missed().filter(|one| one.measured.is_some() || verdict.why.is_none());
+    let missed = missed
+        .map(|one| format!("{}: {} (at most {})", one.measure.title(), or_dash(one.measured), or_dash(one.limit)));
+    verdict.why.iter().cloned().chain(missed).collect::<Vec<_>>().join("; ")
+}
+
+/// `2026-12-25T09:55:25.519Z` becomes `2026-12-25 09:55 UTC`.
+fn readable_time(text: &str) -> String {
+    let minute = text.get(..16).filter(|_| text.ends_with('Z'));
+    minute.map_or_else(|| text.to_string(), |minute| format!("{} UTC", minute.replace('T', " ")))
 }
 
 fn overview(report: &Report) -> Markup {
@@ -45,7 +67,7 @@ fn overview(report: &Report) -> Markup {
                 tr {
                     td { a href={ "#drill-" (number) } { (verdict.name) } }
                     td { (badge(verdict.outcome)) }
-                    @for figure in figures(verdict) { td { (figure) } }
+                    @for measure in COLUMNS { td { (figure(verdict, measure)) } }
                 }
             }
         }
@@ -56,8 +78,12 @@ fn drill(verdict: &Verdict) -> Markup {
     html! {
         h2 { (verdict.name) " " (badge(verdict.outcome)) }
         p { (verdict.description) }
-        @if verdict.outcome != Outcome::Passed { p class={ "reason " (verdict.outcome) } { (reason(verdict)) } }
+        @if verdict.outcome != Outcome::Passed { p class={ "reason " (verdict.outcome) } { (banner(verdict)) } }
         @if !verdict.expectations.is_empty() {
+            p.headline {
+                "Write gap " b { (figure(verdict, Measure::WriteGap)) }
+                ", rows lost " b { (figure(verdict, Measure::RowsLost)) }
+            }
             p.quiet { (verdict.setting) " " (verdict.rows_acknowledged) " rows were acknowledged." }
             (expectations(verdict))
             (timeline(&verdict.timeline))

@@ -67,6 +67,8 @@ pub struct Timeline {
     pub gap_until_ms: u64,
     pub faults: Vec<FaultSpan>,
     pub lanes: Vec<Lane>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub command_runs: Vec<RunSpan>,
     /// The length of each point.
     pub step_ms: u64,
     pub points: Vec<Point>,
@@ -76,6 +78,9 @@ pub struct Timeline {
 pub struct FaultSpan {
     pub action: Action,
     pub nodes: Hit,
+    /// Of a cut line: the nodes at its other end.
+    #[serde(default, skip_serializing_if = "Hit::is_empty")]
+    pub other_end: Hit,
     pub from_ms: u64,
     /// These two are `None` if the drill was aborted before.
     pub until_ms: Option<u64>,
@@ -83,6 +88,17 @@ pub struct FaultSpan {
     /// The controller was on one of the hosts that were taken away.
     #[serde(default)]
     pub took_controller: bool,
+    /// The longest write gap from its start until all members were back.
+    #[serde(default)]
+    pub write_gap_ms: Option<u64>,
+}
+
+/// One run of the user's command.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub struct RunSpan {
+    pub from_ms: u64,
+    pub until_ms: u64,
+    pub succeeded: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -182,6 +198,9 @@ impl fmt::Display for Expectation {
 
 impl fmt::Display for FaultSpan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.other_end.is_empty() {
+            return write!(f, "{} between {} and {}", self.action, names(&self.other_end), names(&self.nodes));
+        }
         write!(f, "{}{}{}", self.action, if self.nodes.is_empty() { "" } else { " on " }, names(&self.nodes))
     }
 }

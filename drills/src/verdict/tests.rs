@@ -30,7 +30,7 @@ fn users_text_stays_text() {
         verdict.timeline.lanes.iter_mut().for_each(|lane| lane.node.clone_from(&text));
     }
     let (page, xml, summary) = (html::page(&report), junit::xml(&report), markdown::summary(&report));
-    assert!(page.contains("&lt;img") && !page.contains("<img"));
+    assert!(page.contains("&lt;img") && !page.contains("<img") && !page.contains('\u{1b}'));
     assert!(xml.contains("&lt;img src=x&gt;|&quot;") && !xml.contains("<img") && !xml.contains('\u{1b}'));
     assert!(summary.contains("\\<img src=x\\>\\|") && !summary.contains("\n# "), "{summary}");
 }
@@ -39,6 +39,9 @@ fn users_text_stays_text() {
 fn the_page_draws_the_timeline_and_refers_to_nothing_else() {
     let page = html::page(&stored());
     for part in ["class=\"span leader\"", "class=\"span fault\"", "class=\"span gap\"", "Latency over time"] {
+        assert!(page.contains(part), "{part}");
+    }
+    for part in ["Longest write gap: 8.10 s (at most 6 s)", "class=\"missed\">8.10 s", "2026-12-25 09:55 UTC"] {
         assert!(page.contains(part), "{part}");
     }
     for part in ["://", "src=", "<script", "url(", "NaN"] {

@@ -4,7 +4,7 @@ use super::record::{Outcome, Report, Verdict};
 use crate::measure::{Amount, Measure};
 
 pub const HEAD: [&str; 6] = ["Drill", "Result", "Write gap", "Rows lost", "Errors", "Recovery"];
-const COLUMNS: [Measure; 4] = [Measure::WriteGap, Measure::RowsLost, Measure::Errors, Measure::Recovery];
+pub const COLUMNS: [Measure; 4] = [Measure::WriteGap, Measure::RowsLost, Measure::Errors, Measure::Recovery];
 
 pub fn or_dash(amount: Option<Amount>) -> String {
     amount.map_or_else(|| "-".to_string(), |amount| amount.to_string())

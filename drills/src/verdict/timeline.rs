@@ -8,9 +8,13 @@ use pgstead_types::Bytes;
 /// More labels than that touch each other on a phone.
 const TICKS_MAX: u64 = 6;
 
+/// Less lag than this is no lag, and must not fill the chart.
+const LAG_SCALE_BYTES_MIN: u64 = 1 << 20;
+
 pub fn timeline(line: &Timeline) -> Markup {
-    let gap = format!("longest write gap, {}", Amount::Ms(line.gap_until_ms.saturating_sub(line.gap_from_ms)));
+    let gap = Amount::Ms(line.gap_until_ms.saturating_sub(line.gap_from_ms)).to_string();
     let per_second = |writes: u64| format!("{} a second", writes * 1000 / line.step_ms.max(1));
+    let lag_scale = Scale::Linear { top_min: LAG_SCALE_BYTES_MIN };
     html! {
         div.timeline {
             div.label { "Faults" }
@@ -19,13 +23,24 @@ pub fn timeline(line: &Timeline) -> Markup {
                     (span(line, "fault", fault.from_ms, fault.until_ms, &fault.to_string()))
                 }
             }
+            div.label { "Longest write gap " b { (gap) } }
+            div.lane { (span(line, "gap", line.gap_from_ms, Some(line.gap_until_ms), &gap)) }
+            @if !line.command_runs.is_empty() {
+                div.label { "Your command" }
+                div.lane {
+                    @for run in &line.command_runs {
+                        @let outcome = if run.succeeded { "passed" } else { "failed" };
+                        (span(line, &format!("run {outcome}"), run.from_ms, Some(run.until_ms), outcome))
+                    }
+                }
+            }
             @for lane in &line.lanes {
                 div.label { (lane.node) " " span.quiet { (lane.member) } }
                 div.lane { (roles(line, lane)) }
             }
-            (chart(line, "Writes", |point| point.writes, per_second, Scale::Linear))
+            (chart(line, "Writes", |point| point.writes, per_second, Scale::Linear { top_min: 0 }))
             (chart(line, "Latency", |point| point.latency_ms_max, |ms| format!("{ms} ms, log scale"), Scale::Log))
-            (chart(line, "Standby lag", |point| point.lag_bytes_max, |bytes| Bytes(bytes).to_string(), Scale::Linear))
+            (chart(line, "Standby lag", |point| point.lag_bytes_max, |bytes| Bytes(bytes).to_string(), lag_scale))
             (axis(line))
         }
         p.legend {
@@ -33,9 +48,8 @@ pub fn timeline(line: &Timeline) -> Markup {
             @for state in [State::Leader, State::Standby, State::Changing, State::Down, State::Unknown] {
                 span { i class=(state) {} (state) }
             }
-            span { i.gap {} (gap) }
         }
-        details {
+        details open {
             summary { "Times of the faults" }
             ul {
                 @for fault in &line.faults {
@@ -43,6 +57,7 @@ pub fn timeline(line: &Timeline) -> Markup {
                         (fault) @if fault.took_controller { ", with the controller," } " at " (Amount::Ms(fault.from_ms))
                         @if let Some(ms) = fault.until_ms { ", over at " (Amount::Ms(ms)) }
                         @if let Some(ms) = fault.recovered_ms { ", all members back at " (Amount::Ms(ms)) }
+                        @if let Some(ms) = fault.write_gap_ms { ", write gap " (Amount::Ms(ms)) }
                     }
                 }
             }
@@ -70,24 +85,26 @@ fn roles(line: &Timeline, lane: &Lane) -> Markup {
 
 #[derive(Clone, Copy)]
 enum Scale {
-    Linear,
+    Linear {
+        top_min: u64,
+    },
     /// One write that waited for a failover would flatten all others.
     Log,
 }
 
 fn chart(line: &Timeline, title: &str, value: fn(&Point) -> u64, unit: impl Fn(u64) -> String, scale: Scale) -> Markup {
-    let top = line.points.iter().map(value).max().unwrap_or(0);
+    let top_min = if let Scale::Linear { top_min } = scale { top_min } else { 0 };
+    let top = line.points.iter().map(value).max().unwrap_or(0).max(top_min);
     let height = |value: u64| match scale {
-        Scale::Linear => value as f64,
+        Scale::Linear { .. } => value as f64,
         Scale::Log => (value as f64).ln_1p(),
     };
     let step =
         |point: &Point| format!("V{:.0}h{}", 100.0 - 100.0 * height(value(point)) / height(top.max(1)), line.step_ms);
     let steps: String = line.points.iter().map(step).collect();
     html! {
-        div.label { (title) " " small.quiet { "up to " (unit(top)) } }
+        div.label { (title) " " small.quiet { "0 to " (unit(top)) } }
         div.chart {
-            (span(line, "gap", line.gap_from_ms, Some(line.gap_until_ms), ""))
             svg viewBox={ "0 0 " (line.length_ms.max(1)) " 100" } preserveAspectRatio="none" role="img"
                 aria-label={ (title) " over time" } {
                 path d={ "M0 100" (steps) "V100Z" } {}

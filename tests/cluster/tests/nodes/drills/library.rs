@@ -1,6 +1,6 @@
 //! Each drill of the library passes in its short form, and its report shows that the fault was real.
 
-use super::{ANY_SPEED, has_root, measured};
+use super::{ANY_SPEED, commits_take_at_least, has_root, measured};
 use crate::support::Bed;
 use anyhow::{Error, ensure};
 use serde_json::Value;
@@ -26,6 +26,11 @@ fn changes_leader(times: u64) -> impl Fn(&Value) -> bool {
 
 fn loses_two_hosts(verdict: &Value) -> bool {
     changes_leader(1)(verdict) && verdict["timeline"]["faults"][0]["nodes"] == serde_json::json!(["n1", "n2"])
+}
+
+/// Without root, `region-lost` runs without delay.
+fn has_real_delay(verdict: &Value, nearest_ms: u64) -> bool {
+    commits_take_at_least(verdict, nearest_ms) || matches!(has_root(), Ok(false))
 }
 
 fn slows_commits(verdict: &Value) -> bool {
@@ -60,7 +65,8 @@ library! {
     full_disk: changes_leader(1),
     control_plane_lost: |verdict| verdict["findings"]["no_quorum"].is_string(),
     zone_lost: loses_two_hosts,
-    region_lost: loses_two_hosts,
+    region_lost: |verdict| loses_two_hosts(verdict) && has_real_delay(verdict, 80),
+    line_cut: |verdict| verdict["timeline"]["faults"][0]["other_end"].is_array() && has_real_delay(verdict, 40),
     rolling_restart: changes_leader(1),
     ten_switchovers: changes_leader(2),
     repository_lost: restores,

@@ -1,6 +1,7 @@
 //! `pgstead drill`, as a pipeline runs it: through `ci/drill.sh`.
 
 mod broken;
+mod distance;
 mod library;
 mod real;
 mod runner;
@@ -27,6 +28,13 @@ fn has_root() -> anyhow::Result<bool> {
 fn measured(verdict: &Value, measure: &str) -> Option<u64> {
     let found = verdict["expectations"].as_array()?.iter().find(|one| one["measure"] == measure)?;
     found["measured"].as_object()?.values().next()?.as_u64()
+}
+
+/// A busy machine only makes them slower.
+fn commits_take_at_least(verdict: &Value, ms: u64) -> bool {
+    let points = verdict["timeline"]["points"].as_array().into_iter().flatten();
+    let latencies = points.filter_map(|point| point["latency_ms_max"].as_u64()).filter(|latency| *latency > 0);
+    latencies.min().is_some_and(|least| least >= ms)
 }
 
 impl Bed {
