@@ -1,13 +1,13 @@
 //! Files that are either the old or the new whole, with the right owner and mode from their first byte.
 
 use crate::user::RunAs;
+use pgstead_nofollow::{self as fs, File};
 use pgstead_types::Bytes;
 use rustix::fs::{Gid, Uid};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// What must be true when a write returns.
@@ -21,7 +21,7 @@ pub enum Survives {
 
 /// On the file system of `path`, without what is kept for root.
 pub fn free_for_postgres(path: &Path) -> io::Result<Bytes> {
-    let found = rustix::fs::statvfs(path)?;
+    let found = fs::statvfs(path)?;
     Ok(Bytes(found.f_bavail.saturating_mul(found.f_frsize)))
 }
 
@@ -30,7 +30,7 @@ pub fn replace(path: &Path, bytes: &[u8], owner: RunAs, survives: Survives) -> i
     let fresh = path.with_file_name(format!("{}.new", path.file_name().unwrap_or_default().to_string_lossy()));
     remove(&fresh)?;
     // Exclusive: the folder belongs to the user that Postgres runs as, and root must not follow a link it finds there.
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?;
+    let mut file = fs::create_new(&fresh)?;
     give_to(&file, owner)?;
     file.write_all(bytes)?;
     if survives == Survives::PowerLoss {
@@ -50,11 +50,9 @@ pub fn ensure(path: &Path, bytes: &[u8], owner: RunAs, survives: Survives) -> io
 
 /// Never follows a link and never waits, whatever the folder's user has put there.
 fn is_as_wanted(path: &Path, bytes: &[u8], owner: RunAs) -> io::Result<bool> {
-    let flags = rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK;
-    let mut file = OpenOptions::new().read(true).custom_flags(flags.bits() as i32).open(path)?;
+    let mut file = fs::open(path)?;
     let found = file.metadata()?;
-    if !found.is_file()
-        || found.permissions().mode() & 0o7777 != 0o600
+    if found.permissions().mode() & 0o7777 != 0o600
         || (found.uid(), found.gid()) != (owner.uid, owner.gid)
         || found.len() != bytes.len() as u64
     {
@@ -95,9 +93,7 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
 
 /// For a file in a folder of the user that Postgres runs as: no link is followed, and nothing waited for.
 pub fn open_plain(path: &Path) -> io::Result<File> {
-    let flags = rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK;
-    let file = OpenOptions::new().read(true).custom_flags(flags.bits() as i32).open(path)?;
-    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is not a regular file")) }
+    fs::open(path)
 }
 
 /// All of it; what pgstead keeps in such files is small.
@@ -126,17 +122,17 @@ pub fn remove_folder(path: &Path) -> io::Result<()> {
 
 /// Makes a folder that only its owner can enter, or gives an existing one to it.
 pub fn ensure_folder(path: &Path, owner: RunAs) -> io::Result<()> {
-    match fs::DirBuilder::new().mode(0o700).create(path) {
+    match fs::create_dir(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    let folder = File::open(path)?;
+    let folder = fs::open_dir(path)?;
     give_to(&folder, owner)?;
     folder.set_permissions(fs::Permissions::from_mode(0o700))
 }
 
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
+    fs::open_dir(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
 
 fn give_to(file: &File, owner: RunAs) -> io::Result<()> {
@@ -149,6 +145,7 @@ fn give_to(file: &File, owner: RunAs) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     #[test]
     fn only_what_is_a_plain_file_is_read() {

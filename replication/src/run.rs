@@ -2,12 +2,11 @@
 //! and how long it took. Secrets never go through arguments or the environment: both can be read by others.
 
 use crate::user::RunAs;
+use pgstead_nofollow as fs;
 use pgstead_types::Tick;
 use rustix::process::{Pid, Signal};
 use std::ffi::OsString;
-use std::fs::OpenOptions;
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -159,7 +158,7 @@ impl Drop for KillGroup {
 /// Starts a program that goes on when this process ends; what it says is appended to `log`.
 #[expect(clippy::disallowed_methods, reason = "this is the command module")]
 pub fn spawn_lasting(program: &Path, args: &[OsString], run_as: &RunAs, log: &Path) -> io::Result<Child> {
-    let log = OpenOptions::new().create(true).append(true).mode(0o640).open(log)?;
+    let log = fs::open_to_append(log)?;
     let mut command = Command::new(program);
     command.args(args).env_clear().envs(plain_environment());
     command.current_dir("/").stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -194,11 +193,11 @@ fn keep_end(said: &mut String, more: &str) {
 pub fn tail_of(log: &Path) -> String {
     const TAIL_BYTES: u64 = 2000;
     let read = || -> io::Result<String> {
-        let mut file = std::fs::File::open(log)?;
+        let mut file = fs::open(log)?;
         let start = file.metadata()?.len().saturating_sub(TAIL_BYTES);
         file.seek(SeekFrom::Start(start))?;
         let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)?;
+        file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).trim().to_string())
     };
     read().unwrap_or_else(|error| format!("(no log: {error})"))

@@ -2,12 +2,10 @@
 
 use crate::error::{Error, Result};
 use crate::wal::touched::Relation;
+use pgstead_nofollow as fs;
 use pgstead_types::Bytes;
-use rustix::fs::OFlags;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// Folders that are restored empty.
@@ -32,14 +30,14 @@ const LEFT_OUT: [&str; 12] = [
 const BLOCKS_PER_FILE: u64 = 131_072;
 
 /// Follows no link and waits for nothing, whatever the folder's owner has put there.
-pub fn open_plain(path: &Path) -> io::Result<File> {
-    File::options().read(true).custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32).open(path)
+pub fn open_plain(path: &Path) -> io::Result<fs::File> {
+    fs::open(path)
 }
 
 /// `None` for what Postgres has removed meanwhile; replay removes it too. A data directory that is gone as a whole is an error.
 pub fn unless_removed<T>(root: &Path, path: &str, read: io::Result<T>) -> Result<Option<T>> {
     match read {
-        Err(error) if error.kind() == ErrorKind::NotFound && root.join("PG_VERSION").exists() => Ok(None),
+        Err(error) if error.kind() == ErrorKind::NotFound && fs::exists(root.join("PG_VERSION")) => Ok(None),
         read => read.map(Some).map_err(Error::file("read", &root.join(path))),
     }
 }

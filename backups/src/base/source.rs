@@ -5,7 +5,7 @@ use super::pages::{PAGE, is_intact};
 use crate::error::{Error, Result};
 use crate::wal::touched::Relation;
 use crate::work::Progress;
-use std::fs::File;
+use pgstead_nofollow::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 

@@ -4,11 +4,11 @@ use crate::base::files::open_plain;
 use crate::base::manifest::EXTENT;
 use crate::error::{Error, Result};
 use crate::work::Progress;
-use rustix::fs::{Advice, OFlags};
-use std::fs::{self, File, TryLockError};
+use pgstead_nofollow::{self as fs, File, TryLockError};
+use rustix::fs::Advice;
 use std::io::{self, ErrorKind};
 use std::num::NonZeroU64;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, fchown, lchown};
+use std::os::unix::fs::{FileExt, MetadataExt, fchown};
 use std::path::{Component, Path, PathBuf};
 
 pub struct Folder<'a> {
@@ -21,7 +21,7 @@ pub struct Folder<'a> {
 
 impl<'a> Folder<'a> {
     pub fn lock(root: &'a Path, progress: &'a Progress) -> Result<Self> {
-        let locked = File::open(root).map_err(Error::file("open", root))?;
+        let locked = fs::open_dir(root).map_err(Error::file("open", root))?;
         // Some network file systems lock no folders.
         if matches!(locked.try_lock(), Err(TryLockError::WouldBlock)) {
             return Err(Error::InUse { folder: root.to_path_buf() });
@@ -52,7 +52,7 @@ impl<'a> Folder<'a> {
 
     pub fn check_size(&self, name: &str, size: u64) -> Result<()> {
         let path = self.path(name)?;
-        match path.metadata().is_ok_and(|found| found.len() == size) {
+        match fs::metadata(&path).is_ok_and(|found| found.len() == size) {
             true => Ok(()),
             false => Err(Error::Refused(format!(
                 "{} has changed since the restore was interrupted; begin again in an empty directory",
@@ -63,19 +63,19 @@ impl<'a> Folder<'a> {
 
     pub fn make(&self, name: &str) -> Result<()> {
         let path = self.path(name)?;
-        if name == "pg_wal" && path.is_symlink() {
+        let found = fs::symlink_metadata(&path);
+        if name == "pg_wal" && found.as_ref().is_ok_and(fs::Metadata::is_symlink) {
             return Ok(());
         }
-        let is_there = path.symlink_metadata().is_ok_and(|found| found.is_dir());
-        let made = if is_there { Ok(()) } else { fs::DirBuilder::new().mode(0o700).create(&path) };
-        made.and_then(|()| lchown(&path, Some(self.owner.uid()), Some(self.owner.gid())))
+        let made = if found.is_ok_and(|found| found.is_dir()) { Ok(()) } else { fs::create_dir(&path) };
+        made.and_then(|()| fchown(fs::open_dir(&path)?, Some(self.owner.uid()), Some(self.owner.gid())))
             .map_err(Error::file("create", &path))
     }
 
     /// It takes the place of a file of that name.
     pub fn create(&self, name: &str, size: u64) -> Result<File> {
         let path = self.path(name)?;
-        let create = || File::options().write(true).create_new(true).mode(0o600).open(&path);
+        let create = || fs::create_new(&path);
         let made = match create() {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => fs::remove_file(&path).and_then(|()| create()),
             made => made,
@@ -89,11 +89,7 @@ impl<'a> Folder<'a> {
 
     pub fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> Result<()> {
         let path = self.path(name)?;
-        let file = File::options()
-            .write(true)
-            .custom_flags(OFlags::NOFOLLOW.bits() as i32)
-            .open(&path)
-            .map_err(Error::file("open", &path))?;
+        let file = fs::open_to_write(&path).map_err(Error::file("open", &path))?;
         file.write_all_at(bytes, offset).map_err(Error::file("write", &path))?;
         if bytes.len() >= EXTENT / 8 {
             // A hint that has the disk begin now, not at the sync.
@@ -125,7 +121,7 @@ impl<'a> Folder<'a> {
 
     pub fn clear_wal(&self) -> Result<()> {
         self.make("pg_wal")?;
-        for path in self.entries("pg_wal")?.iter().map(fs::DirEntry::path).filter(|path| !path.is_dir()) {
+        for path in self.entries("pg_wal")?.iter().map(fs::DirEntry::path).filter(|path| !fs::is_dir(path)) {
             fs::remove_file(&path).map_err(Error::file("remove", &path))?;
         }
         self.sync()
@@ -145,11 +141,11 @@ impl<'a> Folder<'a> {
     pub fn sync(&self) -> Result<()> {
         let sync = |folder: &File| Ok(rustix::fs::syncfs(folder)?);
         sync(&self.locked)
-            .and_then(|()| sync(&File::open(self.root.join("pg_wal"))?))
+            .and_then(|()| sync(&fs::open_dir(self.root.join("pg_wal"))?))
             .map_err(Error::file("sync", self.root))
     }
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(path))?.sync_all()
+    fs::open_dir(path.parent().unwrap_or(path))?.sync_all()
 }

@@ -151,7 +151,7 @@ impl Sender {
             let path = self.pg_wal.join(self.chain.segment_file(part.start, flushed));
             let offset = part.start.0 % self.chain.segment_size.0;
             match open_plain(&path).and_then(|file| file.read_exact_at(&mut bytes[begin..end], offset)) {
-                Err(error) if error.kind() == ErrorKind::NotFound && self.pg_wal.is_dir() => {
+                Err(error) if error.kind() == ErrorKind::NotFound && pgstead_nofollow::is_dir(&self.pg_wal) => {
                     bytes.truncate(begin);
                     break;
                 }

@@ -6,6 +6,7 @@ use crate::cgroup;
 use crate::proc::ProcessId;
 use crate::run;
 use crate::user::RunAs;
+use pgstead_nofollow as fs;
 use pgstead_types::Tick;
 use std::collections::BTreeMap;
 use std::io;
@@ -86,11 +87,12 @@ impl GuardClient {
     pub async fn connect(run_dir: &Path, events: broadcast::Sender<GuardEvent>) -> Result<Self, GuardError> {
         let paths = GuardPaths::under(run_dir);
         let unreachable = |error| GuardError::Unreachable { socket: paths.socket.clone(), error };
-        let connecting = tokio::time::timeout(ANSWER_TIME_MAX, UnixStream::connect(&paths.socket)).await;
+        let socket = fs::Socket::find(&paths.socket).map_err(unreachable)?;
+        let connecting = tokio::time::timeout(ANSWER_TIME_MAX, UnixStream::connect(socket.address())).await;
         let stream = connecting.map_err(|_| unreachable(io::ErrorKind::TimedOut.into()))?.map_err(unreachable)?;
         let peer = stream.peer_cred().map_err(unreachable)?.pid().unwrap_or(0);
         let noted: Option<ProcessId> =
-            std::fs::read(&paths.state).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+            fs::read(&paths.state).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let Some(guard) = noted.filter(|guard| ProcessId::of(peer) == Some(*guard)) else {
             return Err(GuardError::NotTheGuard { socket: paths.socket, state: paths.state, peer });
         };

@@ -3,10 +3,10 @@
 use super::{Instance, InstanceConfig, InstanceError, hba, objects, on_disk, passwords};
 use crate::files;
 use crate::instance::sql::Sql;
+use pgstead_nofollow as fs;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use pgstead_types::{ClusterId, MemberId, Secret};
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
 
 /// What the mark says of data that a seed has brought.
@@ -89,7 +89,7 @@ impl Instance {
     /// the data as unfinished and leaves it so, the next one makes it this member's own, or removes it where that cannot be done.
     pub async fn adopt_seed(&self, of: MemberId) -> Result<Seeded, InstanceError> {
         let config = self.config();
-        if !config.marker().exists() {
+        if !fs::exists(config.marker()) {
             let identity = config.beside_data("identity");
             let found: Option<DataIdentity> =
                 files::read_json(&identity).map_err(InstanceError::file("read", &identity))?;
@@ -191,7 +191,7 @@ fn discard_what_is_the_sources(config: &InstanceConfig) -> io::Result<()> {
     for slot in fs::read_dir(&slots)? {
         fs::remove_dir_all(slot?.path())?;
     }
-    fs::File::open(&slots)?.sync_all()?;
+    fs::open_dir(&slots)?.sync_all()?;
     let name = config.data_dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
     // The mark goes last, with the adoption itself.
     let stays = [config.beside_data("identity"), config.marker()];

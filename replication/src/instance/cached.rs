@@ -3,6 +3,7 @@
 use super::control::ControlData;
 use super::sql::{NoConnection, Sql};
 use super::{Instance, InstanceError};
+use pgstead_nofollow as fs;
 use pgstead_types::report::CleanStop;
 use std::sync::PoisonError;
 
@@ -11,7 +12,7 @@ impl Instance {
         let config = self.config();
         let path = config.data_dir.join("global/pg_control");
         let changed =
-            std::fs::metadata(&path).and_then(|file| file.modified()).map_err(InstanceError::file("read", &path))?;
+            fs::metadata(&path).and_then(|file| file.modified()).map_err(InstanceError::file("read", &path))?;
         let cached = self.control.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some((_, data)) = cached.filter(|(at, _)| *at == changed) {
             return Ok(data);

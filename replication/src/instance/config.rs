@@ -208,6 +208,7 @@ impl Instance {
             let owner = config.owner();
             let write =
                 |name: &str, bytes: &[u8]| files::ensure(&config.run_file(name), bytes, owner, Survives::Processes);
+            config.ensure_tls_directory()?;
             write("tls/ca.crt", config.tls.ca_pem.as_bytes())?;
             write("tls/server.crt", config.tls.cert_pem.as_bytes())?;
             write("tls/server.key", config.tls.key_pem.expose().as_bytes())?;

@@ -8,14 +8,15 @@ use super::slots_tended::slots_in;
 use super::sql::LOOK_TIME_MAX;
 use super::{Instance, InstanceConfig, InstanceError, on_disk};
 use crate::files::{self, Survives};
+use pgstead_nofollow as fs;
 use pgstead_types::Tick;
 use pgstead_types::report::Upstream;
 use pgstead_types::slots::{SlotKind, SlotSeen};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::PathBuf;
 use std::sync::PoisonError;
 use std::time::Duration;
-use std::{fs, io};
 
 /// Consumers wait for it, and the next step. What takes longer is done at a later look.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -72,7 +73,7 @@ impl Instance {
 
     /// Whether there may be slots here that lack something: it has followed somebody, and not settled since.
     pub(super) fn may_have_copies(&self) -> bool {
-        self.copies_note().try_exists().unwrap_or(true)
+        !fs::symlink_metadata(self.copies_note()).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
     async fn note_copies(&self, note: Note) -> Result<(), InstanceError> {

@@ -4,10 +4,10 @@ use super::{Instance, InstanceConfig, InstanceError, on_disk};
 use crate::files::{self, Survives};
 use crate::proc;
 use crate::run::Run;
+use pgstead_nofollow as fs;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use pgstead_types::{Incarnation, Tick};
 use rustix::process::Signal;
-use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl Instance {
     /// What is in the data directory. `expected` is the cluster's system identifier, where the record knows it.
     pub async fn data_seen(&self, expected: Option<&str>) -> DataSeen {
         let config = self.config();
-        if config.marker().exists() {
+        if fs::exists(config.marker()) {
             return DataSeen::Partial;
         }
         let foreign = |why: String| DataSeen::Foreign { why };
@@ -180,7 +180,7 @@ impl Instance {
     /// Removes unfinished data; never touches data without the mark. False when there was nothing to remove.
     pub async fn discard_partial(&self) -> Result<bool, InstanceError> {
         let config = self.config();
-        if !config.marker().exists() {
+        if !fs::exists(config.marker()) {
             return Ok(false);
         }
         self.must_be_down().await?;

@@ -10,6 +10,7 @@ use super::sql::STATEMENT_TIME_MAX;
 use super::{Instance, InstanceError, on_disk, timelines};
 use crate::files::{self, Survives};
 use crate::run::Run;
+use pgstead_nofollow as fs;
 use pgstead_types::{Lsn, Tick, Timeline};
 use std::path::Path;
 use std::time::Duration;
@@ -122,14 +123,14 @@ impl Instance {
     pub(super) async fn has_needed_wal(&self) -> Result<(), InstanceError> {
         let config = self.config();
         let needed = self.needed().await?;
-        let read = |path: &Path| std::fs::read_to_string(path).map_err(InstanceError::file("read", path));
+        let read = |path: &Path| fs::read_to_string(path).map_err(InstanceError::file("read", path));
         let (label, history) = (
             read(&config.data_dir.join("backup_label"))?,
             read(&config.pg_wal().join(timelines::history_name(needed.timeline)))?,
         );
         let answer = || InstanceError::SqlAnswer { doing: "read backup_label", answer: label.clone() };
         let from = first_needed(&label).ok_or_else(answer)?;
-        match needed.read_by_recovery(from, &history).into_iter().find(|name| !config.pg_wal().join(name).exists()) {
+        match needed.read_by_recovery(from, &history).into_iter().find(|name| !fs::exists(config.pg_wal().join(name))) {
             Some(segment) => Err(InstanceError::RewindLacksWal { from, segment }),
             None => Ok(()),
         }

@@ -2,11 +2,11 @@
 
 use super::basebackup::CloneProgress;
 use crate::files;
+use pgstead_nofollow::{self as fs, File, Metadata, statvfs};
 use pgstead_types::Bytes;
-use rustix::fs::{StatVfs, statvfs};
-use std::fs::{self, File, Metadata};
+use rustix::fs::StatVfs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -96,17 +96,7 @@ pub fn shares_blocks(file: &Path, to: &Path) -> io::Result<bool> {
 
 /// What the file has, into a new one; a link is not followed, whoever puts one there.
 pub fn plain_copy(from: &Path, to: &Path) -> io::Result<()> {
-    io::copy(&mut open_plain(from)?, &mut new_file(to)?).map(drop)
-}
-
-fn open_plain(path: &Path) -> io::Result<File> {
-    use std::os::unix::fs::OpenOptionsExt;
-    let flags = rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK;
-    let file = File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path)?;
-    match file.metadata()?.is_file() {
-        true => Ok(file),
-        false => Err(io::Error::other("it is not a regular file")),
-    }
+    io::copy(&mut fs::open(from)?, &mut new_file(to)?).map(drop)
 }
 
 fn new_file(path: &Path) -> io::Result<File> {
@@ -114,12 +104,12 @@ fn new_file(path: &Path) -> io::Result<File> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    File::options().write(true).create_new(true).open(path)
+    fs::create_new(path)
 }
 
 /// Whether `to` is now a copy of `from` that shares its blocks; the file is there in any case.
 pub fn share(from: &Path, to: &Path) -> io::Result<bool> {
-    let (from, to) = (open_plain(from)?, new_file(to)?);
+    let (from, to) = (fs::open(from)?, new_file(to)?);
     Ok(rustix::fs::ioctl_ficlone(&to, &from).is_ok())
 }
 
@@ -170,10 +160,8 @@ impl Copy<'_> {
                 if self.left == Left::OfRunning && within == Path::new("pg_wal") {
                     return Ok(());
                 }
-                symlink(fs::read_link(path)?, &target)?;
-                return lchown(&target, Some(metadata.uid()), Some(metadata.gid()));
-            }
-            if metadata.is_dir() {
+                fs::symlink(fs::read_link(path)?, &target)?;
+            } else if metadata.is_dir() {
                 // The outermost is there already.
                 match fs::create_dir(&target) {
                     Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
@@ -195,10 +183,9 @@ impl Copy<'_> {
                 // Sockets and pipes are nobody's data.
                 return Ok(());
             }
-            fs::set_permissions(&target, fs::Permissions::from_mode(metadata.mode() & 0o7777))?;
-            chown(&target, Some(metadata.uid()), Some(metadata.gid()))
+            fs::set_owner_and_mode(&target, metadata)
         })?;
-        Ok(rustix::fs::syncfs(File::open(to)?)?)
+        Ok(rustix::fs::syncfs(fs::open_dir(to)?)?)
     }
 
     fn copy_file(&self, path: &Path, target: &Path) -> io::Result<()> {
@@ -206,7 +193,7 @@ impl Copy<'_> {
             plain_copy(path, target)?;
         }
         // The many small ones of a data directory go to disk together, at the end.
-        let copied = File::open(target)?;
+        let copied = fs::open(target)?;
         if copied.metadata()?.len() >= SYNC_BYTES { copied.sync_all() } else { Ok(()) }
     }
 
@@ -249,6 +236,8 @@ fn walk(folder: &Path, left: Left, visit: &mut impl FnMut(&Path, &Metadata) -> i
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
+    use std::os::unix::fs::{PermissionsExt, symlink};
 
     #[test]
     fn a_copy_has_every_file_link_and_mode() {

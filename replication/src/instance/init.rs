@@ -5,6 +5,7 @@ use super::config::DEFAULTS_FILE;
 use super::{Instance, InstanceError, hba};
 use crate::files::{self, Survives};
 use crate::run::Run;
+use pgstead_nofollow as fs;
 use pgstead_types::Secret;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use std::time::Duration;
@@ -84,7 +85,7 @@ impl Instance {
         let config = self.config();
         let (from, to) = (config.data_dir.join("postgresql.conf"), config.data_dir.join(DEFAULTS_FILE));
         super::on_disk("keep the defaults of", &from.clone(), move || {
-            let text = std::fs::read_to_string(from)?;
+            let text = fs::read_to_string(from)?;
             let kept: String =
                 text.lines().filter(|line| line.starts_with(KEPT)).map(|line| format!("{line}\n")).collect();
             files::replace(&to, kept.as_bytes(), config.owner(), Survives::PowerLoss)

@@ -67,6 +67,9 @@ impl InstanceConfig {
     pub(crate) fn run_file(&self, name: &str) -> PathBuf {
         self.run_dir.join(name)
     }
+    pub(crate) fn socket(&self) -> PathBuf {
+        self.run_file(&format!(".s.PGSQL.{}", self.port))
+    }
     pub(crate) fn pg_wal(&self) -> PathBuf {
         self.data_dir.join("pg_wal")
     }

@@ -7,9 +7,9 @@ use super::folder_copy::{Copy, Left, NoRoom, plain_copy, share, shares_blocks, w
 use super::sql::Sql;
 use super::{Instance, InstanceError, control_file, on_disk, timelines};
 use crate::files::{self, Survives};
+use pgstead_nofollow as fs;
 use pgstead_types::{Bytes, Lsn, Tick};
 use std::collections::BTreeSet;
-use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -140,7 +140,7 @@ impl Instance {
                 } else if number.is_some_and(|number| number < *needed.start()) {
                     // Who begins with an older copy streams it from whoever begins with this one. Not worth any room.
                     let shared = share(&entry.path(), &to).and_then(|shared| match shared {
-                        true => own(&to, &entry.path()).and_then(|()| fs::File::open(&to)?.sync_all()).map(|()| true),
+                        true => own(&to, &entry.path()).and_then(|()| fs::open(&to)?.sync_all()).map(|()| true),
                         false => Ok(false),
                     });
                     // Nothing keeps it here: it may go while it is looked at.
@@ -177,7 +177,7 @@ impl Instance {
 fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     plain_copy(from, to)?;
     own(to, from)?;
-    fs::File::open(to)?.sync_all()
+    fs::open(to)?.sync_all()
 }
 
 /// Again where Postgres has written it meanwhile.
@@ -199,10 +199,7 @@ fn until_whole(mut read: impl FnMut() -> io::Result<Vec<u8>>) -> io::Result<Vec<
 }
 
 fn own(path: &Path, like: &Path) -> io::Result<()> {
-    use std::os::unix::fs::{MetadataExt, chown};
-    let like = fs::metadata(like)?;
-    fs::set_permissions(path, like.permissions())?;
-    chown(path, Some(like.uid()), Some(like.gid()))
+    fs::set_owner_and_mode(path, &fs::metadata(like)?)
 }
 
 pub(super) async fn end(sql: &Sql) -> Result<Ended, InstanceError> {

@@ -2,7 +2,7 @@
 //! to be recorded. `postgres -C` checks neither a session's libraries nor names in the catalog.
 
 use super::own_sessions::{self, Who};
-use super::sql::{STATEMENT_TIME_MAX, Sql};
+use super::sql::{STATEMENT_TIME_MAX, Sql, dial};
 use super::{Instance, InstanceError, hba};
 use pgstead_types::Secret;
 use pgstead_types::settings::Settings;
@@ -10,9 +10,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_postgres::config::SslMode;
-use tokio_postgres::tls::MakeTlsConnect;
-use tokio_postgres::{Config, NoTls, Socket};
+use tokio_postgres::{Client, Config, Connection, NoTls};
 
 /// Shown in `pg_stat_activity` and in the server log.
 const APPLICATION_NAME: &str = "pgstead_login_check";
@@ -32,9 +32,14 @@ pub enum LoginTried {
     Unknown,
 }
 
-async fn log_in<T: MakeTlsConnect<Socket>>(options: &mut Config, tls: T) -> LoginTried {
-    options.application_name(APPLICATION_NAME);
-    let error = match tokio::time::timeout(STATEMENT_TIME_MAX, options.connect(tls)).await {
+async fn log_in<S, T>(
+    connect: impl Future<Output = Result<(Client, Connection<S, T>), tokio_postgres::Error>>,
+) -> LoginTried
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    let error = match tokio::time::timeout(STATEMENT_TIME_MAX, connect).await {
         Ok(Ok((client, connection))) => {
             // Without a client the connection sends Terminate and ends, so the server logs no broken connection.
             drop(client);
@@ -70,8 +75,8 @@ impl Instance {
         let tls = builder.with_root_certificates(roots).with_no_client_auth();
         let mut options = Config::new();
         options.host(&config.listen_host).port(config.port).ssl_mode(SslMode::Require);
-        options.dbname(database).user(role).password(password.expose());
-        log_in(&mut options, tokio_postgres_rustls::MakeRustlsConnect::new(tls)).await
+        options.dbname(database).user(role).password(password.expose()).application_name(APPLICATION_NAME);
+        log_in(options.connect(tokio_postgres_rustls::MakeRustlsConnect::new(tls))).await
     }
 
     /// Logs in as the superuser through the socket. The settings of the cluster and of the database apply.
@@ -82,12 +87,17 @@ impl Instance {
     async fn log_in_locally(&self, database: &str, startup_options: &str) -> LoginTried {
         let config = self.config();
         let mut options = Config::new();
-        options.host_path(&config.run_dir).port(config.port).ssl_mode(SslMode::Disable);
-        options.dbname(database).user(hba::OWN_SUPERUSER).options(startup_options);
-        match log_in(&mut options, NoTls).await {
-            LoginTried::RoleRefused => log_in(options.user(hba::SUPERUSER), NoTls).await,
-            tried => tried,
+        options.ssl_mode(SslMode::Disable).application_name(APPLICATION_NAME);
+        options.dbname(database).options(startup_options);
+        for role in [hba::OWN_SUPERUSER, hba::SUPERUSER] {
+            let Ok(stream) = dial(&config.socket()).await else { return LoginTried::Unknown };
+            options.user(role);
+            match log_in(options.connect_raw(stream, NoTls)).await {
+                LoginTried::RoleRefused => {}
+                tried => return tried,
+            }
         }
+        LoginTried::RoleRefused
     }
 
     /// The context of each setting that the running Postgres knows, including those of its libraries. Names are in lower case.

@@ -11,7 +11,7 @@ use std::io;
 const DOING: [&str; 5] = ["[local]", ")", " initializing", " authentication", " startup"];
 
 /// What the process is at, in a title that begins with `postgres: <cluster_name>:`. `None`: it is called what the postmaster is.
-fn doing(title: &str) -> Option<&str> {
+pub fn doing(title: &str) -> Option<&str> {
     let (server, doing) = title.strip_prefix("postgres: ")?.split_once(':')?;
     server.parse::<Incarnation>().is_ok().then_some(doing)
 }
@@ -23,12 +23,21 @@ pub fn is_login(title: &str) -> bool {
     doing(title).is_none_or(|doing| DOING.iter().any(|known| doing.trim_end().ends_with(known)))
 }
 
+/// Whether the title is that of a client's backend, `<role> <database> <host>(<port>) …`, or of a parallel worker.
+pub fn is_client(title: &str) -> bool {
+    let Some(doing) = doing(title).map(str::trim_start) else { return false };
+    let has_peer = doing.split(' ').any(|word| word == "[local]" || (word.ends_with(')') && word.contains('(')));
+    doing.starts_with("parallel worker ") || (has_peer && !doing.starts_with("walsender "))
+}
+
 pub fn title_of(pid: i32) -> String {
     proc::command_line(pid).into_iter().next().unwrap_or_default()
 }
 
 /// Without a session, for when there is no place for one.
 pub fn under_way(config: &InstanceConfig) -> io::Result<Vec<ProcessId>> {
+    // If the directory is a link, the processes behind it may be another user's.
+    pgstead_nofollow::metadata(&config.data_dir)?;
     let ours = proc::postgres_in(&config.data_dir)?;
     // The postmaster has the title of a login, and another parent.
     let children = ours.iter().filter(|stat| ours.iter().any(|other| other.pid == stat.parent));

@@ -29,6 +29,7 @@ mod init;
 mod kept_slots;
 mod layout;
 mod lease;
+mod links;
 mod live_copy;
 mod login_check;
 mod logins;
@@ -53,6 +54,7 @@ mod restored_prepared;
 mod restored_start;
 mod rewind;
 mod safety_copy;
+mod session_memory;
 mod sessions;
 mod settings_check;
 mod shown_certificate;
@@ -86,6 +88,7 @@ pub use layout::{InstanceConfig, RUN_DIR_BYTES_MAX, ServerTls};
 pub use lease::LeaseCount;
 pub use live_copy::copy_folder;
 pub use login_check::LoginTried;
+pub use logins::is_client as is_client_title;
 pub use objects::{ObjectsWanted, PasswordsSeen};
 pub use overrides::Server;
 pub use places::ClientPlaces;
@@ -141,8 +144,11 @@ impl Instance {
             return Err(InstanceError::RunDirTooLong { run_dir: config.run_dir, length });
         }
         let owner = config.owner();
-        for folder in [config.run_dir.clone(), config.run_file("tls")] {
-            crate::files::ensure_folder(&folder, owner).map_err(InstanceError::file("make", &folder))?;
+        crate::files::ensure_folder(&config.run_dir, owner).map_err(InstanceError::file("make", &config.run_dir))?;
+        match config.ensure_tls_directory() {
+            // A running Postgres still needs its lease and its reports. `refused_links` names the link.
+            Err(error) if pgstead_nofollow::is_refusal(&error) => {}
+            made => made.map_err(InstanceError::file("make", &config.run_file("tls")))?,
         }
         let applied = Applied::load(&config);
         let instance = Self {

@@ -7,6 +7,7 @@ use super::rewind::Replayed;
 use super::{Instance, InstanceError, control_file, on_disk, timelines};
 use crate::files::{self, Survives};
 use crate::run::Run;
+use pgstead_nofollow as fs;
 use pgstead_types::Incarnation;
 use pgstead_types::report::ClientAccess;
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ impl Instance {
         if !has_it {
             let (path, owner) = (config.data_dir.join("global/pg_control"), config.owner());
             on_disk("assign a new system identifier to", &path.clone(), move || {
-                files::replace(&path, &renumbered(std::fs::read(&path)?, own)?, owner, Survives::PowerLoss)
+                files::replace(&path, &renumbered(fs::read(&path)?, own)?, owner, Survives::PowerLoss)
             })
             .await?;
         }
@@ -55,7 +56,7 @@ impl Instance {
     pub(super) async fn recover_as_primary(&self, floors: &BTreeMap<String, u64>) -> Result<(), InstanceError> {
         let config = self.config();
         let prepared = config.data_dir.join("pg_twophase");
-        let prepared = on_disk("read", &prepared.clone(), move || Ok(std::fs::read_dir(prepared)?.count())).await?;
+        let prepared = on_disk("read", &prepared.clone(), move || Ok(fs::read_dir(prepared)?.count())).await?;
         {
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
             applied.floors.clone_from(floors);

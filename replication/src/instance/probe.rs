@@ -124,7 +124,7 @@ impl Instance {
 
     /// Every start is a standby start, and a promotion takes the sign of it away before anything is written as a primary.
     fn is_standby_start(&self) -> bool {
-        self.config().data_dir.join("standby.signal").exists()
+        pgstead_nofollow::exists(self.config().data_dir.join("standby.signal"))
     }
 
     async fn ask(&self, sql: &Sql, postmaster: ProcessId) -> Result<PostgresSeen, InstanceError> {

@@ -3,6 +3,7 @@
 use super::sql::Sql;
 use super::timelines::timeline_of_file;
 use super::{Instance, InstanceError, on_disk, timelines};
+use pgstead_nofollow as fs;
 use pgstead_types::backups::SLOT_PREFIX;
 use pgstead_types::{Bytes, Lsn, RepositoryId, Timeline};
 use std::collections::BTreeSet;
@@ -34,7 +35,7 @@ impl Instance {
     pub async fn tablespace(&self) -> Result<Option<PathBuf>, InstanceError> {
         let links = self.config().data_dir.join("pg_tblspc");
         on_disk("read", &links.clone(), move || {
-            Ok(std::fs::read_dir(links)?.flatten().filter_map(|link| std::fs::read_link(link.path()).ok()).min())
+            Ok(fs::read_dir(links)?.flatten().filter_map(|link| fs::read_link(link.path()).ok()).min())
         })
         .await
     }
@@ -64,7 +65,7 @@ impl Instance {
     pub async fn drop_repository_slots(&self, kept: &BTreeSet<RepositoryId>) -> Result<(), InstanceError> {
         let folder = self.config().data_dir.join("pg_replslot");
         let found =
-            on_disk("read", &folder.clone(), move || std::fs::read_dir(folder)?.collect::<Result<Vec<_>, _>>()).await?;
+            on_disk("read", &folder.clone(), move || fs::read_dir(folder)?.collect::<Result<Vec<_>, _>>()).await?;
         let found: BTreeSet<RepositoryId> = found
             .iter()
             .filter_map(|slot| slot.file_name().to_str()?.strip_prefix(SLOT_PREFIX)?.parse().ok())

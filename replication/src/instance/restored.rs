@@ -6,6 +6,7 @@ use super::control::ControlData;
 use super::{Instance, InstanceError, on_disk, own_words, timelines};
 use crate::files::{self, Survives};
 use crate::run::{Output, Run, RunError};
+use pgstead_nofollow as fs;
 use pgstead_types::Position;
 use pgstead_types::report::{ClientAccess, DataSeen};
 use std::sync::PoisonError;
@@ -44,7 +45,7 @@ impl Instance {
     /// Whether the folder is as an interrupted restore of this incarnation has left it. A replay that is still running there is ended.
     pub async fn take_over_restore(&self) -> Result<bool, InstanceError> {
         let config = self.config();
-        if !config.marker().exists() {
+        if !fs::exists(config.marker()) {
             return Ok(false);
         }
         self.end_strays().await?;
@@ -57,7 +58,7 @@ impl Instance {
 
     /// All files are restored, and replay has not ended. Postgres removes the signal before it begins a new timeline.
     pub fn awaits_replay(&self) -> bool {
-        ["global/pg_control", "recovery.signal"].iter().all(|name| self.config().data_dir.join(name).exists())
+        ["global/pg_control", "recovery.signal"].iter().all(|name| fs::exists(self.config().data_dir.join(name)))
     }
 
     /// Replays all WAL in the folder. Postgres takes any unreadable record for the end, so the end must be exactly `stop`.

@@ -33,7 +33,7 @@ impl Instance {
     /// For data whose replay has ended, while Postgres is down. Oldest first.
     pub async fn restored_prepared(&self) -> Result<Vec<PreparedTransaction>, InstanceError> {
         // The shutdown checkpoint has written a file for each one.
-        let files = std::fs::read_dir(self.config().data_dir.join("pg_twophase"));
+        let files = pgstead_nofollow::read_dir(self.config().data_dir.join("pg_twophase"));
         if files.is_ok_and(|mut files| files.next().is_none()) {
             return Ok(Vec::new());
         }

@@ -4,10 +4,11 @@ use super::basebackup::CloneProgress;
 use super::folder_copy::{Copy, Left, NoRoom, shares_blocks, with_progress};
 use super::{Instance, InstanceError};
 use crate::files;
+use pgstead_nofollow as fs;
 use pgstead_types::Bytes;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8};
-use std::{fs, io};
 
 /// Whether there is a copy now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +41,7 @@ impl Instance {
         let (from, to) = (config.data_dir.clone(), self.kept_data());
         // Whose copy it is, beside it, so that nothing in the copy is ours.
         let label = config.beside_data("previous-identity");
-        if to.exists() && files::read_json(&label).ok().flatten().as_ref() == Some(&identity) {
+        if fs::exists(&to) && files::read_json(&label).ok().flatten().as_ref() == Some(&identity) {
             return Ok(SafetyCopy::AlreadyThere);
         }
         let unfinished = config.beside_data("previous-unfinished");

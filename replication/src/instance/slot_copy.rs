@@ -8,12 +8,13 @@ use super::slot_state::{STATE_BYTES_MAX, SlotState};
 use super::slots_tended::SETTLED;
 use super::{Instance, InstanceConfig, InstanceError, UpstreamSource, consumers, on_disk, timelines};
 use crate::files::{self, Survives};
+use pgstead_nofollow as fs;
 use pgstead_types::Lsn;
 use pgstead_types::slots::can_copy_slots;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
-use std::{fs, io};
 use tokio_postgres::SimpleQueryMessage;
 
 /// A leader that does not answer must not hold a start up.
@@ -104,7 +105,7 @@ fn write(config: &InstanceConfig, offer: &Offered) -> io::Result<()> {
 
 /// A link to one is none.
 fn is_folder(path: &Path) -> bool {
-    path.symlink_metadata().is_ok_and(|found| found.is_dir())
+    fs::symlink_metadata(path).is_ok_and(|found| found.is_dir())
 }
 
 /// As Postgres calls it.

@@ -5,6 +5,7 @@ use super::applied::Follow;
 use super::own_sessions::{self, Who};
 use super::{Instance, InstanceConfig, InstanceError, hba};
 use crate::files::{self, Survives};
+use pgstead_nofollow as fs;
 use pgstead_types::lease::SILENCE_MS_DEFAULT;
 use pgstead_types::report::Upstream;
 use pgstead_types::{Epoch, Secret, Tick};
@@ -130,7 +131,8 @@ impl Instance {
         let folder = self.config().run_file("tls");
         let kept: Vec<PathBuf> =
             keep.iter().flat_map(|epoch| certificate_names(*epoch).map(|name| self.config().run_file(&name))).collect();
-        let entries = std::fs::read_dir(&folder).map_err(InstanceError::file("read", &folder))?;
+        self.config().ensure_tls_directory().map_err(InstanceError::file("make", &folder))?;
+        let entries = fs::read_dir(&folder).map_err(InstanceError::file("read", &folder))?;
         for entry in entries {
             let path = entry.map_err(InstanceError::file("read", &folder))?.path();
             let ours = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("epoch"));

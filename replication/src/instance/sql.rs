@@ -3,7 +3,10 @@
 use super::own_sessions::Who;
 use super::{InstanceConfig, InstanceError, hba, logins, own_sessions};
 use pgstead_types::Tick;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::net::UnixStream;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
@@ -17,6 +20,7 @@ pub const STATEMENT_TIME_MAX: Duration = Duration::from_secs(5);
 /// One connection. It closes when dropped.
 pub struct Sql {
     client: Client,
+    socket: PathBuf,
 }
 
 /// Why there is no connection, or no answer on a new one.
@@ -93,26 +97,25 @@ impl Sql {
     async fn log_in(config: &InstanceConfig, database: &str, role: &str) -> Result<Self, NoConnection> {
         let doing = "connect";
         let mut options = tokio_postgres::Config::new();
-        options.host_path(&config.run_dir).port(config.port).user(role).dbname(database);
+        options.user(role).dbname(database);
         options.application_name("pgstead").ssl_mode(tokio_postgres::config::SslMode::Disable);
         options.options(own_sessions::options(config.major, Who::Superuser));
-        let connecting = tokio::time::timeout(CONNECT_TIME_MAX, options.connect(NoTls)).await;
-        let too_slow = NoConnection::Other(InstanceError::SqlTooSlow { doing, waited: CONNECT_TIME_MAX });
-        let (client, connection) = connecting.map_err(|_| too_slow)?.map_err(|error| {
-            if error.code() == Some(&SqlState::CANNOT_CONNECT_NOW) {
-                return NoConnection::NotYet;
-            }
-            let kind = std::error::Error::source(&error)
-                .and_then(|cause| cause.downcast_ref::<std::io::Error>())
-                .map(std::io::Error::kind);
-            match kind {
-                Some(std::io::ErrorKind::NotFound | std::io::ErrorKind::ConnectionRefused) => NoConnection::Refused,
+        let socket = config.socket();
+        let connect = async {
+            let stream = dial(&socket).await.map_err(|error| match error.kind() {
+                io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => NoConnection::Refused,
+                _ => NoConnection::Other(InstanceError::file("connect to", &socket)(error)),
+            })?;
+            options.connect_raw(stream, NoTls).await.map_err(|error| match error.code() {
+                Some(code) if *code == SqlState::CANNOT_CONNECT_NOW => NoConnection::NotYet,
                 _ => NoConnection::Other(InstanceError::Sql { doing, error }),
-            }
-        })?;
+            })
+        };
+        let too_slow = NoConnection::Other(InstanceError::SqlTooSlow { doing, waited: CONNECT_TIME_MAX });
+        let (client, connection) = tokio::time::timeout(CONNECT_TIME_MAX, connect).await.map_err(|_| too_slow)??;
         // Ends with the client.
         tokio::spawn(connection);
-        Ok(Self { client })
+        Ok(Self { client, socket })
     }
 
     pub fn is_closed(&self) -> bool {
@@ -173,13 +176,20 @@ impl Sql {
     /// Ends the statement that runs, or its wait for standbys. Best effort: a Postgres that is stuck does not hear it.
     pub async fn cancel(&self) {
         let cancelled = self.client.cancel_token();
-        let _ = tokio::time::timeout(STATEMENT_TIME_MAX, cancelled.cancel_query(NoTls)).await;
+        let cancel = async { cancelled.cancel_query_raw(dial(&self.socket).await.ok()?, NoTls).await.ok() };
+        let _ = tokio::time::timeout(STATEMENT_TIME_MAX, cancel).await;
     }
 
     pub async fn is_in_recovery(&self) -> Result<bool, InstanceError> {
         let answer = self.value("ask whether it is in recovery", "SELECT pg_is_in_recovery()").await?;
         Ok(answer.as_deref() == Some("t"))
     }
+}
+
+/// Postgres' user could replace the socket with a link to a socket that only root may use.
+pub(super) async fn dial(socket: &Path) -> io::Result<UnixStream> {
+    let socket = pgstead_nofollow::Socket::find(socket)?;
+    UnixStream::connect(socket.address()).await
 }
 
 pub(super) fn first_columns(messages: Vec<SimpleQueryMessage>) -> Vec<Option<String>> {

@@ -7,6 +7,7 @@ use super::{Instance, InstanceError, on_disk, timelines};
 use crate::files::{self, Survives};
 use crate::guard::{GuardError, GuardPaths, StopMode};
 use crate::run::tail_of;
+use pgstead_nofollow as fs;
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::ClientAccess;
 use pgstead_types::{Tick, Timeline};
@@ -45,7 +46,7 @@ impl Instance {
     /// would cost a recovering Postgres a process each time.
     pub(super) async fn takes_connections(&self) -> bool {
         let path = self.config().data_dir.join("postmaster.pid");
-        let text = on_disk("read", &path.clone(), move || std::fs::read_to_string(path)).await.unwrap_or_default();
+        let text = on_disk("read", &path.clone(), move || fs::read_to_string(path)).await.unwrap_or_default();
         text.lines().nth(7).is_some_and(|status| ["ready", "standby"].contains(&status.trim()))
     }
 

@@ -1,10 +1,11 @@
 //! Timelines as `pg_wal` shows them: history files, and which timeline the WAL on disk belongs to.
 
+use pgstead_nofollow as fs;
 use pgstead_types::{Lsn, Timeline};
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::{fs, io};
 
 /// In the last column of a history file that only keeps a number from being used.
 const BURNED: &str = "burned by pgstead";
@@ -153,7 +154,7 @@ pub fn remove_after(pg_wal: &Path, own: Timeline) -> io::Result<Vec<Timeline>> {
         fs::remove_file(pg_wal.join(history_name(timeline)))?;
         removed.push(timeline);
     }
-    fs::File::open(pg_wal)?.sync_all()?;
+    fs::open_dir(pg_wal)?.sync_all()?;
     Ok(removed)
 }
 
@@ -169,7 +170,7 @@ pub fn remove_leading_burned(pg_wal: &Path) -> io::Result<Vec<Timeline>> {
         fs::remove_file(pg_wal.join(history_name(timeline)))?;
         removed.push(timeline);
     }
-    fs::File::open(pg_wal)?.sync_all()?;
+    fs::open_dir(pg_wal)?.sync_all()?;
     Ok(removed)
 }
 
@@ -181,6 +182,7 @@ pub fn timeline_of_file(name: &str) -> Option<Timeline> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     const SEGMENT: &str = "000000000000000A";
 

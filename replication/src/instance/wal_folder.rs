@@ -10,11 +10,10 @@ use super::folder_copy::{Copy, Left};
 use super::timelines::number_of_segment;
 use super::{Instance, InstanceConfig, InstanceError, on_disk};
 use crate::files;
+use pgstead_nofollow as fs;
 use pgstead_types::{Bytes, Incarnation};
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
@@ -84,7 +83,7 @@ impl InstanceConfig {
         let plain = self.incarnation.to_string();
         let numbered = (2..).map(|number| format!("{plain}-{number}"));
         let mut paths = std::iter::once(plain.clone()).chain(numbered).map(|name| wal_dir.join(name));
-        Ok(paths.find(|path| !path.exists()))
+        Ok(paths.find(|path| !fs::exists(path)))
     }
 
     /// Such programs make a link of the whole path, which is another one in a fork.
@@ -97,10 +96,10 @@ impl InstanceConfig {
             .ok_or_else(|| io::Error::other("its data and WAL have no common parent directory"))?;
         let new = self.data_dir.join("pg_wal.new");
         files::remove(&new)?;
-        symlink(target, &new)?;
+        fs::symlink(target, &new)?;
         fs::rename(&new, &link)?;
         for folder in [&self.data_dir, wal_dir] {
-            fs::File::open(folder)?.sync_all()?;
+            fs::open_dir(folder)?.sync_all()?;
         }
         Ok(())
     }
@@ -129,10 +128,9 @@ fn bring_home(data_dir: &Path, log: &Path) -> io::Result<bool> {
         }
         made => made?,
     }
-    fs::File::open(&new)?.sync_all()?;
-    let here = rustix::fs::CWD;
-    rustix::fs::renameat_with(here, &new, here, &link, rustix::fs::RenameFlags::EXCHANGE)?;
-    fs::File::open(data_dir)?.sync_all()?;
+    fs::open_dir(&new)?.sync_all()?;
+    fs::exchange(&new, &link)?;
+    fs::open_dir(data_dir)?.sync_all()?;
     fs::remove_file(&new)?;
     fs::remove_dir_all(log)?;
     Ok(true)
@@ -202,7 +200,7 @@ impl Instance {
         on_disk("link the WAL of", &config.data_dir.clone(), move || {
             let Some(log) = config.new_log()? else { return Ok(()) };
             files::ensure_folder(&log, config.owner())?;
-            symlink(log, config.pg_wal())?;
+            fs::symlink(log, config.pg_wal())?;
             config.make_link_relative()
         })
         .await

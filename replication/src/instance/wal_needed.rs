@@ -3,6 +3,7 @@
 
 use super::control::ControlData;
 use super::{Instance, InstanceError, on_disk, timelines};
+use pgstead_nofollow as fs;
 use pgstead_types::report::DataSeen;
 use pgstead_types::{Lsn, Timeline};
 use std::collections::BTreeSet;
@@ -40,7 +41,7 @@ impl Instance {
         let config = self.config();
         let pg_wal = config.pg_wal();
         let list =
-            move || std::fs::read_dir(pg_wal)?.map(|entry| Ok(entry?.file_name())).collect::<std::io::Result<Vec<_>>>();
+            move || fs::read_dir(pg_wal)?.map(|entry| Ok(entry?.file_name())).collect::<std::io::Result<Vec<_>>>();
         let there = on_disk("look into", &config.pg_wal(), list).await?;
         // After the list: a checkpoint is in the control file before the first segment goes by it, so that none went beyond this one.
         let control = ControlData::read(&config).await?;

@@ -1,6 +1,7 @@
 //! Addresses that a running Postgres goes by: the one that it was started with, and its upstream's.
 
 use super::Instance;
+use pgstead_nofollow as fs;
 use pgstead_types::report::Upstream;
 
 /// Of `postmaster.pid`, by the manual's "Database File Layout": the first address that the postmaster listens on.
@@ -9,7 +10,7 @@ const LISTEN_LINE: usize = 5;
 impl Instance {
     /// The host that Postgres was started to listen on, as it stood in its configuration; `None` where none runs that says so.
     pub fn listens_on(&self) -> Option<String> {
-        let text = std::fs::read_to_string(self.config().data_dir.join("postmaster.pid")).ok()?;
+        let text = fs::read_to_string(self.config().data_dir.join("postmaster.pid")).ok()?;
         text.lines().nth(LISTEN_LINE).map(|host| host.trim().to_string()).filter(|host| !host.is_empty())
     }
 

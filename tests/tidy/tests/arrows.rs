@@ -7,6 +7,7 @@ use std::path::Path;
 use toml::Value;
 
 const TYPES: &str = "pgstead-types";
+const NOFOLLOW: &str = "pgstead-nofollow";
 
 /// Every crate of the workspace, and which of our own it may use. `None`: it composes, or it is a test of the whole.
 const ARROWS: &[(&str, Option<&[&str]>)] = &[
@@ -19,11 +20,12 @@ const ARROWS: &[(&str, Option<&[&str]>)] = &[
     ("manager/api", Some(&[TYPES])),
     ("manager/cli", Some(&["pgstead-api", TYPES])),
     ("manager/daemon", None),
-    ("volumes", Some(&[TYPES, "pgstead-lvm"])),
+    ("volumes", Some(&[TYPES, NOFOLLOW, "pgstead-lvm"])),
     ("volumes/lvm", Some(&[TYPES])),
-    ("replication", Some(&[TYPES, "pgstead-proc"])),
+    ("replication", Some(&[TYPES, NOFOLLOW, "pgstead-proc"])),
     ("replication/proc", Some(&[])),
-    ("backups", Some(&[TYPES])),
+    ("backups", Some(&[TYPES, NOFOLLOW])),
+    ("nofollow", Some(&[])),
     ("drills", Some(&[TYPES, "pgstead-core", "pgstead-api", "pgstead-cli", "pgstead-proc"])),
     ("tests/sim", None),
     ("tests/model", None),

@@ -87,6 +87,24 @@ timeout 60 pgstead cluster update app --memory 512MB || fail "the memory cannot 
 within 20 bash -c "grep -qx 536870912 $members/pgstead-*/memory.high"
 say "the kernel holds a member to its memory"
 
+grep -qw cpu "$members/cgroup.subtree_control" || fail "members do not get equal shares of the CPU"
+within 60 bash -c "grep -q '^Max data size *[0-9]' /proc/$(postmaster)/limits"
+large="SELECT cardinality(array_agg(repeat('x', 1000000))) FROM generate_series(1, 600)"
+if sql "$large" 2>/tmp/large.log; then fail "a query got more than the member's memory"; fi
+grep -q "out of memory" /tmp/large.log || fail "an oversized query did not fail for lack of memory"
+# Each of these sessions holds 200 MB, which is within its own limit.
+holders=()
+for _ in 1 2 3 4; do
+    sql "SELECT length(held), pg_sleep(20) FROM (SELECT repeat(i::text, 200000000) AS held FROM generate_series(1, 1) AS i OFFSET 0) AS one" \
+        >/dev/null 2>&1 &
+    holders+=($!)
+done
+within 120 bash -c "pgstead cluster show app | grep -q memory_exhausted"
+wait "${holders[@]}" || true
+within 60 bash -c "grep -qx 536870912 $members/pgstead-*/memory.high"
+[ "$(sql "SELECT 1")" = 1 ] || fail "the member does not answer after a shortage of memory"
+say "an oversized query fails, and many large sessions do not stall the member"
+
 timeout 60 pgstead cluster update app --io-write-rate 4MB || fail "limits cannot be set again"
 within 20 bash -c "limited $members 4194304 max"
 before=$(postmaster)

@@ -9,7 +9,7 @@ use crate::volume::{NewVolume, Refusal, Volume, VolumeTags};
 use pgstead_types::storage::{PoolState, SnapshotWhy};
 use pgstead_types::{Bytes, SnapshotId, VolumeId, WallTime};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -220,7 +220,7 @@ fn told(file: TagsFile) -> Snapshot {
 fn stored(folder: &Path) -> io::Result<u64> {
     let (mut bytes, mut open) = (0, vec![folder.to_path_buf()]);
     while let Some(folder) = open.pop() {
-        for entry in fs::read_dir(&folder)? {
+        for entry in pgstead_nofollow::read_dir(&folder)? {
             let entry = entry?;
             let metadata = entry.metadata()?;
             if metadata.is_dir() {
@@ -229,7 +229,7 @@ fn stored(folder: &Path) -> io::Result<u64> {
                 bytes += metadata.blocks() * 512;
             }
         }
-        File::open(&folder)?.sync_all()?;
+        pgstead_nofollow::open_dir(&folder)?.sync_all()?;
     }
     Ok(bytes)
 }

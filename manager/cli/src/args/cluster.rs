@@ -210,7 +210,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub set: Vec<(String, String)>,
     /// Memory for each member, such as 8GB. pgstead derives Postgres settings from it unless you set them, and
-    /// throttles a member that uses more [default: settings for a quarter of the hosts' remaining memory, and no limit]
+    /// fails queries that need more [default: settings for a quarter of the hosts' remaining memory, and no limit]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<MemorySize>,
     /// When planned work may disturb clients, in UTC, such as "Sun 02:00-04:00"
@@ -402,7 +402,7 @@ pub struct UpdateArgs {
     #[arg(long, value_name = "NAME")]
     pub unset: Vec<String>,
     /// Memory for each member, such as 8GB. pgstead derives Postgres settings from it unless you set them, and
-    /// throttles a member that uses more. `none` removes the limit and the derived settings
+    /// fails queries that need more. `none` removes the limit and the derived settings
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<MemoryWanted>,
     /// When to restart members, one at a time, for settings that need a restart: now, or in-window for the next

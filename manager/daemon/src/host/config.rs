@@ -278,6 +278,7 @@ impl NodeConfig {
     }
 
     fn fill_in(&mut self) {
+        self.data_dir = pgstead_nofollow::resolve_trusted(&self.data_dir);
         if self.pool.is_empty() {
             let path = self.data_dir.join("pools/default");
             self.pool = vec![PoolConfig {
@@ -293,6 +294,9 @@ impl NodeConfig {
                 encrypt: false,
                 key_dir: None,
             }];
+        }
+        for path in self.pool.iter_mut().filter_map(|pool| pool.path.as_mut()) {
+            *path = pgstead_nofollow::resolve_trusted(path);
         }
         if self.postgres_bin.is_empty() {
             let mut found: Vec<PathBuf> = std::fs::read_dir("/usr/lib/postgresql")

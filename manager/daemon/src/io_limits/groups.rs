@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 /// Limits of writes need both: without the one for memory the kernel does not know whose a page is that it writes back.
 const CONTROLLERS: [&str; 2] = ["io", "memory"];
+/// With `cpu`, busy members get equal shares, however many sessions each has. Limits work without these two.
+const OPTIONAL_CONTROLLERS: [&str; 2] = ["cpu", "pids"];
 const OWN_NAME: &str = "daemon";
 const PREFIX: &str = "pgstead-";
 
@@ -162,6 +164,15 @@ impl Group {
         self.path
     }
 
+    #[cfg(test)]
+    pub fn at(path: &Path) -> Self {
+        Self { path: path.into(), top: Top { path: path.into(), is_ours: false } }
+    }
+    /// One of the kernel's files in the cgroup.
+    pub fn read(&self, file: &str) -> Result<String, GroupError> {
+        read(&self.path.join(file))
+    }
+
     /// There, with the controllers that limits need.
     pub fn ensure_made(&self) -> Result<(), GroupError> {
         let Top { path: top, is_ours } = &self.top;
@@ -175,6 +186,11 @@ impl Group {
             return Err(GroupError::NoController { group: top.clone(), controller });
         }
         enable(top)?;
+        for group in top.parent().filter(|_| *is_ours).into_iter().chain([top.as_path()]) {
+            if let Err(error) = enable_optional(group) {
+                tracing::debug!(error = %chain(&error), "members may not get equal shares of the CPU");
+            }
+        }
         ensure_folder(&self.path)
     }
 
@@ -209,6 +225,16 @@ fn enable(group: &Path) -> Result<(), GroupError> {
     let text = CONTROLLERS.map(|name| format!("+{name}")).join(" ");
     let written = write(&group.join("cgroup.subtree_control"), &text);
     written.map_err(|error| GroupError::Enable { group: group.into(), error })
+}
+
+/// Gives the cgroup's children the optional controllers that it has itself. The kernel refuses `cpu` while real-time processes run.
+fn enable_optional(group: &Path) -> Result<(), GroupError> {
+    let control = group.join("cgroup.subtree_control");
+    let (available, enabled) = (read(&group.join("cgroup.controllers"))?, read(&control)?);
+    let lists = |text: &str, name: &str| text.split_whitespace().any(|word| word == name);
+    let missing = OPTIONAL_CONTROLLERS.into_iter().filter(|name| lists(&available, name) && !lists(&enabled, name));
+    let text = missing.map(|name| format!("+{name}")).collect::<Vec<_>>().join(" ");
+    if text.is_empty() { Ok(()) } else { write(&control, &text).map_err(cannot("enable controllers in", &control)) }
 }
 
 /// The first of the controllers that the file does not list.
@@ -322,6 +348,19 @@ mod tests {
         member.ensure_made().unwrap();
         assert!(member.path.is_dir());
         assert_eq!(fs::read_to_string(path.join("cgroup.subtree_control")).unwrap(), "memory io pids");
+    }
+
+    #[test]
+    fn members_get_the_cpu_controller_where_the_host_has_it() {
+        let mount = tempfile::tempdir().unwrap();
+        let path = mount.path().join("pgstead");
+        group(mount.path(), "cpuset cpu io memory pids", "io memory");
+        group(&path, "cpu io memory", "io memory");
+        let member = Group { path: path.join("pgstead-x"), top: Top { path: path.clone(), is_ours: true } };
+        member.ensure_made().unwrap();
+        let written = |group: &Path| fs::read_to_string(group.join("cgroup.subtree_control")).unwrap();
+        assert_eq!(written(mount.path()), "+cpu +pids");
+        assert!(written(&path).starts_with("+cpu") && !written(&path).contains("pids"), "{}", written(&path));
     }
 
     #[test]

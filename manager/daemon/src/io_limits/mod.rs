@@ -2,12 +2,16 @@
 //! a reboot, a restart of anything or a change by another hand the kernel's limits become what the spec says.
 //!
 //! `groups` finds and makes the groups, `io_max` reads and writes what the kernel calls their limits, `device` finds the disk.
+//! `memory` is the task for the memory limit, and `memory_high` its part in the cgroup.
 
 mod device;
 mod groups;
 mod io_max;
+mod memory;
+mod memory_high;
 
 pub use groups::{Group, Groups};
+pub use memory::{MemoryKeeper, MemoryStatus};
 
 use crate::error_chain::chain;
 use groups::GroupError;
@@ -15,7 +19,7 @@ use io_max::IoMax;
 use pgstead_replication::cgroup;
 use pgstead_replication::proc::ProcessId;
 use pgstead_types::io_limits::IoLimits;
-use pgstead_types::{Bytes, Finding, MemberId, Tick};
+use pgstead_types::{Finding, MemberId, Tick};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,8 +52,6 @@ enum ApplyError {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wanted {
     pub limits: IoLimits,
-    /// Beyond this the kernel takes back what it can, and slows down whoever asks for more.
-    pub memory: Option<Bytes>,
     /// Where the volume is, once it is there, and its log where that is apart.
     pub folders: Vec<PathBuf>,
     pub guard: Option<ProcessId>,
@@ -121,7 +123,6 @@ fn apply(groups: &Groups, member: MemberId, wanted: &Wanted) -> Result<(), Apply
         found => found?,
     };
     group.ensure_made()?;
-    group.ensure_memory(wanted.memory)?;
     let limited = |folder: &PathBuf| Ok::<_, ApplyError>((device::disk_below(folder)?, wanted.limits));
     match &wanted.folders[..] {
         _ if wanted.limits.is_none() => group.ensure_limits(&IoMax::new())?,

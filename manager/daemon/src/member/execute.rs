@@ -426,12 +426,12 @@ impl Executor<'_> {
         let set_aside = |source| ExecuteError::SetAside { path: data_dir.clone(), source };
         // Complete data of an older incarnation is kept until the copy is complete.
         let old = self.notes.get().complete.filter(|life| *life != self.instance.config().incarnation);
-        if let Some(old) = old.filter(|old| self.cluster.is_given_up(*old) && data_dir.exists()) {
+        if let Some(old) = old.filter(|old| self.cluster.is_given_up(*old) && pgstead_nofollow::exists(&data_dir)) {
             tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
             given_up::keep(&data_dir, old).map_err(set_aside)?;
-        } else if old.is_some() && data_dir.exists() {
-            let _ = std::fs::remove_dir_all(&previous);
-            std::fs::rename(&data_dir, &previous).map_err(set_aside)?;
+        } else if old.is_some() && pgstead_nofollow::exists(&data_dir) {
+            let _ = pgstead_nofollow::remove_dir_all(&previous);
+            pgstead_nofollow::rename(&data_dir, &previous).map_err(set_aside)?;
         }
         let progress = |percent: u8| self.reports.progress(self.member, percent);
         let backups = &self.context.backups;

@@ -1,6 +1,7 @@
 //! Data that was declared lost, by a forced failover or with its node, and came back: it may hold what nobody else has. It is
 //! kept beside the member's data for a person, the last few lives of it, until the person removes it or the cluster goes.
 
+use pgstead_nofollow as fs;
 use pgstead_types::{Finding, Incarnation};
 use std::collections::BTreeSet;
 use std::io;
@@ -15,16 +16,16 @@ const BETWEEN: &str = ".given-up-";
 pub fn keep(data_dir: &Path, life: Incarnation) -> io::Result<()> {
     let mut kept = kept(data_dir)?;
     while kept.len() >= KEPT_MAX {
-        std::fs::remove_dir_all(kept.remove(0).1)?;
+        fs::remove_dir_all(kept.remove(0).1)?;
     }
     let mut name = data_dir.file_name().unwrap_or_default().to_os_string();
     name.push(format!("{BETWEEN}{}", life.number));
     let target = data_dir.with_file_name(name);
-    match std::fs::remove_dir_all(&target) {
+    match fs::remove_dir_all(&target) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    std::fs::rename(data_dir, target)
+    fs::rename(data_dir, target)
 }
 
 /// Oldest life first.
@@ -32,11 +33,11 @@ fn kept(data_dir: &Path) -> io::Result<Vec<(u32, PathBuf)>> {
     let (Some(folder), Some(name)) = (data_dir.parent(), data_dir.file_name().and_then(|name| name.to_str())) else {
         return Ok(Vec::new());
     };
-    let entries = match std::fs::read_dir(folder) {
+    let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         found => found?.collect::<io::Result<Vec<_>>>()?,
     };
-    let life = |entry: &std::fs::DirEntry| {
+    let life = |entry: &fs::DirEntry| {
         let found = entry.file_name();
         found.to_str()?.strip_prefix(name)?.strip_prefix(BETWEEN)?.parse().ok()
     };

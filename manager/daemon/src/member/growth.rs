@@ -237,13 +237,13 @@ impl Look {
 }
 
 /// A question for the room that has not been answered yet. No other is asked meanwhile: a thread of the process waits with each.
-type Measuring = Option<JoinHandle<rustix::io::Result<StatVfs>>>;
+type Measuring = Option<JoinHandle<std::io::Result<StatVfs>>>;
 
 /// Room for Postgres. `None` where that cannot be said, also because the file system does not answer.
 async fn measured(path: PathBuf, measuring: &mut Measuring) -> Option<Bytes> {
     let mut asked = match measuring.take() {
         Some(asked) => asked,
-        None => tokio::task::spawn_blocking(move || rustix::fs::statvfs(&path)),
+        None => tokio::task::spawn_blocking(move || pgstead_nofollow::statvfs(&path)),
     };
     let Ok(answer) = tokio::time::timeout(LOOK, &mut asked).await else {
         *measuring = Some(asked);

@@ -68,7 +68,7 @@ impl Instances {
     /// What a member's Postgres notes of itself; `None` where it has no data yet.
     pub async fn control_file(&self, member: MemberId) -> Option<Vec<u8>> {
         let path = self.get(member).ok()?.config().data_dir.join("global/pg_control");
-        tokio::fs::read(path).await.ok()
+        tokio::task::spawn_blocking(move || pgstead_nofollow::read(path)).await.ok()?.ok()
     }
     /// A segment of a member's log.
     pub async fn segment(&self, member: MemberId, name: &str) -> Result<Vec<u8>, String> {

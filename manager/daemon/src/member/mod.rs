@@ -9,6 +9,7 @@ mod growth;
 mod inherited_prepared;
 pub mod instances;
 mod killpoint;
+mod links;
 mod logins;
 mod moved;
 pub(crate) mod notes;

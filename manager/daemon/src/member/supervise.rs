@@ -8,7 +8,7 @@ use super::observe::Observer;
 use super::slots::SlotWatch;
 use super::starting::SettingsWatch;
 use super::{MemberTask, moved, setup};
-use crate::io_limits::{Groups, Limiter};
+use crate::io_limits::{Groups, Limiter, MemoryKeeper, MemoryStatus};
 use crate::lease::{Keeper, Refusing};
 use crate::reporting::members::Reports;
 use anyhow::Context as _;
@@ -58,6 +58,15 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
                         growth: task.growth.clone(),
                     };
                     tokio::spawn(grower.run(stop.clone()));
+                    let memory = MemoryKeeper {
+                        cluster: cluster.id,
+                        member: member.id,
+                        consensus: context.consensus.clone(),
+                        groups: context.groups.clone(),
+                        instance: task.instance.clone(),
+                        status: task.memory.clone(),
+                    };
+                    tokio::spawn(memory.run(stop.clone()));
                     tasks.insert(member.id, tokio::spawn(task.run(stop.clone())));
                 }
                 Err(error) => {
@@ -113,6 +122,7 @@ async fn task(
         unseen: None,
         growth,
         limiter: Limiter::new(member.id, context.groups.clone()),
+        memory: MemoryStatus::default(),
         observer: Observer::new(member.id, context.session),
         reports: reports.clone(),
         pace: super::pace::Pace::default(),

@@ -7,11 +7,11 @@ use super::notes::Notes;
 use super::observe::Observer;
 use super::pace::{Pace, RETRY_LONGEST};
 use super::{
-    context, execute, false_sender, given_up, growth, moved, objects, replay, setup, slots, starting, troubles,
+    context, execute, false_sender, given_up, growth, links, moved, objects, replay, setup, slots, starting, troubles,
     watch_pid,
 };
 use crate::error_chain::chain;
-use crate::io_limits::{Limiter, Wanted};
+use crate::io_limits::{Limiter, MemoryStatus, Wanted};
 use crate::lease;
 use crate::lease::{Ask, Refusing};
 use crate::reporting::members::Reports;
@@ -57,6 +57,7 @@ pub struct MemberTask {
     pub(super) logins: super::logins::LoginWatch,
     pub(super) growth: growth::Growth,
     pub(super) limiter: Limiter,
+    pub(super) memory: MemoryStatus,
     /// Leaders that ask this member to obey no election for a while.
     pub(super) asks: mpsc::Receiver<Ask>,
     /// Its word to one of them.
@@ -147,8 +148,7 @@ impl MemberTask {
         let volume = self.volume.as_ref();
         let folders = volume.map(|volume| volume.path.clone()).into_iter();
         let wal = volume.and_then(|volume| volume.wal.as_ref()).map(|wal| wal.path.clone());
-        let memory = cluster.memory_limit().map(|memory| memory.0);
-        self.limiter.look(Wanted { limits, memory, folders: folders.chain(wal).collect(), guard }).await;
+        self.limiter.look(Wanted { limits, folders: folders.chain(wal).collect(), guard }).await;
     }
 
     /// Finds the volume and brings the instance's configuration up to the record.
@@ -259,7 +259,9 @@ impl MemberTask {
                     .findings(&cluster.spec, member)
                     .into_iter()
                     .chain(no_wal)
+                    .chain(links::finding(&self.instance, &member.name))
                     .chain(self.limiter.finding(cluster.spec.io_limits, &member.name))
+                    .chain(self.memory.findings(&member.name, Tick::now()))
                     .chain(self.slots.places.finding(&cluster.spec.name, &member.name))
                     .chain(self.slots.prepared.finding())
                     .map(|finding| finding.on_cluster(self.cluster).on_member(self.member).on_node(member.node)),
@@ -351,7 +353,7 @@ impl MemberTask {
             let settled = cluster.is_confirmed() && (streams || leads);
             self.context.storage.note_settled(member.volume, settled);
         }
-        if !cluster.is_confirmed() || !streams || !self.instance.kept_data().exists() {
+        if !cluster.is_confirmed() || !streams || !pgstead_nofollow::exists(self.instance.kept_data()) {
             return;
         }
         if let Err(error) = self.instance.discard_kept_data().await {
@@ -377,7 +379,7 @@ impl MemberTask {
     /// anyone. Before that is reported: from then on the record may no longer know the member, and a daemon started then would
     /// not look here.
     fn forget_member(&self) -> std::io::Result<()> {
-        match std::fs::remove_dir_all(&self.instance.config().run_dir) {
+        match pgstead_nofollow::remove_dir_all(&self.instance.config().run_dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
             _ => self.notes.remove(),
         }

@@ -32,7 +32,7 @@ pub struct FetchArgs {
 }
 
 pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
-    let (into, shown) = (&args.into, args.into.display());
+    let (into, shown) = (&pgstead_nofollow::resolve_trusted(&args.into), args.into.display());
     let archive = super::archive::open(&args.location, &args.cluster)?;
     let target = args.target.body().target().map_err(anyhow::Error::msg)?.unwrap_or(Target::Latest);
     let catalog = Catalog::read(&archive)?;

@@ -1,0 +1,165 @@
+//! Holds a member to the memory of its spec without stalling it (`docs/decisions/0071-memory-and-cpu-limits.md`).
+//! It is a task of its own, because the member's task may be waiting for the very Postgres that the kernel throttles.
+
+use super::groups::{GroupError, Groups};
+use super::memory_high::{self, Pressure};
+use crate::error_chain::chain;
+use crate::stop::stopped;
+use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_replication::Instance;
+use pgstead_types::{Bytes, ClusterId, Finding, MemberId, Tick};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// A stall must end long before the leader counts as hung, which takes 10 s.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The finding outlasts the shortage, which is usually over within seconds, so that monitoring sees it.
+const REPORTED_FOR: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+struct State {
+    limit: Option<Bytes>,
+    cgroup_error: Option<String>,
+    session_error: Option<String>,
+    exhausted_at: Option<Tick>,
+}
+
+/// The results of the latest checks. Clones share them.
+#[derive(Clone, Default)]
+pub struct MemoryStatus(Arc<Mutex<State>>);
+
+impl MemoryStatus {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_cgroup(&self, limit: Option<Bytes>, checked: Result<Pressure, String>, now: Tick) {
+        let mut state = self.state();
+        if state.limit != limit {
+            (state.limit, state.exhausted_at) = (limit, None);
+        }
+        if checked == Ok(Pressure::Exhausted) {
+            state.exhausted_at = Some(now);
+        }
+        state.cgroup_error = checked.err();
+    }
+
+    pub fn findings(&self, member: &str, now: Tick) -> Vec<Finding> {
+        let state = self.state();
+        let Some(limit) = state.limit else { return Vec::new() };
+        let mut findings = Vec::new();
+        let scopes = [("its processes together", &state.cgroup_error), ("a single session", &state.session_error)];
+        let missing: Vec<String> =
+            scopes.iter().filter_map(|(scope, why)| Some(format!("to {scope}: {}", why.as_ref()?))).collect();
+        if !missing.is_empty() {
+            let message = format!("the memory limit of {member} ({limit}) is not applied {}", missing.join("; nor "));
+            findings.push(Finding::warning("memory_limit_not_applied", message));
+        }
+        if state.exhausted_at.is_some_and(|at| now.since(at) < REPORTED_FOR) {
+            let message = format!(
+                "{member} needed more than its memory limit ({limit}) within the last 10 minutes; pgstead then lifts the limit \
+                 and terminates the largest sessions. Raise --memory, or lower work_mem or the number of connections"
+            );
+            findings.push(Finding::warning("memory_exhausted", message));
+        }
+        findings
+    }
+}
+
+/// The task of one member.
+pub struct MemoryKeeper {
+    pub cluster: ClusterId,
+    pub member: MemberId,
+    pub consensus: Consensus<TokioRuntime>,
+    pub groups: Groups,
+    pub instance: Arc<Instance>,
+    pub status: MemoryStatus,
+}
+
+impl MemoryKeeper {
+    /// Runs until the record no longer has the member, or `stop`. Without a limit it wakes only when the cluster's record changes.
+    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+        let mut record = self.consensus.watch_record();
+        let mut sessions: Option<(Option<Bytes>, JoinHandle<bool>)> = None;
+        loop {
+            let now = record.get();
+            let Some(cluster) = now.clusters.get(&self.cluster).filter(|held| held.held(self.member).is_some()) else {
+                return;
+            };
+            let (id, revision, limit) = (self.cluster, cluster.revision, cluster.memory_limit().map(|size| size.0));
+            let (groups, member) = (self.groups.clone(), self.member);
+            let checked = tokio::task::spawn_blocking(move || check_cgroup(&groups, member, limit)).await;
+            let checked = checked.map_err(|error| error.to_string()).and_then(|done| done.map_err(|why| chain(&why)));
+            self.status.note_cgroup(limit, checked, Tick::now());
+            // This part asks the guard, which the kernel may throttle too. So the loop never waits for it.
+            let mut is_removed = false;
+            if let Some((applied, task)) = sessions.take_if(|(_, task)| task.is_finished()) {
+                is_removed = task.await.unwrap_or(false) && applied.is_none() && limit.is_none();
+            }
+            if !is_removed && sessions.is_none() {
+                let limiting = limit_sessions(self.instance.clone(), self.status.clone(), limit);
+                sessions = Some((limit, tokio::spawn(limiting)));
+            }
+            tokio::select! {
+                () = stopped(&mut stop) => return,
+                changed = record.wait_until(|next| next.clusters.get(&id).is_none_or(|c| c.revision != revision)) => {
+                    if changed.is_err() {
+                        return;
+                    }
+                }
+                () = tokio::time::sleep(CHECK_EVERY), if !is_removed => {}
+            }
+        }
+    }
+}
+
+fn check_cgroup(groups: &Groups, member: MemberId, limit: Option<Bytes>) -> Result<Pressure, Arc<GroupError>> {
+    let group = groups.of(member)?;
+    if !group.path().is_dir() {
+        match limit {
+            Some(_) => group.ensure_made()?,
+            None => return Ok(Pressure::Fits),
+        }
+    }
+    Ok(memory_high::ensure(&group, limit)?)
+}
+
+/// Returns whether the limit is in effect.
+async fn limit_sessions(instance: Arc<Instance>, status: MemoryStatus, limit: Option<Bytes>) -> bool {
+    let ensured = instance.ensure_session_memory(limit).await;
+    status.state().session_error = ensured.as_ref().err().map(|error| chain(error));
+    ensured.unwrap_or(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn codes(status: &MemoryStatus, now: Tick) -> Vec<String> {
+        status.findings("app-1", now).into_iter().map(|finding| finding.code).collect()
+    }
+
+    #[test]
+    fn a_limit_that_is_not_in_force_is_a_finding() {
+        let (status, now) = (MemoryStatus::default(), Tick::now());
+        status.note_cgroup(None, Err("this host has no cgroup v2".into()), now);
+        assert!(codes(&status, now).is_empty(), "the spec asks for no limit");
+        status.note_cgroup(Some(Bytes(1 << 30)), Err("this host has no cgroup v2".into()), now);
+        assert_eq!(codes(&status, now), ["memory_limit_not_applied"]);
+        status.note_cgroup(Some(Bytes(1 << 30)), Ok(Pressure::Fits), now);
+        assert!(codes(&status, now).is_empty());
+    }
+
+    #[test]
+    fn a_shortage_is_reported_for_ten_minutes_or_until_the_limit_changes() {
+        let (status, now, limit) = (MemoryStatus::default(), Tick::now(), Some(Bytes(1 << 30)));
+        status.note_cgroup(limit, Ok(Pressure::Exhausted), now);
+        status.note_cgroup(limit, Ok(Pressure::Fits), now + CHECK_EVERY);
+        assert_eq!(codes(&status, now + CHECK_EVERY), ["memory_exhausted"]);
+        assert!(codes(&status, now + REPORTED_FOR).is_empty());
+        status.note_cgroup(Some(Bytes(2 << 30)), Ok(Pressure::Fits), now + CHECK_EVERY);
+        assert!(codes(&status, now + CHECK_EVERY).is_empty());
+    }
+}

@@ -1,0 +1,20 @@
+//! The finding for links in a member's directories that the daemon has refused to follow.
+
+use pgstead_replication::Instance;
+use pgstead_types::Finding;
+
+/// A finding is one line of text.
+const NAMED_MAX: usize = 3;
+
+pub fn finding(instance: &Instance, member: &str) -> Option<Finding> {
+    let links = instance.refused_links();
+    // Postgres' user has chosen the names, so they are quoted.
+    let named: Vec<String> = links.iter().take(NAMED_MAX).map(|link| format!("{link:?}")).collect();
+    let more = if links.len() > NAMED_MAX { format!(" and {} more", links.len() - NAMED_MAX) } else { String::new() };
+    let message = format!(
+        "pgstead does not follow links in the directories of {member}, and found {}{more}; remove each link or put the \
+         original back, and find out who made it",
+        named.join(", ")
+    );
+    (!links.is_empty()).then(|| Finding::error("link_refused", message))
+}

@@ -1,0 +1,24 @@
+//! Symbolic links in a member's directories, which root does not follow.
+
+use super::{Instance, InstanceConfig};
+use std::io;
+use std::path::PathBuf;
+
+impl InstanceConfig {
+    /// Also called before certificates are written, so that removing a link is the whole repair.
+    pub(super) fn ensure_tls_directory(&self) -> io::Result<()> {
+        crate::files::ensure_folder(&self.run_file("tls"), self.owner())
+    }
+}
+
+impl Instance {
+    /// The links in this member's directories that pgstead has refused to follow, and that are still there.
+    pub fn refused_links(&self) -> Vec<PathBuf> {
+        let config = self.config();
+        let directories = [Some(config.run_dir.as_path()), config.data_dir.parent(), config.wal_dir.as_deref()];
+        let mut links: Vec<_> = directories.into_iter().flatten().flat_map(pgstead_nofollow::refused_below).collect();
+        links.sort();
+        links.dedup();
+        links
+    }
+}

@@ -1,0 +1,118 @@
+//! Limits the private memory of each Postgres process with `RLIMIT_DATA`, so that an oversized query fails with "out of memory".
+//! The limit does not count shared memory. It changes while Postgres runs, and needs no SQL.
+
+use super::{Instance, InstanceError, logins};
+use crate::proc;
+use crate::run::Run;
+use pgstead_types::Bytes;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+/// A process needs this much beside its working memory: catalog caches, libraries, buffers.
+const OVERHEAD: u64 = 48 * MIB;
+/// Vacuum and logical decoding take this much whatever else runs. A lower limit would make them fail at each attempt.
+const BACKGROUND_MEMORY: [&str; 3] = ["maintenance_work_mem", "autovacuum_work_mem", "logical_decoding_work_mem"];
+/// These stay unlimited: a failed allocation in one of them stops recovery or the whole server. The postmaster starts them before it
+/// accepts connections and never again, because `restart_after_crash` is off.
+const CRITICAL: [&str; 3] = ["startup", "checkpointer", "background writer"];
+
+impl Instance {
+    /// Applies the limit that follows from the member's `memory`, or removes it. Returns false if Postgres is still starting.
+    pub async fn ensure_session_memory(&self, memory: Option<Bytes>) -> Result<bool, InstanceError> {
+        let Some(postmaster) = self.guard_status().await?.and_then(|status| status.postmaster) else { return Ok(true) };
+        let Some(guard) = self.guard_if_any().await else { return Ok(true) };
+        // The guard has the administrator's own limit, which is never raised.
+        let (Some(inherited), Some(present)) = (data_limit(guard.process().pid), data_limit(postmaster.pid)) else {
+            return Ok(false);
+        };
+        let wanted = memory.map_or(inherited, |memory| calc_limit(memory, &self.config().settings).min(inherited));
+        if present == wanted {
+            return Ok(true);
+        }
+        if !self.takes_connections().await {
+            return Ok(false);
+        }
+        // The postmaster's limit marks the work as done, so it comes second. The last pass finds sessions that began meanwhile.
+        self.limit_children(postmaster.pid, wanted).await?;
+        self.set_data_limit(postmaster.pid, wanted).await?;
+        self.limit_children(postmaster.pid, wanted).await?;
+        Ok(true)
+    }
+
+    async fn limit_children(&self, postmaster: i32, limit: u64) -> Result<(), InstanceError> {
+        for child in proc::children_of(postmaster).map_err(InstanceError::file("list", Path::new("/proc")))? {
+            let title = logins::title_of(child.pid);
+            if !is_critical(&title) && data_limit(child.pid).is_some_and(|present| present != limit) {
+                match self.set_data_limit(child.pid, limit).await {
+                    Err(_) if !child.id().is_alive() => {}
+                    set => set?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets the soft limit, as Postgres' user. Root would need `CAP_SYS_RESOURCE`, which containers lack, and would act on a pid that
+    /// Postgres' user has reported.
+    async fn set_data_limit(&self, pid: i32, limit: u64) -> Result<(), InstanceError> {
+        let limit = if limit == u64::MAX { "unlimited".to_string() } else { limit.to_string() };
+        let args = [format!("--pid={pid}"), format!("--data={limit}:")];
+        Run::new(Path::new("prlimit"), args).run_as(self.config().owner()).output().await?;
+        Ok(())
+    }
+}
+
+fn is_critical(title: &str) -> bool {
+    !logins::is_client(title)
+        && logins::doing(title).is_some_and(|doing| CRITICAL.iter().any(|name| doing.trim_start().starts_with(name)))
+}
+
+/// The soft limit of a process in bytes, `u64::MAX` if it has none. `None` if the process is gone.
+fn data_limit(pid: i32) -> Option<u64> {
+    let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
+    let soft = limits.lines().find_map(|line| line.strip_prefix("Max data size"))?.split_whitespace().next()?;
+    Some(soft.parse().unwrap_or(u64::MAX))
+}
+
+/// Three quarters of the memory beside the shared buffers. The last quarter is for the other sessions.
+fn calc_limit(Bytes(memory): Bytes, settings: &BTreeMap<String, String>) -> u64 {
+    let setting = |name: &str, unit: u64| {
+        settings.iter().find(|(set, _)| set.eq_ignore_ascii_case(name)).and_then(|(_, value)| bytes_of(value, unit))
+    };
+    let buffers = setting("shared_buffers", 8 * KIB).unwrap_or(128 * MIB);
+    let background = BACKGROUND_MEMORY.iter().filter_map(|name| setting(name, KIB)).fold(64 * MIB, u64::max);
+    (memory.saturating_sub(buffers) / 4 * 3).max(background.saturating_add(OVERHEAD))
+}
+
+/// A memory setting (Postgres manual, "Parameter Names and Values"). `unit` applies to a bare number.
+fn bytes_of(value: &str, unit: u64) -> Option<u64> {
+    let units = [("kB", KIB), ("MB", MIB), ("GB", 1 << 30), ("TB", 1 << 40), ("B", 1), ("", unit)];
+    let (number, unit) = units.into_iter().find_map(|(name, unit)| Some((value.trim().strip_suffix(name)?, unit)))?;
+    // A negative number, which means "as another setting", becomes 0.
+    Some((number.trim().parse::<f64>().ok()? * unit as f64) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limit_mib(memory_mib: u64, settings: &[(&str, &str)]) -> u64 {
+        let settings = settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        calc_limit(Bytes(memory_mib * MIB), &settings) / MIB
+    }
+
+    #[test]
+    fn one_process_gets_most_of_the_memory_beside_the_buffers() {
+        assert_eq!(limit_mib(8192, &[("shared_buffers", "2GB"), ("maintenance_work_mem", "512MB")]), 4608);
+        assert_eq!(limit_mib(8192, &[("shared_buffers", "524288"), ("autovacuum_work_mem", "-1")]), 3072);
+    }
+
+    #[test]
+    fn vacuum_always_fits() {
+        assert_eq!(limit_mib(256, &[]), 112);
+        assert_eq!(limit_mib(512, &[("maintenance_work_mem", "1.5 GB")]), 1584);
+        assert_eq!(limit_mib(512, &[("autovacuum_work_mem", "1048576")]), 1072);
+    }
+}
