@@ -46,7 +46,7 @@ pub async fn perform(site: &Site<'_>) -> anyhow::Result<Verdict> {
 
 async fn create_database(site: &Site<'_>) -> anyhow::Result<()> {
     let (api, cluster) = (&site.deployment.api, &site.deployment.cluster);
-    let database = CreateDatabase { name: DATABASE.into(), owner: None, extensions: Default::default() };
+    let database = CreateDatabase { name: DATABASE.into(), ..CreateDatabase::default() };
     ensure!(
         api.create_database(cluster, &database).await.context("the load's database cannot be created")?.changed,
         BUSY

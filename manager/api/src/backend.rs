@@ -193,6 +193,8 @@ pub enum PasswordAsked {
     Rotate,
     /// The one that it has, which somebody has set by SQL.
     TakeOver(Secret),
+    /// A new one that the user has chosen.
+    Set(Secret),
 }
 
 /// A switchover as asked for.

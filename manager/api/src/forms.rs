@@ -3,9 +3,11 @@
 
 use crate::page::LIMIT_MAX;
 use pgstead_types::backups::REPOSITORIES_MAX;
+use pgstead_types::locale::ENCODINGS;
 use pgstead_types::placement::REGIONS_MAX;
 use pgstead_types::spec::MEMBERS_MAX;
 use pgstead_types::spec::OBJECTS_MAX;
+use pgstead_types::spec::POSTGRES_MAJORS;
 use utoipa::Number;
 use utoipa::openapi::path::{Operation, Parameter, PathItem};
 use utoipa::openapi::schema::{ArrayItems, Object, SchemaFormat};
@@ -13,8 +15,8 @@ use utoipa::openapi::{OpenApi, RefOr, Schema};
 
 /// Of clusters, nodes, regions, zones and classes.
 const NAME: &str = "[a-z]([a-z0-9-]{0,38}[a-z0-9])?";
-/// Nothing that begins with `pg`; a few reserved words are refused besides.
-const IDENTIFIER: &str = "(p|[a-oq-z][a-z0-9_]{0,62}|p[a-fh-z0-9_][a-z0-9_]{0,61})";
+/// A cluster's database and owner. Only the prefixes of Postgres' and pgstead's own roles, and a few reserved words, are refused.
+const IDENTIFIER: &str = "[ -~]{1,63}";
 /// Roles, databases and extensions. Postgres' and pgstead's own begin with `p`; a few reserved words are refused besides.
 const OBJECT: &str = "[a-oq-z_][a-zA-Z0-9_ -]{0,62}";
 const DAY: &str = "(Mon|Tue|Wed|Thu|Fri|Sat|Sun)";
@@ -58,7 +60,12 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         }
         ("CreateRole" | "CreateDatabase", "member_of" | "extensions") => Form::Each(OBJECT.into(), OBJECTS_MAX),
         (_, "connection_limit") => Form::Number(0, usize::from(u16::MAX)),
-        ("PasswordBody", "present") => Form::Length(1, 1000),
+        ("PasswordBody", "present" | "new") | ("CreateRole", "password") => Form::Length(1, 1000),
+        ("ClusterSpec", "postgres") => {
+            Form::Number(usize::from(*POSTGRES_MAJORS.start()), usize::from(*POSTGRES_MAJORS.end()))
+        }
+        (_, "locale") => Form::Text("[a-zA-Z][a-zA-Z0-9_.@-]{0,62}".into()),
+        (_, "encoding") => Form::Text(format!("({ENCODINGS})")),
         (_, "name" | "keep_as" | "storage_class") => Form::Text(NAME.into()),
         (_, "repositories") => Form::Each(NAME.into(), REPOSITORIES_MAX),
         (_, "recovery_window") => Form::Text("([1-9][0-9]{0,3}([mhdw]|min|mo)|[1-9][0-9]{0,2}y)".into()),

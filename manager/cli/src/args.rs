@@ -234,7 +234,7 @@ pub struct EventsArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "The password goes to psql in a file that only you can read, never in its arguments.\n\n\
-    Examples:\n  pgstead psql app\n  pgstead psql app --read-only -- -c 'select now()'")]
+    Examples:\n  pgstead psql app\n  pgstead psql app --read-only -- -c 'select now()'\n  sudo pgstead psql app --superuser")]
 pub struct PsqlArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
@@ -245,6 +245,9 @@ pub struct PsqlArgs {
     /// Connect as this role [default: the cluster's owner]
     #[arg(long, value_name = "ROLE")]
     pub role: Option<String>,
+    /// Connect as postgres, through the member's socket. Run it on the leader's host, as root or as Postgres' user
+    #[arg(long, conflicts_with = "role")]
+    pub superuser: bool,
     /// Connect to this database [default: the cluster's own]
     #[arg(long, value_name = "DATABASE")]
     pub database: Option<String>,

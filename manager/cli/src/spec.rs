@@ -17,6 +17,9 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     }
     spec.database = args.database.clone().unwrap_or(spec.database);
     spec.owner = args.owner.clone().unwrap_or(spec.owner);
+    spec.postgres = args.postgres.or(spec.postgres);
+    spec.locale = args.locale.clone().or(spec.locale);
+    spec.encoding = args.encoding.clone().or(spec.encoding);
     if args.sync_replicas.is_some() {
         spec.sync_replicas = args.sync_replicas;
     }

@@ -31,7 +31,7 @@ pub fn read_change(path: &Path, input: &mut dyn BufRead, held: &ClusterSpec) -> 
     // It was chosen when the cluster was made, and comes along where a spec is saved.
     said.remove("memory_default");
     let present = serde_json::to_value(held).map_err(|error| unusable(path, &error.to_string()))?;
-    for fixed in ["database", "owner", "on_leader_crash"] {
+    for fixed in ["database", "owner", "on_leader_crash", "postgres", "locale", "encoding"] {
         let is_kept = |said: &Value| present.get(fixed).map_or(*said == "failover", |held| held == said);
         if said.remove(fixed).is_some_and(|said| !is_kept(&said)) {
             return Err(unusable(

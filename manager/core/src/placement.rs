@@ -81,9 +81,12 @@ pub fn is_spread_for(record: &Record, facts: &Facts, cluster: &ClusterRecord, sp
         && (spec.members >= cluster.spec.members || suffice(&mut cluster.lasting_members().filter(|member| facts.is_reachable(member.node))))
 }
 
-/// The version of Postgres with which most members find a node, the newest of those.
+/// The version of Postgres with which most members find a node, the newest of those, unless the spec names one.
 fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, wanted: usize) -> World<'a> {
     let with = |major| World::new(record, facts, spec, Who::New, major).filled(wanted);
+    if spec.postgres.is_some() {
+        return with(spec.postgres);
+    }
     let majors = rules::majors(record, facts, spec).into_iter();
     let best = majors.map(|major| with(Some(major))).max_by_key(|world| (world.chosen.len(), world.major));
     best.unwrap_or_else(|| World::new(record, facts, spec, Who::New, None))

@@ -8,6 +8,7 @@ pub mod growth;
 pub mod ids;
 pub mod io_limits;
 pub mod lease;
+pub mod locale;
 pub mod memory;
 pub mod objects;
 pub mod placement;

@@ -1,6 +1,7 @@
 //! Roles, databases and extensions of a cluster: what a spec asks for, what a person asks the leader for, and what there is. The leader makes
 //! what is missing; what a spec does not name is left alone.
 
+use crate::locale::LocaleChoice;
 use crate::secret::Secret;
 use crate::spec::error::SpecError;
 use crate::spec::limits::OBJECTS_MAX;
@@ -9,6 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Names of Postgres are cut after so many bytes.
 const NAME_BYTES_MAX: usize = 63;
+
+/// Members of these roles run programs or use files as Postgres' OS user, and so reach every cluster on the host.
+pub const HOST_ACCESS_ROLES: [&str; 3] = ["pg_execute_server_program", "pg_read_server_files", "pg_write_server_files"];
 
 /// What a name is of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,9 +82,21 @@ pub struct RoleSpec {
     /// So many sessions at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection_limit: Option<u16>,
+    /// Whether it may create databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub createdb: Option<bool>,
 }
 
 impl RoleSpec {
+    /// Says so if a membership gives the role access to the host.
+    pub fn host_access_warning(&self, role: &str) -> Option<String> {
+        let granted = HOST_ACCESS_ROLES.into_iter().find(|name| self.member_of.contains(*name))?;
+        Some(format!(
+            "as a member of {granted}, role {role} acts as Postgres' OS user, and can reach the data of all other clusters on \
+             the same hosts"
+        ))
+    }
+
     pub fn logs_in(&self) -> bool {
         self.login.unwrap_or(true)
     }
@@ -96,6 +112,17 @@ pub struct DatabaseSpec {
     /// None is taken away.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub extensions: BTreeSet<String>,
+    /// For a new database. If both this and `encoding` are absent, it gets the cluster's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
+}
+
+impl DatabaseSpec {
+    pub fn locale_choice(&self) -> LocaleChoice<'_> {
+        LocaleChoice { locale: self.locale.as_deref(), encoding: self.encoding.as_deref() }
+    }
 }
 
 pub type Roles = BTreeMap<String, RoleSpec>;
@@ -115,6 +142,7 @@ pub fn check_objects(roles: &Roles, databases: &Databases) -> Result<(), SpecErr
     }
     for (name, database) in databases {
         check_object(Kind::Database, name)?;
+        database.locale_choice().check()?;
         database.owner.iter().try_for_each(|owner| check_object(Kind::Role, owner))?;
         database.extensions.iter().try_for_each(|one| check_object(Kind::Extension, one))?;
     }
@@ -137,6 +165,12 @@ pub struct ObjectsSeen {
     /// Roles with another password than the record has: somebody has changed it by SQL.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub other_passwords: BTreeSet<String>,
+    /// Roles that can log in over the network and are superusers or members of [`HOST_ACCESS_ROLES`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub host_access: BTreeSet<String>,
+    /// Objects of the spec that had vanished and were created again, such as `database shop`, until an event records them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub recreated: BTreeSet<String>,
 }
 
 /// What a person asks the leader for.
@@ -153,6 +187,21 @@ pub enum ObjectsAsked {
         name: String,
         role: RoleSpec,
         password: Option<Secret>,
+    },
+    /// Gives an existing role the options that `role` names. Version 0.2.0 does not know it.
+    AlterRole {
+        name: String,
+        role: RoleSpec,
+    },
+    /// Version 0.2.0 does not know it.
+    SetDatabaseOwner {
+        name: String,
+        owner: String,
+    },
+    /// To the default version on the leader's host. Version 0.2.0 does not know it.
+    UpdateExtension {
+        name: String,
+        database: String,
     },
     DropRole {
         name: String,
@@ -200,13 +249,15 @@ pub enum ObjectsAnswer {
     Done {
         changed: bool,
     },
+    /// The object existed, and has the requested options now.
+    Altered,
     Password {
         fits: bool,
     },
     Verifiers(BTreeMap<String, Secret>),
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RoleSeen {
     pub name: String,
     pub login: bool,
@@ -215,15 +266,28 @@ pub struct RoleSeen {
     pub member_of: BTreeSet<String>,
     #[serde(default)]
     pub connection_limit: Option<u16>,
+    #[serde(default)]
+    pub createdb: bool,
+    /// Its password is stored as MD5, which `pg_hba.conf` does not accept.
+    #[serde(default)]
+    pub password_md5: bool,
+    /// Its `VALID UNTIL` has passed.
+    #[serde(default)]
+    pub expired: bool,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DatabaseSeen {
     pub name: String,
     pub owner: String,
     pub bytes: u64,
     pub locale: String,
     pub sessions: u32,
+    /// `libc`, `icu` or `builtin`. `None` from version 0.2.0, as is the encoding.
+    #[serde(default)]
+    pub locale_provider: Option<String>,
+    #[serde(default)]
+    pub encoding: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -9,14 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+pub use crate::locale::locale_key;
+
 /// So many names of a kind are told. A host with more does not say that it lacks any.
 pub const NAMES_MAX: usize = 2000;
 
 /// Settings that name libraries which Postgres, or each session, loads as it starts.
 pub const PRELOADING: [&str; 3] = ["shared_preload_libraries", "session_preload_libraries", "local_preload_libraries"];
-
-/// What a new cluster's databases are made with.
-const LOCALE_FIRST: &str = "C.UTF-8";
 
 /// What a host has for Postgres, and what the clusters use that are led from there. Told when it has changed.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -89,12 +88,13 @@ impl SoftwareUsed {
     pub fn of_new(spec: &ClusterSpec) -> Self {
         let named = PRELOADING.iter().filter_map(|name| spec.setting(name)).flat_map(library_names);
         let asked = spec.databases.values().flat_map(|database| &database.extensions);
+        let locales = spec.databases.values().filter_map(|database| database.locale.as_deref());
         Self {
             epoch: Epoch::default(),
             // Of whatever version the host has.
             extensions: asked.map(|name| (name.clone(), String::new())).collect(),
             libraries: named.collect(),
-            locales: [locale_key(LOCALE_FIRST)].into(),
+            locales: locales.chain([spec.locale_choice().locale()]).map(locale_key).collect(),
         }
     }
 
@@ -166,16 +166,6 @@ pub fn library_key(path: &str) -> String {
 pub fn library_names(value: &str) -> impl Iterator<Item = String> + '_ {
     let names = value.split(',').map(|name| name.trim().trim_matches(['"', '\'']));
     names.filter(|name| !name.is_empty()).map(library_key)
-}
-
-/// The C library takes `de_DE.UTF-8` and `de_DE.utf8` for the same.
-pub fn locale_key(name: &str) -> String {
-    let (language, rest) = name.split_once('.').unwrap_or((name, ""));
-    let (charset, modifier) = rest.split_once('@').map_or((rest, None), |(charset, of)| (charset, Some(of)));
-    let charset: String = charset.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
-    let charset = if charset.is_empty() { charset } else { format!(".{charset}") };
-    let modifier = modifier.map_or_else(String::new, |modifier| format!("@{modifier}"));
-    format!("{language}{charset}{modifier}")
 }
 
 /// For serde: shared in memory, and written as itself.

@@ -1,6 +1,7 @@
 //! What a person asks for. Every field is checked here, before anything is recorded, with one sentence per mistake.
 
 mod choices;
+mod creation;
 pub(crate) mod error;
 pub(crate) mod limits;
 mod names;
@@ -21,18 +22,17 @@ use crate::size::VolumeSize;
 use crate::slots::WalBudget;
 use crate::survival::Survive;
 use crate::window::{BadWindow, Window};
-use names::check_identifier;
 use owned_settings::{FEEDBACK, check_setting};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use choices::{Cascade, Durability, OnLeaderCrash};
 pub use error::SpecError;
-pub use limits::{MEMBERS_MAX, OBJECTS_MAX};
+pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS};
 pub use names::check_name;
 
-/// The role that consumers of logical slots log in as. No user can make one of that name: Postgres' own checks and
-/// [`check_identifier`] keep `pg` for others.
+/// The role that consumers of logical slots log in as. No user can make one of that name: the prefix
+/// `pgstead_` is reserved.
 pub const CONSUMER_ROLE: &str = "pgstead_consumer";
 
 /// Postgres' own.
@@ -62,6 +62,14 @@ pub struct ClusterSpec {
     /// The role that owns it and logs in with a password. Default `app`.
     #[serde(default = "app")]
     pub owner: String,
+    /// The major version of Postgres. Without it, placement chooses the newest that enough nodes have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub postgres: Option<u16>,
+    /// For `initdb`, and so the default of all databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
     /// What becomes of a leader whose Postgres ended while its node is well. The default is not written, so that voters of
     /// the version before can read what does not ask for more.
     #[serde(default, skip_serializing_if = "OnLeaderCrash::is_default")]
@@ -166,6 +174,9 @@ impl ClusterSpec {
             survive: Survive::Host,
             database: app(),
             owner: app(),
+            postgres: None,
+            locale: None,
+            encoding: None,
             on_leader_crash: OnLeaderCrash::default(),
             cascade: Cascade::default(),
             settings: BTreeMap::new(),
@@ -299,8 +310,7 @@ impl ClusterSpec {
             (Durability::Strict | Durability::Available | Durability::Asynchronous, _) => {}
         }
         self.check_survive()?;
-        check_identifier(&self.database)?;
-        check_identifier(&self.owner)?;
+        self.check_creation()?;
         self.window()?;
         self.io_limits.check()?;
         self.check_bounds()?;

@@ -143,11 +143,14 @@ impl Instance {
         let roles = "SELECT rolname FROM pg_authid WHERE rolname !~ '^pg(_|stead_)' AND rolname <> 'postgres'";
         let roles: Vec<String> = sql.values(doing, roles).await?.into_iter().flatten().collect();
         let verb = if roles.contains(&isolation.owner) { "ALTER" } else { "CREATE" };
-        let verifier = passwords::verifier(&isolation.owner_password);
+        let verifier = passwords::verifier(&config, &isolation.owner_password).await?;
         let mut statements =
             vec![format!("{verb} ROLE {} LOGIN PASSWORD '{verifier}'", objects::name(&isolation.owner))];
         for role in &roles {
-            let own = isolation.passwords.get(role).map(passwords::verifier).map(Secret::new);
+            let own = match isolation.passwords.get(role) {
+                Some(password) => Some(Secret::new(passwords::verifier(&config, password).await?)),
+                None => None,
+            };
             let kept = match &isolation.verifiers {
                 // The owner always has one.
                 Some(present) if *role == isolation.owner => present.get(role).cloned().map(Some),

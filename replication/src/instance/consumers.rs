@@ -79,7 +79,7 @@ impl Instance {
             (Some(Consumer { mark, .. }), Some(held)) if held == mark => return Ok(()),
             (Some(Consumer { password, mark }), _) => {
                 let verb = if held.is_some() { "ALTER" } else { "CREATE" };
-                let verifier = postgres_protocol::password::scram_sha_256(password.expose().as_bytes());
+                let verifier = super::passwords::verifier(&self.config(), password).await?;
                 format!(
                     "{verb} ROLE {role} LOGIN REPLICATION CONNECTION LIMIT {limit} PASSWORD '{verifier}'; \
                      COMMENT ON ROLE {role} IS '{mark}'"

@@ -10,6 +10,9 @@ use tokio_postgres::error::SqlState;
 
 #[derive(Debug, thiserror::Error)]
 pub enum InstanceError {
+    /// A request about a role, database or extension that cannot be met.
+    #[error("{why}")]
+    ObjectRefused { why: String },
     #[error(
         "the path of the run directory {run_dir} is {length} bytes long; expected at most {}, because it holds \
          sockets",

@@ -2,11 +2,12 @@
 //! nobody can connect before they are right.
 
 use super::config::DEFAULTS_FILE;
-use super::{Instance, InstanceError, hba};
+use super::{Instance, InstanceError, hba, passwords};
 use crate::files::{self, Survives};
 use crate::run::Run;
 use pgstead_nofollow as fs;
 use pgstead_types::Secret;
+use pgstead_types::locale::LocaleChoice;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use std::time::Duration;
 
@@ -21,6 +22,9 @@ pub struct Bootstrap {
     /// Logs in with a password and owns the database. Not a superuser, and never a replicating role.
     pub owner: String,
     pub owner_password: Secret,
+    /// As in the spec.
+    pub locale: Option<String>,
+    pub encoding: Option<String>,
 }
 
 impl Instance {
@@ -44,21 +48,25 @@ impl Instance {
         self.mark_partial("init").await?;
         self.empty_data_folder().await?;
         let data_dir = config.data_dir.to_string_lossy().into_owned();
+        let choice = LocaleChoice { locale: bootstrap.locale.as_deref(), encoding: bootstrap.encoding.as_deref() };
+        let locale = format!("--locale={}", choice.locale());
         let args = [
             "--pgdata",
             &data_dir,
             "--username",
             hba::SUPERUSER,
             "--data-checksums",
-            "--encoding=UTF8",
-            "--locale=C.UTF-8",
+            &locale,
             // Nothing of initdb's own access rules is used; they are the strictest all the same.
             "--auth-local=peer",
             "--auth-host=reject",
             "--no-instructions",
         ]
         .map(str::to_string);
-        let args = args.into_iter().chain(self.place_for_log().await?);
+        let args = args
+            .into_iter()
+            .chain(choice.encoding().map(|encoding| format!("--encoding={encoding}")))
+            .chain(self.place_for_log().await?);
         let run = Run::new(&config.program("initdb"), args).run_as(config.owner());
         run.deadline(INITDB_TIME_MAX).output().await?;
         self.keep_defaults().await?;
@@ -73,7 +81,8 @@ impl Instance {
         }
         args.push("postgres".to_string());
         let run = Run::new(&config.program("postgres"), args).run_as(config.owner());
-        run.stdin(statements(bootstrap).into_bytes()).deadline(INITDB_TIME_MAX).output().await?;
+        let verifier = passwords::verifier(&config, &bootstrap.owner_password).await?;
+        run.stdin(statements(bootstrap, &verifier).into_bytes()).deadline(INITDB_TIME_MAX).output().await?;
         self.mark_complete().await
     }
 }
@@ -94,9 +103,8 @@ impl Instance {
     }
 }
 
-/// One statement per line, as a single-user backend reads them. The password goes in as its SCRAM verifier, made here.
-fn statements(bootstrap: &Bootstrap) -> String {
-    let verifier = postgres_protocol::password::scram_sha_256(bootstrap.owner_password.expose().as_bytes());
+/// One statement per line, as a single-user backend reads them. The password goes in as its SCRAM verifier.
+fn statements(bootstrap: &Bootstrap, verifier: &str) -> String {
     let (replication, rewind) = (hba::REPLICATION_ROLE, hba::REWIND_ROLE);
     let (owner, database) = (identifier(&bootstrap.owner), identifier(&bootstrap.database));
     let mut lines = vec![
@@ -122,11 +130,14 @@ mod tests {
 
     #[test]
     fn the_password_itself_is_in_no_statement() {
-        let text = statements(&Bootstrap {
+        let bootstrap = Bootstrap {
             database: "app".to_string(),
             owner: "app".to_string(),
             owner_password: Secret::new("open sesame"),
-        });
+            locale: None,
+            encoding: None,
+        };
+        let text = statements(&bootstrap, "SCRAM-SHA-256$4096:c2FsdA==$a2V5:a2V5");
         assert!(!text.contains("sesame") && text.contains("SCRAM-SHA-256$"), "{text}");
         assert!(text.lines().all(|line| !line.is_empty()), "an empty line would end the input early");
     }

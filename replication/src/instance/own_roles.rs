@@ -2,7 +2,6 @@
 //! connections that clients leave to them (`places`); and settings that only a superuser's session could bring along itself. Those are the
 //! roles' own, and so come before the database's and the configuration's.
 
-use super::own_sessions::superusers_alone;
 use super::{Instance, InstanceError, hba, places};
 
 impl Instance {
@@ -26,10 +25,14 @@ pub const READS: [&str; 4] = [
     "pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)",
 ];
 
-/// Asks for the statements that are still to be run. The session that runs them has each setting as the roles are to have it: an empty
-/// list of libraries cannot be said in another way.
+/// The roles' own settings, each since a major version. The list of libraries is not empty, because `pg_dumpall` prints an empty list
+/// as invalid SQL, which also fails `pg_upgrade`. Every installation has `plpgsql`.
+const SETTINGS: &[(u16, &str, &str)] = &[(15, "session_preload_libraries", "plpgsql"), (17, "event_triggers", "off")];
+
+/// Asks for the statements that are still to be run.
 fn lacking(major: u16) -> String {
-    let settings: Vec<String> = superusers_alone(major).map(|name| format!("('{name}')")).collect();
+    let known = SETTINGS.iter().filter(|(since, ..)| major >= *since);
+    let settings: Vec<String> = known.map(|(_, name, value)| format!("('{name}', '{value}')")).collect();
     let (settings, reads) = (settings.join(", "), READS.map(|function| format!("('{function}')")).join(", "));
     let (replication, rewind, own) = (hba::REPLICATION_ROLE, hba::REWIND_ROLE, hba::OWN_SUPERUSER);
     format!(
@@ -45,8 +48,8 @@ fn lacking(major: u16) -> String {
            WHERE rolname = '{rewind}' AND NOT has_function_privilege(oid, name, 'EXECUTE') \
          UNION ALL SELECT format('GRANT pg_checkpoint TO %I', rolname) FROM roles \
            WHERE rolname = '{rewind}' AND NOT pg_has_role(oid, 'pg_checkpoint', 'USAGE') \
-         UNION ALL SELECT format('ALTER ROLE %I SET %I FROM CURRENT', rolname, name) FROM roles, (VALUES {settings}) AS settings (name) \
+         UNION ALL SELECT format('ALTER ROLE %I SET %I = %L', rolname, name, value) FROM roles, (VALUES {settings}) AS settings (name, value) \
            WHERE NOT EXISTS (SELECT FROM pg_db_role_setting \
-             WHERE setrole = roles.oid AND setdatabase = 0 AND name || '=' || current_setting(name) = ANY (setconfig))"
+             WHERE setrole = roles.oid AND setdatabase = 0 AND name || '=' || value = ANY (setconfig))"
     )
 }

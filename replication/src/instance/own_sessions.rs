@@ -41,7 +41,12 @@ const ALWAYS: &[(&str, &str)] = &[
 ];
 
 /// For the superuser alone, since this major version.
-const SUPERUSERS: &[(u16, &str, &str)] = &[(15, "session_preload_libraries", ""), (17, "event_triggers", "off")];
+const SUPERUSERS: &[(u16, &str, &str)] = &[
+    (15, "session_preload_libraries", ""),
+    // `pg_stat_statements` would show verifiers in `ALTER ROLE` to monitoring roles. Without that library the name is a placeholder.
+    (15, "pg_stat_statements.track_utility", "off"),
+    (17, "event_triggers", "off"),
+];
 
 /// For everybody, since this major version.
 const NEWER: &[(u16, &str, &str)] = &[(17, "transaction_timeout", "0")];
@@ -70,11 +75,6 @@ pub fn streaming_options(major: u16) -> String {
 /// One setting as the server splits them: at spaces that no backslash stands before.
 pub fn option(name: &str, value: &str) -> String {
     format!("-c {name}={}", value.replace('\\', "\\\\").replace(' ', "\\ "))
-}
-
-/// Those that only the superuser's sessions can bring along.
-pub fn superusers_alone(major: u16) -> impl Iterator<Item = &'static str> {
-    SUPERUSERS.iter().filter(move |(since, ..)| major >= *since).map(|(_, name, _)| *name)
 }
 
 #[cfg(test)]

@@ -1,55 +1,88 @@
-//! What Postgres keeps of a password: a verifier, by which nobody can log in, and which tells whether a password is the one.
+//! SCRAM verifiers (RFC 5802), which Postgres stores instead of passwords. pgstead makes them itself, so that no statement holds a
+//! password. `postgres-protocol` makes them only with 4,096 iterations, and checks none with more than 100,000.
 
+use super::{InstanceConfig, InstanceError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
 use pgstead_types::Secret;
-use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
-use sha2::Sha256;
+use rustix::rand::{GetRandomFlags, getrandom};
+use sha2::{Digest, Sha256};
+use std::io;
+use std::path::Path;
 
-/// What `ALTER ROLE ... PASSWORD` takes in the place of the password itself.
-pub fn verifier(password: &Secret) -> String {
-    postgres_protocol::password::scram_sha_256(password.expose().as_bytes())
+/// Postgres' default for `scram_iterations`, and its only value before version 16.
+const ITERATIONS_DEFAULT: u32 = 4096;
+/// This many take seconds. Every role can store a verifier of its own, and could otherwise keep the daemon busy for an hour.
+const ITERATIONS_MAX: u32 = 10_000_000;
+
+/// The text for `ALTER ROLE ... PASSWORD`, with the cluster's `scram_iterations`.
+pub async fn verifier(config: &InstanceConfig, password: &Secret) -> Result<String, InstanceError> {
+    let asked = config.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("scram_iterations"));
+    let asked = asked.and_then(|(_, value)| value.trim().parse::<f64>().ok());
+    let iterations = asked.map_or(ITERATIONS_DEFAULT, |asked| (asked as u32).clamp(1, ITERATIONS_MAX));
+    let password = password.clone();
+    let made = tokio::task::spawn_blocking(move || -> io::Result<String> {
+        // The kernel fills a buffer of up to 256 bytes in one call.
+        let mut salt = [0_u8; 16];
+        getrandom(&mut salt[..], GetRandomFlags::empty())?;
+        Ok(make(&password, &salt, iterations))
+    });
+    let made = made.await.unwrap_or_else(|stopped| Err(io::Error::other(stopped)));
+    made.map_err(InstanceError::file("get a salt from", Path::new("getrandom(2)")))
 }
 
-/// Whether one could log in with it, by the exchange that a client and a server have. Takes some milliseconds.
-pub fn fits(password: &Secret, verifier: &str) -> bool {
-    exchange(password, verifier).unwrap_or(false)
+/// Whether the password logs in against the stored verifier. An MD5 hash never does.
+pub async fn fits(password: &Secret, verifier: &str) -> bool {
+    let (password, verifier) = (password.clone(), verifier.to_string());
+    let remade = move || {
+        let (iterations, rest) = verifier.strip_prefix("SCRAM-SHA-256$")?.split_once(':')?;
+        let iterations = iterations.parse::<u32>().ok().filter(|count| *count <= ITERATIONS_MAX)?;
+        let salt = STANDARD.decode(rest.split_once('$')?.0).ok()?;
+        Some(make(&password, &salt, iterations) == verifier)
+    };
+    tokio::task::spawn_blocking(remade).await.ok().flatten().unwrap_or(false)
 }
 
-/// `None`: not a verifier of this form, such as one of MD5.
-fn exchange(password: &Secret, verifier: &str) -> Option<bool> {
-    let (rounds_and_salt, keys) = verifier.strip_prefix("SCRAM-SHA-256$")?.split_once('$')?;
-    let (rounds, salt) = rounds_and_salt.split_once(':')?;
-    let server_key = STANDARD.decode(keys.split_once(':')?.1).ok()?;
-    let mut client = ScramSha256::new(password.expose().as_bytes(), ChannelBinding::unsupported());
-    let first = std::str::from_utf8(client.message()).ok()?.strip_prefix("n,,")?.to_string();
-    let nonce = first.strip_prefix("n=,r=")?;
-    let challenge = format!("r={nonce}server,s={salt},i={rounds}");
-    client.update(challenge.as_bytes()).ok()?;
-    let (answer, _) = std::str::from_utf8(client.message()).ok()?.split_once(",p=")?;
-    let mut signature = Hmac::<Sha256>::new_from_slice(&server_key).ok()?;
-    signature.update(format!("{first},{challenge},{answer}").as_bytes());
-    let signature = STANDARD.encode(signature.finalize().into_bytes());
-    // A client accepts only a server that knows its password.
-    Some(client.finish(format!("v={signature}").as_bytes()).is_ok())
+fn make(password: &Secret, salt: &[u8], iterations: u32) -> String {
+    let keyed = |key: &[u8]| Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+    let sign =
+        |key: &Hmac<Sha256>, text: &[u8]| -> [u8; 32] { key.clone().chain_update(text).finalize().into_bytes().into() };
+    // Postgres uses a password as it is if SASLprep refuses it.
+    let prepared = stringprep::saslprep(password.expose()).unwrap_or(password.expose().into());
+    let key = keyed(prepared.as_bytes());
+    let mut round = sign(&key, &[salt, &1_u32.to_be_bytes()].concat());
+    let mut salted = round;
+    for _ in 1..iterations {
+        round = sign(&key, &round);
+        salted.iter_mut().zip(round).for_each(|(sum, byte)| *sum ^= byte);
+    }
+    let salted = keyed(&salted);
+    let stored_key = STANDARD.encode(Sha256::digest(sign(&salted, b"Client Key")));
+    let server_key = STANDARD.encode(sign(&salted, b"Server Key"));
+    format!("SCRAM-SHA-256${iterations}:{}${stored_key}:{server_key}", STANDARD.encode(salt))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_verifier_tells_its_password_from_others() {
-        let kept = verifier(&Secret::new("pass'wörd"));
-        assert!(fits(&Secret::new("pass'wörd"), &kept));
-        for other in ["pass'word", "", " pass'wörd"] {
-            assert!(!fits(&Secret::new(other), &kept), "{other:?}");
+    #[tokio::test]
+    async fn a_verifier_tells_its_password_from_others() {
+        // SASLprep turns the no-break space into a space.
+        let kept = postgres_protocol::password::scram_sha_256("pass'\u{a0}wörd".as_bytes());
+        assert!(fits(&Secret::new("pass'\u{a0}wörd"), &kept).await);
+        for other in ["pass' word", "", " pass' wörd"] {
+            assert!(!fits(&Secret::new(other), &kept).await, "{other:?}");
         }
-        for odd in
-            ["", "md5d41d8cd98f00b204e9800998ecf8427e", "SCRAM-SHA-256$4096:x$y", "SCRAM-SHA-256$x:AAAA$AAAA:AAAA"]
-        {
-            assert!(!fits(&Secret::new(""), odd), "{odd:?}");
+        for odd in [
+            "",
+            "md5d41d8cd98f00b204e9800998ecf8427e",
+            "SCRAM-SHA-256$4096:x$y",
+            "SCRAM-SHA-256$x:AAAA$AAAA:AAAA",
+            "SCRAM-SHA-256$2000000000:AAAA$AAAA:AAAA",
+        ] {
+            assert!(!fits(&Secret::new(""), odd).await, "{odd:?}");
         }
     }
 }

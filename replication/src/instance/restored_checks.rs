@@ -16,7 +16,7 @@ const CHECKS: &str = "CREATE EXTENSION IF NOT EXISTS plpgsql\n\
     WHERE amname = 'btree' AND relkind = 'i' AND relpersistence = 'p' AND indisvalid AND indisready\n";
 
 /// The collations in use that this host's glibc or ICU has in another version. 100 is the database's own.
-const OUTDATED: &str = "WITH used AS MATERIALIZED (SELECT oid, collversion FROM pg_collation WHERE oid <> 100 AND oid IN \
+pub(super) const OUTDATED: &str = "WITH used AS MATERIALIZED (SELECT oid, collversion FROM pg_collation WHERE oid <> 100 AND oid IN \
     (SELECT attcollation FROM pg_attribute UNION SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)) \
     SELECT oid::regcollation AS name FROM used WHERE collversion <> pg_collation_actual_version(oid) UNION SELECT 100::regcollation \
     FROM pg_database WHERE datname = current_database() AND datcollversion <> pg_database_collation_actual_version(oid)";

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+use tokio_postgres::{AsyncMessage, Client, NoTls, SimpleQueryMessage};
 
 /// To be let in by a Postgres on the same host.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
@@ -112,9 +112,17 @@ impl Sql {
             })
         };
         let too_slow = NoConnection::Other(InstanceError::SqlTooSlow { doing, waited: CONNECT_TIME_MAX });
-        let (client, connection) = tokio::time::timeout(CONNECT_TIME_MAX, connect).await.map_err(|_| too_slow)??;
+        let (client, mut connection) =
+            tokio::time::timeout(CONNECT_TIME_MAX, connect).await.map_err(|_| too_slow)??;
         // Ends with the client.
-        tokio::spawn(connection);
+        tokio::spawn(async move {
+            // Awaiting the connection itself would log each warning of Postgres at level INFO, at every login.
+            while let Some(Ok(message)) = std::future::poll_fn(|context| connection.poll_message(context)).await {
+                if let AsyncMessage::Notice(notice) = message {
+                    tracing::debug!(%notice, "a notice from Postgres");
+                }
+            }
+        });
         Ok(Self { client, socket })
     }
 

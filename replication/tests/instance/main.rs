@@ -6,6 +6,7 @@
 mod support;
 
 mod copied_slots;
+mod dumps;
 mod forks;
 mod guard;
 mod health;

@@ -17,7 +17,7 @@ fn names<const N: usize>(names: [&str; N]) -> std::collections::BTreeSet<String>
 }
 
 async fn ensure(leader: &Member, wanted: &ObjectsWanted) -> ObjectsSeen {
-    leader.instance.ensure_objects(wanted, &mut PasswordsSeen::default(), 7).await.unwrap()
+    leader.instance.ensure_objects(wanted, &mut PasswordsSeen::default(), &mut Vec::new(), 7).await.unwrap()
 }
 
 async fn ask(leader: &Member, asked: ObjectsAsked) -> ObjectsAnswer {
@@ -49,8 +49,9 @@ async fn are_made_once(newer: bool) {
         leader.take_newer_postgres();
     }
     cluster.begin(&leader, &[], 0).await;
-    let reader = RoleSpec { member_of: names(["pg_read_all_data", "team"]), connection_limit: Some(5), login: None };
-    let shop = DatabaseSpec { owner: Some(ODD.to_string()), extensions: names(["plpgsql"]) };
+    let reader =
+        RoleSpec { member_of: names(["pg_read_all_data", "team"]), connection_limit: Some(5), ..RoleSpec::default() };
+    let shop = DatabaseSpec { owner: Some(ODD.to_string()), extensions: names(["plpgsql"]), ..DatabaseSpec::default() };
     let wanted = ObjectsWanted {
         roles: [
             (ODD.to_string(), reader),
@@ -148,6 +149,7 @@ async fn what_a_person_asks_for_is_done_listed_and_undone() {
     let ObjectsAnswer::Roles(roles) = ask(&leader, ObjectsAsked::ListRoles).await else { panic!("no roles") };
     let listed: Vec<&str> = roles.iter().map(|role| role.name.as_str()).collect();
     assert_eq!(listed, ["app", "postgres", "reporter"]);
+    assert!(roles.iter().all(|role| role.connection_limit.is_none()), "{roles:?}");
     let ObjectsAnswer::Databases(databases) = ask(&leader, ObjectsAsked::ListDatabases).await else { panic!("none") };
     let found = databases.iter().find(|database| database.name == ODD).unwrap();
     assert!(found.owner == "reporter" && found.bytes > 1 << 20, "{found:?}");
@@ -162,4 +164,62 @@ async fn what_a_person_asks_for_is_done_listed_and_undone() {
     let drop = ObjectsAsked::DropDatabase { name: ODD.into(), force: false };
     assert!(changed(&leader, drop.clone()).await && !changed(&leader, drop).await);
     assert!(changed(&leader, ObjectsAsked::DropRole { name: "reporter".into() }).await);
+}
+
+#[tokio::test]
+async fn passwords_and_grants_follow_the_rules_of_a_newer_postgres() {
+    let cluster = Cluster::new();
+    let leader = cluster.member(1).await;
+    leader.take_newer_postgres();
+    leader.settings(&[("scram_iterations", "5000")]);
+    cluster.begin(&leader, &[], 0).await;
+    let give = ObjectsAsked::GivePassword { role: "app".into(), password: Secret::new("rotated") };
+    assert!(changed(&leader, give).await);
+    let stored = one_value(&leader, "SELECT rolpassword FROM pg_authid WHERE rolname = 'app'").await;
+    assert!(stored.starts_with("SCRAM-SHA-256$5000:"), "{stored}");
+    leader.login("app", "rotated", "app").await.unwrap();
+
+    let by_sql = "SET scram_iterations = 100001; CREATE ROLE reporter LOGIN PASSWORD 'slow'; \
+                  GRANT pg_read_all_data TO reporter WITH INHERIT FALSE, SET FALSE";
+    leader.admin().await.batch_execute(by_sql).await.unwrap();
+    assert!(fits(&leader, "reporter", "slow").await);
+    let reporter = RoleSpec { member_of: names(["pg_read_all_data"]), ..RoleSpec::default() };
+    ensure(&leader, &ObjectsWanted { roles: [("reporter".to_string(), reporter)].into(), ..ObjectsWanted::default() })
+        .await;
+    assert_eq!(one_value(&leader, "SELECT pg_has_role('reporter', 'pg_read_all_data', 'USAGE')::text").await, "true");
+}
+
+#[tokio::test]
+async fn verifiers_stay_out_of_pg_stat_statements_and_logins_with_host_access_are_named() {
+    let cluster = Cluster::new();
+    let leader = cluster.member(1).await;
+    leader.settings(&[("shared_preload_libraries", "pg_stat_statements")]);
+    cluster.begin(&leader, &[], 0).await;
+    let give = ObjectsAsked::GivePassword { role: "app".into(), password: Secret::new("rotated") };
+    assert!(changed(&leader, give).await);
+    let roles = "CREATE EXTENSION pg_stat_statements; CREATE ROLE loaders IN ROLE pg_read_server_files; \
+                 CREATE ROLE loader LOGIN PASSWORD 'x' IN ROLE loaders; CREATE ROLE boss LOGIN SUPERUSER PASSWORD 'x'; \
+                 CREATE ROLE deputy LOGIN PASSWORD 'x' IN ROLE boss; CREATE ROLE locked LOGIN SUPERUSER";
+    leader.admin().await.batch_execute(roles).await.unwrap();
+    let shown = one_value(&leader, "SELECT string_agg(query, '; ') FROM pg_stat_statements").await;
+    assert!(shown.contains("CREATE ROLE loader") && !shown.contains("SCRAM-SHA-256"), "{shown}");
+    assert_eq!(ensure(&leader, &ObjectsWanted::default()).await.host_access, names(["boss", "deputy", "loader"]));
+}
+
+#[tokio::test]
+async fn changed_collations_are_found_also_if_only_a_column_has_one() {
+    use pgstead_replication::instance::CollationScan;
+    let cluster = Cluster::new();
+    let leader = cluster.leader(1, &[], 0).await;
+    let found = async |scan| in_time(async || leader.instance.changed_collations(scan).await).await;
+    let app = leader.login_locally("app").await;
+    app.batch_execute("CREATE TABLE words (word text COLLATE \"de-x-icu\" PRIMARY KEY)").await.unwrap();
+    assert!(found(CollationScan::All).await.is_empty());
+    app.batch_execute("UPDATE pg_collation SET collversion = '1.0' WHERE collprovider = 'i'").await.unwrap();
+    assert_eq!(found(CollationScan::All).await, ["app (\"de-x-icu\")"]);
+    app.batch_execute("ALTER COLLATION \"de-x-icu\" REFRESH VERSION").await.unwrap();
+    app.batch_execute("CREATE DATABASE icu TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de-DE'").await.unwrap();
+    assert!(found(CollationScan::Defaults).await.is_empty());
+    app.batch_execute("UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'icu'").await.unwrap();
+    assert_eq!(found(CollationScan::Defaults).await, ["icu (\"default\")"]);
 }

@@ -223,7 +223,13 @@ fn own(folder: &Path, owner: RunAs) {
 }
 
 pub fn bootstrap() -> Bootstrap {
-    Bootstrap { database: "app".to_string(), owner: "app".to_string(), owner_password: Secret::new(PASSWORD) }
+    Bootstrap {
+        database: "app".to_string(),
+        owner: "app".to_string(),
+        owner_password: Secret::new(PASSWORD),
+        locale: None,
+        encoding: None,
+    }
 }
 
 pub fn set_of(standbys: &[&Member], needed: u8) -> SyncSet {

@@ -303,14 +303,14 @@ impl Client {
     pub async fn drop_role(&self, cluster: &str, role: &str) -> Result<ChangedView, ClientError> {
         self.drop(&objects(cluster, "roles", Some(role))).await
     }
-    /// A new one, or the present one is recorded.
+    /// Sets or generates a new one, or records the present one.
     pub async fn change_password(
         &self,
         cluster: &str,
         role: &str,
-        present: Option<Secret>,
+        body: &PasswordBody,
     ) -> Result<PasswordView, ClientError> {
-        self.post_slow(&format!("{}/password", objects(cluster, "roles", Some(role))), &PasswordBody { present }).await
+        self.post_slow(&format!("{}/password", objects(cluster, "roles", Some(role))), body).await
     }
     pub async fn databases(&self, cluster: &str) -> Result<Vec<DatabaseView>, ClientError> {
         self.get(&objects(cluster, "databases", None)).await
@@ -328,6 +328,17 @@ impl Client {
     }
     pub async fn create_extension(&self, cluster: &str, asked: &CreateExtension) -> Result<ChangedView, ClientError> {
         self.post_slow(&objects(cluster, "extensions", None), asked).await
+    }
+    /// In the cluster's own database if none is named.
+    pub async fn update_extension(
+        &self,
+        cluster: &str,
+        name: &str,
+        database: Option<&str>,
+    ) -> Result<ChangedView, ClientError> {
+        let database = database.map(|name| format!("?database={}", encode(name))).unwrap_or_default();
+        let path = format!("{}/update{database}", objects(cluster, "extensions", Some(name)));
+        parse(self.answer(Ask { method: Method::POST, timeout: COPY_TIMEOUT, ..Ask::get(&path) }).await?)
     }
     /// From the cluster's own database if none is named. `cascade`: with whatever uses it.
     pub async fn drop_extension(

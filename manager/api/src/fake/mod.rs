@@ -352,19 +352,13 @@ impl Backend for Fake {
                 check_form(Kind::Database, &database)?;
                 change(Kind::Extension, name, true)
             }
+            ObjectsAsked::UpdateExtension { .. } => Ok(ObjectsAnswer::Done { changed: false }),
             ObjectsAsked::DropRole { name } => change(Kind::Role, name, false),
             ObjectsAsked::DropDatabase { name, .. } => change(Kind::Database, name, false),
             ObjectsAsked::DropExtension { name, .. } => change(Kind::Extension, name, false),
             ObjectsAsked::ListRoles => {
                 let made = made.iter().filter(|(kind, _)| *kind == Kind::Role.as_str()).map(|(_, name)| name.clone());
-                let role = |name| RoleSeen {
-                    name,
-                    login: true,
-                    superuser: false,
-                    has_password: true,
-                    member_of: BTreeSet::new(),
-                    connection_limit: None,
-                };
+                let role = |name| RoleSeen { name, login: true, has_password: true, ..RoleSeen::default() };
                 Ok(ObjectsAnswer::Roles(std::iter::once(spec.owner).chain(made).map(role).collect()))
             }
             ObjectsAsked::ListDatabases => Ok(ObjectsAnswer::Databases(vec![DatabaseSeen {
@@ -373,6 +367,8 @@ impl Backend for Fake {
                 bytes: 7 << 20,
                 locale: "C.UTF-8".into(),
                 sessions: 2,
+                locale_provider: Some("libc".into()),
+                encoding: Some("UTF8".into()),
             }])),
             ObjectsAsked::ListExtensions { .. } => Ok(ObjectsAnswer::Extensions(vec![ExtensionSeen {
                 database: spec.database,
@@ -380,15 +376,18 @@ impl Backend for Fake {
                 version: "1.0".into(),
                 newer: None,
             }])),
-            ObjectsAsked::CheckPassword { .. } | ObjectsAsked::GivePassword { .. } | ObjectsAsked::Verifiers => {
-                Err(Rejected::Invalid { why: "nobody asks that of it".into() })
-            }
+            ObjectsAsked::AlterRole { .. }
+            | ObjectsAsked::SetDatabaseOwner { .. }
+            | ObjectsAsked::CheckPassword { .. }
+            | ObjectsAsked::GivePassword { .. }
+            | ObjectsAsked::Verifiers => Err(Rejected::Invalid { why: "nobody asks that of it".into() }),
         }
     }
     /// It knows the password that somebody has set by SQL.
     async fn change_password(&self, cluster: ClusterId, role: String, asked: PasswordAsked) -> Result<bool, Rejected> {
         let password = match asked {
             PasswordAsked::Rotate => Secret::new("a-new-one"),
+            PasswordAsked::Set(password) => password,
             PasswordAsked::TakeOver(password) if password.expose() == SET_BY_SQL => password,
             PasswordAsked::TakeOver(_) => {
                 return Err(Rejected::Conflict { why: format!("role {role} has another password than this one") });

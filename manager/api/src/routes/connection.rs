@@ -1,11 +1,13 @@
 //! `/v1/clusters/{cluster}/connection`: how applications connect, password included.
 
+use super::listed_roles::listed_roles;
 use crate::app::App;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
 use crate::view::{ConnectionView, Login};
 use axum::Json;
 use axum::extract::State;
+use pgstead_types::spec::CONSUMER_ROLE;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
@@ -47,5 +49,14 @@ async fn show(
         );
         Problem::new(Code::Conflict, text)
     })?;
+    // A rollback or SQL may have removed the role. The leader creates the roles of the spec again.
+    let is_kept = *role == cluster.spec.owner || role == CONSUMER_ROLE || cluster.spec.roles.contains_key(role);
+    if !is_kept && listed_roles(&app, cluster.id).await.is_some_and(|all| all.iter().all(|one| one.name != *role)) {
+        let text = format!(
+            "role {role} does not exist any more; `pgstead role create {name} {}` creates it again",
+            pgstead_types::text::shell_word(role)
+        );
+        return Err(Problem::new(Code::Conflict, text));
+    }
     Ok(Json(ConnectionView::new(&record, cluster, &login)))
 }

@@ -7,6 +7,7 @@ pub mod events;
 pub mod health;
 pub mod join;
 pub mod leaders;
+mod listed_roles;
 pub mod members;
 pub mod moves;
 pub mod nodes;

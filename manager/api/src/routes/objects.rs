@@ -1,6 +1,7 @@
 //! `/v1/clusters/{cluster}/roles`, `databases` and `extensions`: what the leader's Postgres has, made and dropped at once. A spec can ask for
 //! them as well.
 
+use super::listed_roles::listed_roles;
 use crate::app::App;
 use crate::backend::PasswordAsked;
 use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster};
@@ -11,6 +12,7 @@ use axum::extract::State;
 use pgstead_types::Secret;
 use pgstead_types::objects::{DatabaseSpec, ObjectsAnswer, ObjectsAsked, RoleSpec};
 use pgstead_types::record::ClusterRecord;
+use pgstead_types::spec::CONSUMER_ROLE;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::{IntoParams, ToSchema};
@@ -29,6 +31,7 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(drop_database))
         .routes(routes!(list_extensions, create_extension))
         .routes(routes!(drop_extension))
+        .routes(routes!(update_extension))
 }
 
 fn cluster_of(app: &App, asked: &str) -> Result<ClusterRecord, Problem> {
@@ -41,8 +44,24 @@ fn unexpected() -> Problem {
 
 async fn change(app: &App, cluster: &str, asked: ObjectsAsked) -> Result<Json<ChangedView>, Problem> {
     match app.objects(cluster_of(app, cluster)?.id, asked).await? {
-        ObjectsAnswer::Done { changed } => Ok(Json(ChangedView { changed })),
+        ObjectsAnswer::Done { changed } => Ok(Json(ChangedView { changed, altered: false, warnings: Vec::new() })),
+        ObjectsAnswer::Altered => Ok(Json(ChangedView { changed: true, altered: true, warnings: Vec::new() })),
         _ => Err(unexpected()),
+    }
+}
+
+fn checked_password(password: Secret) -> Result<Secret, Problem> {
+    match (1..=PASSWORD_BYTES_MAX).contains(&password.expose().len()) {
+        true => Ok(password),
+        false => Err(Problem::new(Code::Invalid, format!("a password must be 1 to {PASSWORD_BYTES_MAX} bytes long"))),
+    }
+}
+
+/// Connection strings and password files cannot hold a line break or a NUL.
+fn checked_new_password(password: Secret) -> Result<Secret, Problem> {
+    match password.expose().chars().any(char::is_control) {
+        true => Err(Problem::new(Code::Invalid, "a password must not have a line break or another control character")),
+        false => checked_password(password),
     }
 }
 
@@ -69,7 +88,7 @@ async fn list_roles(State(app): State<App>, Asked(asked): Asked) -> Result<Json<
 #[serde(deny_unknown_fields)]
 pub struct CreateRole {
     pub name: String,
-    /// Whether the role can log in; `true` if absent. pgstead generates the password, and `getConnection` returns it.
+    /// Whether the role can log in; `true` if absent. `getConnection` returns its password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<bool>,
     /// Roles that it becomes a member of, such as `pg_read_all_data`.
@@ -78,9 +97,16 @@ pub struct CreateRole {
     /// Maximum number of concurrent sessions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection_limit: Option<u16>,
+    /// Whether the role may create databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub createdb: Option<bool>,
+    /// If absent, pgstead generates the password of a new role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub password: Option<Secret>,
 }
 
-/// Creates a role. An existing role is not changed.
+/// Creates a role. An existing role gets the options that the request names, and keeps all others.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/roles", tag = "objects", operation_id = "createRole",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateRole, responses(
     (status = 200, body = ChangedView),
@@ -92,10 +118,17 @@ async fn create_role(
     Asked(asked): Asked,
     Body(body): Body<CreateRole>,
 ) -> Result<Json<ChangedView>, Problem> {
-    let CreateRole { name, login, member_of, connection_limit } = body;
+    let CreateRole { name, login, member_of, connection_limit, createdb, password } = body;
     crate::spec_limits::check_member_of(member_of.len()).map_err(|why| Problem::new(Code::Invalid, why))?;
-    let role = RoleSpec { login, member_of, connection_limit };
-    change(&app, &asked, ObjectsAsked::CreateRole { name, role, password: None }).await
+    let role = RoleSpec { login, member_of, connection_limit, createdb };
+    if password.is_some() && !role.logs_in() {
+        return Err(Problem::new(Code::Invalid, "a role that cannot log in has no password; leave out one of the two"));
+    }
+    let password = password.map(checked_new_password).transpose()?;
+    let warning = role.host_access_warning(&name);
+    let mut changed = change(&app, &asked, ObjectsAsked::CreateRole { name, role, password }).await?;
+    changed.warnings.extend(warning);
+    Ok(changed)
 }
 
 /// Drops a role that owns nothing.
@@ -113,10 +146,14 @@ async fn drop_role(State(app): State<App>, AskedBoth(asked, name): AskedBoth) ->
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PasswordBody {
-    /// The role's current password, to record one that was set with SQL. If absent, a new password is generated.
+    /// The role's current password, to record one that was set with SQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub present: Option<Secret>,
+    /// The role's new password. If both fields are absent, a new password is generated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub new: Option<Secret>,
 }
 
 /// Gives a role a new password, or records its current one.
@@ -135,16 +172,23 @@ async fn change_password(
     OptionalBody(body): OptionalBody<PasswordBody>,
 ) -> Result<Json<PasswordView>, Problem> {
     let cluster = cluster_of(&app, &asked)?;
-    let password = match body.present {
-        Some(present) if present.expose().is_empty() || present.expose().len() > PASSWORD_BYTES_MAX => {
-            let why = format!("a password must be 1 to {PASSWORD_BYTES_MAX} bytes long");
-            return Err(Problem::new(Code::Invalid, why));
+    let password = match (body.present, body.new) {
+        (Some(_), Some(_)) => return Err(Problem::new(Code::Invalid, "expected either present or new, not both")),
+        (Some(present), None) => PasswordAsked::TakeOver(checked_password(present)?),
+        // Every role can read a digest of that password, in the comment on the role.
+        (None, Some(_)) if role == CONSUMER_ROLE => {
+            return Err(Problem::new(
+                Code::Invalid,
+                format!("pgstead generates the password of {role}; rotate it instead"),
+            ));
         }
-        Some(present) => PasswordAsked::TakeOver(present),
-        None => PasswordAsked::Rotate,
+        (None, Some(new)) => PasswordAsked::Set(checked_new_password(new)?),
+        (None, None) => PasswordAsked::Rotate,
     };
     let in_effect = app.change_password(cluster.id, role.clone(), password).await?;
-    Ok(Json(PasswordView { role, in_effect }))
+    let listed = listed_roles(&app, cluster.id).await.unwrap_or_default();
+    let expired = listed.iter().any(|one| one.name == role && one.expired);
+    Ok(Json(PasswordView { role, in_effect, expired }))
 }
 
 /// All databases except templates.
@@ -174,9 +218,15 @@ pub struct CreateDatabase {
     /// Extensions to create in the database.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub extensions: BTreeSet<String>,
+    /// Such as `en_US.UTF-8`. If both this and `encoding` are absent, the database gets the cluster's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<String>,
+    /// Such as `LATIN1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
 }
 
-/// Creates a database. If it already exists, only missing extensions are added.
+/// Creates a database. An existing database gets the owner and the extensions that the request names.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/databases", tag = "objects", operation_id = "createDatabase",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateDatabase, responses(
     (status = 200, body = ChangedView),
@@ -188,8 +238,9 @@ async fn create_database(
     Asked(asked): Asked,
     Body(body): Body<CreateDatabase>,
 ) -> Result<Json<ChangedView>, Problem> {
-    let CreateDatabase { name, owner, extensions } = body;
-    change(&app, &asked, ObjectsAsked::CreateDatabase { name, database: DatabaseSpec { owner, extensions } }).await
+    let CreateDatabase { name, owner, extensions, locale, encoding } = body;
+    let database = DatabaseSpec { owner, extensions, locale, encoding };
+    change(&app, &asked, ObjectsAsked::CreateDatabase { name, database }).await
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -295,4 +346,30 @@ async fn drop_extension(
 ) -> Result<Json<ChangedView>, Problem> {
     let database = database.map_or_else(|| cluster_of(&app, &asked).map(|cluster| cluster.spec.database), Ok)?;
     change(&app, &asked, ObjectsAsked::DropExtension { name, database, cascade: cascade.unwrap_or_default() }).await
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct UpdateExtension {
+    /// The database to update it in; the cluster's own if absent.
+    database: Option<String>,
+}
+
+/// Updates an extension to the version that the leader's host has. Refused if any member's host lacks that version.
+#[utoipa::path(post, path = "/v1/clusters/{cluster}/extensions/{extension}/update", tag = "objects", operation_id = "updateExtension",
+    params(("cluster" = String, Path, description = "Name or id"), ("extension" = String, Path, description = "Its name"),
+        UpdateExtension),
+    responses(
+    (status = 200, body = ChangedView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn update_extension(
+    State(app): State<App>,
+    AskedBoth(asked, name): AskedBoth,
+    Params(UpdateExtension { database }): Params<UpdateExtension>,
+) -> Result<Json<ChangedView>, Problem> {
+    let database = database.map_or_else(|| cluster_of(&app, &asked).map(|cluster| cluster.spec.database), Ok)?;
+    change(&app, &asked, ObjectsAsked::UpdateExtension { name, database }).await
 }

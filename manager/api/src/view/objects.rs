@@ -17,6 +17,15 @@ pub struct RoleView {
     pub connection_limit: Option<u16>,
     /// `recorded` (`getConnection` returns it), `unknown` (it was set with SQL) or `none`.
     pub password: PasswordState,
+    /// The password is stored as MD5 and cannot log in. Set it again.
+    #[serde(default)]
+    pub password_md5: bool,
+    /// The role's `VALID UNTIL` has passed, so no password logs in.
+    #[serde(default)]
+    pub expired: bool,
+    /// Whether it may create databases.
+    #[serde(default)]
+    pub createdb: bool,
     /// Whether the cluster's spec lists it.
     pub in_spec: bool,
 }
@@ -35,6 +44,11 @@ pub struct DatabaseView {
     pub owner: String,
     pub size_bytes: u64,
     pub locale: String,
+    /// `libc`, `icu` or `builtin`; `null` if the leader's host runs an earlier version of pgstead.
+    #[serde(default)]
+    pub locale_provider: Option<String>,
+    #[serde(default)]
+    pub encoding: Option<String>,
     /// Clients that are connected to it.
     pub sessions: u32,
     /// Whether the cluster's spec lists it.
@@ -55,6 +69,12 @@ pub struct ExtensionView {
 pub struct ChangedView {
     /// `false` if nothing needed to change.
     pub changed: bool,
+    /// The object existed already, and has got the requested options.
+    #[serde(default)]
+    pub altered: bool,
+    /// Consequences that the caller should know.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// The result of a password change.
@@ -63,6 +83,9 @@ pub struct PasswordView {
     pub role: String,
     /// Whether the password works yet. If `false`, it is recorded and will be applied as soon as there is a leader.
     pub in_effect: bool,
+    /// The role's `VALID UNTIL` has passed, so no password logs in.
+    #[serde(default)]
+    pub expired: bool,
 }
 
 impl RoleView {
@@ -77,6 +100,9 @@ impl RoleView {
             },
             name: seen.name,
             login: seen.login,
+            password_md5: seen.password_md5,
+            expired: seen.expired,
+            createdb: seen.createdb,
             superuser: seen.superuser,
             member_of: seen.member_of,
             connection_limit: seen.connection_limit,
@@ -92,6 +118,8 @@ impl DatabaseView {
             owner: seen.owner,
             size_bytes: seen.bytes,
             locale: seen.locale,
+            locale_provider: seen.locale_provider,
+            encoding: seen.encoding,
             sessions: seen.sessions,
         }
     }
@@ -118,6 +146,9 @@ pub struct RoleSchema {
     /// Maximum number of concurrent sessions.
     #[schema(required = false)]
     connection_limit: Option<u16>,
+    /// Whether the role may create databases.
+    #[schema(required = false)]
+    createdb: Option<bool>,
 }
 
 /// The desired state of a database. Omitted fields are unchanged. Mirrors `pgstead_types::objects::DatabaseSpec`.
@@ -131,4 +162,10 @@ pub struct DatabaseSchema {
     /// Extensions that must exist. Other extensions are not dropped.
     #[schema(required = false)]
     extensions: BTreeSet<String>,
+    /// The locale of a new database. If both this and `encoding` are absent, it gets the cluster's.
+    #[schema(required = false)]
+    locale: Option<String>,
+    /// The encoding of a new database.
+    #[schema(required = false)]
+    encoding: Option<String>,
 }

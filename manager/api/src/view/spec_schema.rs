@@ -37,6 +37,16 @@ pub struct SpecSchema {
     /// The role that owns the database and logs in with a password.
     #[schema(required = false, default = "app")]
     owner: String,
+    /// The major version of Postgres. By default the newest that enough nodes have. It cannot be changed later.
+    #[schema(required = false)]
+    postgres: Option<u16>,
+    /// The default locale of the databases, such as `en_US.UTF-8`. By default `C.UTF-8`, or `C` with another encoding than
+    /// `UTF8`. It cannot be changed later.
+    #[schema(required = false)]
+    locale: Option<String>,
+    /// The default encoding of the databases. By default `UTF8`, or that of the locale. It cannot be changed later.
+    #[schema(required = false)]
+    encoding: Option<String>,
     /// What happens when the leader's Postgres exits on a healthy node. `failover`: another member takes over
     /// immediately. `restart`: the old leader is preferred if it is back within two seconds, at most twice in ten
     /// minutes.

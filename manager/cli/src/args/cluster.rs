@@ -206,6 +206,16 @@ pub struct CreateArgs {
     /// The role that owns the database and logs in with a password [default: app]
     #[arg(long, value_name = "NAME")]
     pub owner: Option<String>,
+    /// The major version of Postgres, such as 17 [default: the newest that enough nodes have]
+    #[arg(long, value_name = "MAJOR")]
+    pub postgres: Option<u16>,
+    /// The default locale of the databases, such as en_US.UTF-8; every member's host must have it [default: C.UTF-8]
+    #[arg(long, value_name = "LOCALE")]
+    pub locale: Option<String>,
+    /// The default encoding of the databases, such as LATIN1. Without --locale, another one than UTF8 gets the locale C
+    /// [default: UTF8, or that of the locale]
+    #[arg(long, value_name = "ENCODING")]
+    pub encoding: Option<String>,
     /// A Postgres setting; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub set: Vec<(String, String)>,

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum DatabaseCommands {
-    /// Create a database. If it already exists, only missing extensions are added
+    /// Create a database. An existing database gets the owner and the extensions that you name
     #[command(
         after_help = "Examples:\n  pgstead database create app shop\n  pgstead database create app shop --owner shop \
         --extension pg_trgm"
@@ -22,6 +22,12 @@ pub enum DatabaseCommands {
         /// Create this extension in it; may be repeated
         #[arg(long = "extension", value_name = "EXTENSION")]
         extensions: Vec<String>,
+        /// Its locale, such as en_US.UTF-8; every member's host must have it [default: the cluster's]
+        #[arg(long, value_name = "LOCALE")]
+        locale: Option<String>,
+        /// Its encoding, such as LATIN1. Without --locale, UTF8 gets the locale C.UTF-8 and the others get C [default: the cluster's]
+        #[arg(long, value_name = "ENCODING")]
+        encoding: Option<String>,
     },
     /// List databases with their size
     List {
@@ -48,7 +54,7 @@ pub enum DatabaseCommands {
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum RoleCommands {
-    /// Create a role with its own password. An existing role is not changed
+    /// Create a role with its own password. An existing role gets the options that you name
     #[command(
         after_help = "Examples:\n  pgstead role create app reporter --member-of pg_read_all_data\n  pgstead cluster connection app \
         --role reporter"
@@ -69,6 +75,15 @@ pub enum RoleCommands {
         /// Limit the role to N concurrent sessions
         #[arg(long, value_name = "N")]
         connection_limit: Option<u16>,
+        /// Allow the role to create databases
+        #[arg(long)]
+        createdb: bool,
+        /// Read the password from the terminal or standard input, instead of generating one
+        #[arg(long, conflicts_with = "no_login")]
+        set_password: bool,
+        /// Skip the confirmation prompt for a membership that gives access to the host, such as pg_execute_server_program
+        #[arg(long)]
+        yes: bool,
     },
     /// List roles
     List {
@@ -113,6 +128,18 @@ pub enum ExtensionCommands {
         #[arg(long, value_name = "DATABASE")]
         database: Option<String>,
     },
+    /// Update an extension to its installed version. Every member's host must have that version
+    Update {
+        /// The cluster, by name or id
+        #[arg(value_name = "CLUSTER")]
+        cluster: String,
+        /// Name of the extension
+        #[arg(value_name = "EXTENSION")]
+        name: String,
+        /// Update it in this database [default: the cluster's own]
+        #[arg(long, value_name = "DATABASE")]
+        database: Option<String>,
+    },
     /// Drop an extension
     Drop {
         /// The cluster, by name or id
@@ -131,7 +158,7 @@ pub enum ExtensionCommands {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(group = clap::ArgGroup::new("which").required(true).args(["rotate", "take_over"]))]
+#[command(group = clap::ArgGroup::new("which").required(true).args(["rotate", "set", "take_over"]))]
 pub struct PasswordArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
@@ -142,6 +169,9 @@ pub struct PasswordArgs {
     /// Generate a new password. Open sessions continue; new sessions need it immediately
     #[arg(long)]
     pub rotate: bool,
+    /// Set a password of your own. It is read from the terminal or standard input
+    #[arg(long)]
+    pub set: bool,
     /// Record the password that the role has now, after somebody changed it by SQL. It is read from the terminal or standard input
     #[arg(long)]
     pub take_over: bool,

@@ -20,6 +20,7 @@ mod restore;
 mod rollback;
 mod snapshot;
 mod snapshot_loss;
+mod superuser;
 mod update;
 mod volume;
 

@@ -7,20 +7,27 @@ use crate::render;
 use crate::screen::Screen;
 use pgstead_api::client::Client;
 use pgstead_api::view::ChangedView;
-use pgstead_api::{CreateDatabase, CreateExtension, CreateRole};
+use pgstead_api::{CreateDatabase, CreateExtension, CreateRole, PasswordBody};
 use pgstead_types::Secret;
+use pgstead_types::objects::RoleSpec;
 use pgstead_types::text::shell_word;
 
 /// Says what was done, or that it was so already.
 fn tell(screen: &mut Screen<'_>, changed: &ChangedView, done: &str, before: &str) -> Result<(), Failure> {
-    screen.show(changed, |changed, _| if changed.changed { done.to_string() } else { before.to_string() })
+    screen.show(changed, |changed, _| match (changed.altered, changed.changed) {
+        (true, _) => format!("{before}, and now has the options that you named"),
+        (false, true) => done.to_string(),
+        (false, false) => before.to_string(),
+    })?;
+    changed.warnings.iter().try_for_each(|warning| screen.note(&format!("warning: {warning}")))
 }
 
 pub async fn databases(command: &DatabaseCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
-        DatabaseCommands::Create { cluster, name, owner, extensions } => {
+        DatabaseCommands::Create { cluster, name, owner, extensions, locale, encoding } => {
             let extensions = extensions.iter().cloned().collect();
-            let asked = CreateDatabase { name: name.clone(), owner: owner.clone(), extensions };
+            let (locale, encoding) = (locale.clone(), encoding.clone());
+            let asked = CreateDatabase { name: name.clone(), owner: owner.clone(), extensions, locale, encoding };
             let changed = client.create_database(cluster, &asked).await?;
             let done = format!(
                 "database {name} created; `pgstead cluster connection {cluster} --database {}` prints how to connect",
@@ -47,12 +54,19 @@ pub async fn databases(command: &DatabaseCommands, client: &Client, screen: &mut
 
 pub async fn roles(command: &RoleCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
-        RoleCommands::Create { cluster, name, member_of, no_login, connection_limit } => {
+        RoleCommands::Create { cluster, name, member_of, no_login, connection_limit, createdb, set_password, yes } => {
+            let memberships = RoleSpec { member_of: member_of.iter().cloned().collect(), ..RoleSpec::default() };
+            // Without a terminal the command goes on, and its answer has the warning.
+            if let Some(warning) = memberships.host_access_warning(name).filter(|_| screen.asks && !yes) {
+                type_the_name(name, &format!("Warning: {warning}."), "creating", screen)?;
+            }
             let asked = CreateRole {
                 name: name.clone(),
                 login: no_login.then_some(false),
-                member_of: member_of.iter().cloned().collect(),
+                member_of: memberships.member_of,
                 connection_limit: *connection_limit,
+                createdb: createdb.then_some(true),
+                password: set_password.then(|| read_password("New", name, screen)).transpose()?,
             };
             let changed = client.create_role(cluster, &asked).await?;
             let connect =
@@ -81,6 +95,10 @@ pub async fn extensions(command: &ExtensionCommands, client: &Client, screen: &m
             let all = client.extensions(cluster, database.as_deref()).await?;
             screen.show(&all, |all, width| render::extensions(all, width))
         }
+        ExtensionCommands::Update { cluster, name, database } => {
+            let changed = client.update_extension(cluster, name, database.as_deref()).await?;
+            tell(screen, &changed, &format!("extension {name} updated"), &format!("extension {name} is up to date"))
+        }
         ExtensionCommands::Drop { cluster, name, database, cascade } => {
             let changed = client.drop_extension(cluster, name, database.as_deref(), *cascade).await?;
             tell(screen, &changed, &format!("extension {name} dropped"), &format!("there is no extension {name}"))
@@ -94,8 +112,15 @@ pub async fn password(args: &PasswordArgs, client: &Client, screen: &mut Screen<
         Some(role) => role.clone(),
         None => client.cluster(name).await?.spec.owner,
     };
-    let present = if args.take_over { Some(read_password(&role, screen)?) } else { None };
-    let changed = client.change_password(name, &role, present).await?;
+    let present = args.take_over.then(|| read_password("Current", &role, screen)).transpose()?;
+    let new = args.set.then(|| read_password("New", &role, screen)).transpose()?;
+    let changed = client.change_password(name, &role, &PasswordBody { present, new }).await?;
+    if changed.expired {
+        screen.note(&format!(
+            "warning: role {role} has expired, so no password logs in. As the superuser (`pgstead psql {name} --superuser`), \
+             give it a later VALID UNTIL with ALTER ROLE"
+        ))?;
+    }
     screen.show(&changed, |changed, _| {
         let done = match (args.take_over, changed.in_effect) {
             (true, _) => format!("the current password of role {role} is recorded"),
@@ -113,10 +138,10 @@ pub async fn password(args: &PasswordArgs, client: &Client, screen: &mut Screen<
 }
 
 /// Never an argument, and not shown where somebody types it.
-fn read_password(role: &str, screen: &mut Screen<'_>) -> Result<Secret, Failure> {
+fn read_password(which: &str, role: &str, screen: &mut Screen<'_>) -> Result<Secret, Failure> {
     let mut text = String::new();
     if screen.asks && console::user_attended() {
-        write!(screen.err, "Current password of role {role}: ")?;
+        write!(screen.err, "{which} password of role {role}: ")?;
         screen.err.flush()?;
         text = console::Term::stderr().read_secure_line()?;
     } else {

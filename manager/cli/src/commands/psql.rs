@@ -15,6 +15,10 @@ use std::os::unix::fs::PermissionsExt;
 use tokio::signal::unix::{SignalKind, signal};
 
 pub async fn run(args: &PsqlArgs, client: &Client) -> Result<(), Failure> {
+    if args.superuser {
+        let environment = super::superuser::environment(args, &client.cluster(&args.name).await?)?;
+        return outcome(spawn(environment, &args.args).await?);
+    }
     let connection = super::connection::of(client, &args.name, args.role.as_ref(), args.database.as_ref()).await?;
     let failed = |error: std::io::Error| {
         Failure::failed(format!("the files for psql cannot be written: {error}; check the temporary directory"))
@@ -22,6 +26,10 @@ pub async fn run(args: &PsqlArgs, client: &Client) -> Result<(), Failure> {
     let files = Files::write(&connection).map_err(failed)?;
     let status = spawn(environment(&connection, args.read_only, &files), &args.args).await?;
     drop(files);
+    outcome(status)
+}
+
+fn outcome(status: std::process::ExitStatus) -> Result<(), Failure> {
     match status.code() {
         Some(0) => Ok(()),
         // psql has said why itself.

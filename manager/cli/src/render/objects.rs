@@ -12,22 +12,45 @@ pub fn roles(all: &[RoleView], width: u16) -> String {
         let member_of: Vec<&str> = one.member_of.iter().map(String::as_str).collect();
         vec![
             one.name.clone(),
-            if one.superuser { "superuser".to_string() } else { yes(one.login) },
-            words(&one.password),
+            match one {
+                RoleView { login: true, expired: true, .. } => "expired".to_string(),
+                RoleView { superuser: true, .. } => "superuser".to_string(),
+                _ => yes(one.login),
+            },
+            if one.password_md5 { "md5".to_string() } else { words(&one.password) },
             or_dash(one.connection_limit.map(|limit| limit.to_string())),
             or_dash(Some(member_of.join(", ")).filter(|text| !text.is_empty())),
             yes(one.in_spec),
+            yes(one.createdb),
         ]
     };
-    table(&["role", "login", "password", "limit", "member of", "in spec"], all.iter().map(row).collect(), width)
+    table(
+        &["role", "login", "password", "limit", "member of", "in spec", "createdb"],
+        all.iter().map(row).collect(),
+        width,
+    )
 }
 
 pub fn databases(all: &[DatabaseView], width: u16) -> String {
     let row = |one: &DatabaseView| {
         let (sessions, size) = (one.sessions.to_string(), size(Some(one.size_bytes)));
-        vec![one.name.clone(), one.owner.clone(), size, sessions, one.locale.clone(), yes(one.in_spec)]
+        let (provider, encoding) = (or_dash(one.locale_provider.clone()), or_dash(one.encoding.clone()));
+        vec![
+            one.name.clone(),
+            one.owner.clone(),
+            size,
+            sessions,
+            one.locale.clone(),
+            provider,
+            encoding,
+            yes(one.in_spec),
+        ]
     };
-    table(&["database", "owner", "size", "sessions", "locale", "in spec"], all.iter().map(row).collect(), width)
+    table(
+        &["database", "owner", "size", "sessions", "locale", "provider", "encoding", "in spec"],
+        all.iter().map(row).collect(),
+        width,
+    )
 }
 
 pub fn extensions(all: &[ExtensionView], width: u16) -> String {

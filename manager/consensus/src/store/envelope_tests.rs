@@ -146,7 +146,11 @@ fn later_changes() -> Vec<Command> {
     let logical = Box::new(ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") });
     let consumer_password = Some(Secret::new("consumers"));
     let reporter = RoleSpec { member_of: ["pg_read_all_data".to_string()].into(), ..RoleSpec::default() };
-    let shop = DatabaseSpec { owner: Some("reporter".into()), extensions: ["pg_trgm".to_string()].into() };
+    let shop = DatabaseSpec {
+        owner: Some("reporter".into()),
+        extensions: ["pg_trgm".to_string()].into(),
+        ..DatabaseSpec::default()
+    };
     let tuned = Box::new(ClusterSpec {
         settings: [("work_mem".to_string(), "8MB".to_string())].into(),
         roles: [("reporter".to_string(), reporter)].into(),

@@ -414,6 +414,9 @@ fn the_version_of_postgres_is_the_one_that_most_have() {
         all.node(n).postgres_majors = vec![15, 17];
     }
     assert_eq!(all.place(&spec(3)).judgement.major, Some(17));
+    let asking = |major| ClusterSpec { postgres: Some(major), ..spec(3) };
+    assert_eq!(all.place(&asking(15)).judgement.major, Some(15));
+    assert!(all.place(&asking(16)).refused.is_some(), "no other version is taken instead");
     all.node(3).postgres_majors = vec![15];
     assert_eq!(all.place(&spec(3)).judgement.major, Some(15));
     assert_eq!(all.place(&spec(2)).judgement.major, Some(17));

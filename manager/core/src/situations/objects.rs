@@ -1,10 +1,10 @@
 //! Roles, databases and passwords that the record names: whether the leader has made them, and what it could not.
 
-use crate::observed::Observed;
+use crate::observed::{Connection, Observed};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::objects::ObjectsSeen;
-use pgstead_types::record::{ClusterChange, ClusterRecord};
+use pgstead_types::objects::{HOST_ACCESS_ROLES, ObjectsSeen};
+use pgstead_types::record::{ClusterChange, ClusterRecord, SAFEGUARDS};
 use pgstead_types::{Finding, MemberId};
 
 /// What the leader's node says of the record as it is now.
@@ -24,11 +24,24 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     if !cluster.secrets.roles.waiting.is_empty() {
         return Plan::change(ClusterChange::SettlePasswords);
     }
+    let mut connected = observed.nodes.values().filter(|node| node.connection == Connection::Open);
+    if !seen.recreated.is_empty() && connected.all(|node| node.report.record_form >= SAFEGUARDS) {
+        return Plan::change(ClusterChange::NoteRecreated { objects: seen.recreated.iter().cloned().collect() });
+    }
     let mut plan = Plan::default();
     let name = &cluster.spec.name;
     if !seen.refused.is_empty() {
         let text = format!("Postgres refuses what the spec asks for: {}", seen.refused.join("; "));
         plan.findings.push(Finding::warning("objects_refused", text).on_cluster(cluster.id));
+    }
+    if !seen.host_access.is_empty() {
+        let text = format!(
+            "these roles can log in over the network and act as Postgres' OS user, and so reach all other clusters on the same \
+             hosts: {}. Each is a superuser, or a member of one or of {}",
+            Vec::from_iter(seen.host_access.iter().map(String::as_str)).join(", "),
+            HOST_ACCESS_ROLES.join(", ")
+        );
+        plan.findings.push(Finding::warning("role_reaches_host", text).on_cluster(cluster.id));
     }
     for role in &seen.other_passwords {
         let text = format!(
@@ -89,6 +102,15 @@ mod tests {
         let (ended, why) = plan.ended.unwrap();
         assert_eq!(ended, OPERATION);
         assert!(why.unwrap().contains("no such role as x"));
+    }
+
+    #[test]
+    fn a_recreated_object_is_recorded_once_every_host_knows_that_entry() {
+        let recreated = ["role reporter".to_string()].into();
+        let mut world = asked(Some(ObjectsSeen { recreated, ..ObjectsSeen::default() }));
+        assert_eq!(world.decide().change, None);
+        world.observed.nodes.values_mut().for_each(|node| node.report.record_form = SAFEGUARDS);
+        assert_eq!(world.decide().change, Some(ClusterChange::NoteRecreated { objects: vec!["role reporter".into()] }));
     }
 
     #[test]

@@ -121,6 +121,8 @@ impl Executor<'_> {
                 let bootstrap = Bootstrap {
                     database: spec.database.clone(),
                     owner: spec.owner.clone(),
+                    locale: spec.locale.clone(),
+                    encoding: spec.encoding.clone(),
                     owner_password: self.cluster.secrets.owner_password.clone(),
                 };
                 self.instance.init_database(&bootstrap).await?;

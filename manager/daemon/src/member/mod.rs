@@ -1,5 +1,6 @@
 //! The members on this node. `supervise` starts a `task` for each; the other files are what a task observes and does.
 
+mod collations;
 mod context;
 mod execute;
 mod false_sender;
@@ -18,6 +19,7 @@ mod observe;
 mod overrides;
 mod pace;
 mod places;
+mod recreated;
 mod replay;
 pub mod settings_check;
 mod setup;

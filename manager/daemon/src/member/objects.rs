@@ -2,12 +2,14 @@
 //! changed, and looks now and then whether somebody has changed a password by SQL.
 
 use super::at_rest;
+use super::recreated::Recreated;
 use pgstead_replication::instance::{ObjectsWanted, PasswordsSeen};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::objects::ObjectsSeen;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{ClientAccess, MemberReport};
 use pgstead_types::{Epoch, Tick};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -18,7 +20,13 @@ const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// What failed for a reason that may pass is tried again after this; a refusal with the next look.
 const AGAIN: Duration = Duration::from_secs(5);
 
-type Ensured = (Result<ObjectsSeen, InstanceError>, PasswordsSeen);
+struct Ensured {
+    seen: Result<ObjectsSeen, InstanceError>,
+    passwords: PasswordsSeen,
+    /// All objects of the spec.
+    named: BTreeSet<String>,
+    recreated: Vec<String>,
+}
 
 /// What is remembered between looks.
 #[derive(Default)]
@@ -30,6 +38,7 @@ pub struct ObjectsWatch {
     /// When the last look began, and by which revision.
     last: Option<(Tick, u64)>,
     failed: bool,
+    pub recreated: Recreated,
 }
 
 impl ObjectsWatch {
@@ -50,6 +59,7 @@ impl ObjectsWatch {
         if !leads || !at_rest(report) {
             self.seen = None;
             self.last = None;
+            self.recreated.on_standby();
             return None;
         }
         let now = Tick::now();
@@ -62,7 +72,8 @@ impl ObjectsWatch {
             self.last = Some((now, cluster.revision));
             self.looking = Some(self.begin(instance, cluster, done));
         }
-        self.seen.as_ref().filter(|(epoch, _)| *epoch == cluster.epoch).map(|(_, seen)| seen.clone())
+        let (_, seen) = self.seen.as_ref().filter(|(epoch, _)| *epoch == cluster.epoch)?;
+        Some(ObjectsSeen { recreated: self.recreated.unrecorded(), ..seen.clone() })
     }
 
     fn begin(&mut self, instance: &Arc<Instance>, cluster: &ClusterRecord, done: &Arc<Notify>) -> JoinHandle<Ensured> {
@@ -74,20 +85,25 @@ impl ObjectsWatch {
         };
         let (instance, done, revision) = (Arc::clone(instance), Arc::clone(done), cluster.revision);
         let mut passwords = std::mem::take(&mut self.passwords);
+        let named = wanted.names();
+        let expected = self.recreated.expected(cluster, &named);
         tokio::spawn(async move {
-            let ensured = instance.ensure_objects(&wanted, &mut passwords, revision).await;
+            let mut recreated = Vec::new();
+            let seen = instance.ensure_objects(&wanted, &mut passwords, &mut recreated, revision).await;
+            recreated.retain(|object| expected.contains(object));
             done.notify_one();
-            (ensured, passwords)
+            Ensured { seen, passwords, named, recreated }
         })
     }
 
     fn note(&mut self, cluster: &ClusterRecord, ended: Result<Ensured, tokio::task::JoinError>) {
-        let Ok((ensured, passwords)) = ended else {
+        let Ok(Ensured { seen: ensured, passwords, named, recreated }) = ended else {
             self.failed = true;
             return;
         };
         self.passwords = passwords;
         self.failed = ensured.is_err();
+        self.recreated.note(recreated, ensured.is_ok().then_some(named));
         match ensured {
             Ok(seen) => self.seen = Some((cluster.epoch, seen)),
             Err(error) => {

@@ -131,6 +131,7 @@ async fn task(
         slots,
         settings: SettingsWatch::default(),
         objects: ObjectsWatch::default(),
+        collations: Default::default(),
         replay: Default::default(),
         logins: Default::default(),
         asks: context.asks.of(member.id),

@@ -7,8 +7,8 @@ use super::notes::Notes;
 use super::observe::Observer;
 use super::pace::{Pace, RETRY_LONGEST};
 use super::{
-    context, execute, false_sender, given_up, growth, links, moved, objects, replay, setup, slots, starting, troubles,
-    watch_pid,
+    collations, context, execute, false_sender, given_up, growth, links, moved, objects, replay, setup, slots,
+    starting, troubles, watch_pid,
 };
 use crate::error_chain::chain;
 use crate::io_limits::{Limiter, MemoryStatus, Wanted};
@@ -53,6 +53,7 @@ pub struct MemberTask {
     pub(super) slots: slots::SlotWatch,
     pub(super) settings: starting::SettingsWatch,
     pub(super) objects: objects::ObjectsWatch,
+    pub(super) collations: collations::CollationWatch,
     pub(super) replay: replay::ReplayWatch,
     pub(super) logins: super::logins::LoginWatch,
     pub(super) growth: growth::Growth,
@@ -243,7 +244,9 @@ impl MemberTask {
         let free = self.watch.free().map(|free| in_pool.map_or(free, |in_pool| free.min(in_pool)));
         seen.slots = self.slots.look(&self.context, &self.instance, cluster, &seen, free, &mut self.notes).await;
         let done = self.reports.look_of(self.member);
+        self.objects.recreated.forget_recorded(&self.context.consensus.record(), self.cluster);
         seen.objects = self.objects.look(&self.instance, cluster, &seen, &done).await;
+        self.collations.look(&self.instance, &seen).await;
         seen.settings = self.settings.look(&self.instance, cluster, &self.notes, &seen).await;
         let login = self.logins.look(&self.instance, cluster, &seen).await;
         let stalled = self.replay.finding(cluster, &seen, Tick::now());
@@ -259,6 +262,7 @@ impl MemberTask {
                     .findings(&cluster.spec, member)
                     .into_iter()
                     .chain(no_wal)
+                    .chain(self.collations.finding(&member.name))
                     .chain(links::finding(&self.instance, &member.name))
                     .chain(self.limiter.finding(cluster.spec.io_limits, &member.name))
                     .chain(self.memory.findings(&member.name, Tick::now()))

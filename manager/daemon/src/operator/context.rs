@@ -118,6 +118,11 @@ impl NodeBackend {
         if !spec.survive.is_host() {
             self.check_known(SURVIVAL, "a cluster that survives the loss of a zone or region")?;
         }
+        if spec.has_newer_object_options() {
+            let what =
+                "a spec with postgres, locale, encoding or createdb, or with such a name for its database or owner,";
+            self.check_known(pgstead_types::record::SAFEGUARDS, what)?;
+        }
         self.consensus.record().check_repositories(spec)?;
         if spec.names_backups() { self.check_known(BACKUPS, "a cluster with backups") } else { Ok(()) }
     }

@@ -3,8 +3,10 @@
 use super::context::{NodeBackend, internal, node_of};
 use crate::network::pki;
 use pgstead_api::backend::{PasswordAsked, Rejected};
-use pgstead_types::objects::{Kind, ObjectsAnswer, ObjectsAsked, check_form, check_object};
-use pgstead_types::record::{ClusterChange, ClusterRecord, SETTINGS_CHANGE};
+use pgstead_types::objects::{
+    DatabaseSpec, Kind, ObjectsAnswer, ObjectsAsked, RoleSeen, RoleSpec, check_form, check_object,
+};
+use pgstead_types::record::{ClusterChange, ClusterRecord, SAFEGUARDS, SETTINGS_CHANGE};
 use pgstead_types::software::{self, SoftwareUsed};
 use pgstead_types::spec::{CONSUMER_ROLE, ClusterSpec};
 use pgstead_types::{ClusterId, MemberId, Secret};
@@ -23,28 +25,20 @@ impl NodeBackend {
         held.check_active()?;
         check(&held, &asked)?;
         match asked {
-            ObjectsAsked::CreateRole { name, role, .. } if role.logs_in() => {
-                self.check_known(SETTINGS_CHANGE, "to create a role with a password")?;
-                let ObjectsAnswer::Roles(there) = self.ask_leader(&held, ObjectsAsked::ListRoles).await? else {
-                    return Err(internal("the leader's node sent an unexpected answer"));
-                };
-                if there.iter().any(|one| one.name == name) {
-                    return Ok(ObjectsAnswer::Done { changed: false });
+            ObjectsAsked::CreateRole { name, role, password } => self.ensure_role(&held, name, role, password).await,
+            ObjectsAsked::CreateDatabase { name, database } => self.ensure_database(&held, name, database).await,
+            ObjectsAsked::UpdateExtension { name, database } => {
+                self.check_known(SAFEGUARDS, "to update an extension")?;
+                let list = ObjectsAsked::ListExtensions { database: Some(database.clone()) };
+                if let ObjectsAnswer::Extensions(all) = self.ask_leader(&held, list).await? {
+                    let newer =
+                        all.into_iter().filter(|one| one.name == name).filter_map(|one| Some((one.name, one.newer?)));
+                    self.check_hosts_have(
+                        &held,
+                        &SoftwareUsed { extensions: newer.collect(), ..SoftwareUsed::default() },
+                    )?;
                 }
-                // Recorded first: whatever ends this now, no role has a password that nobody knows.
-                let password = pki::random_secret();
-                self.record_password(cluster, name.clone(), Some(password.clone()), false).await?;
-                let made = ObjectsAsked::CreateRole { name: name.clone(), role, password: Some(password) };
-                let made = self.ask_leader(&held, made).await;
-                if made.is_err() && self.is_without(&held, &name).await {
-                    self.forget_password(cluster, name).await;
-                }
-                made
-            }
-            ObjectsAsked::CreateDatabase { name, mut database } => {
-                self.check_installed(&held, database.extensions.iter())?;
-                database.owner.get_or_insert_with(|| held.spec.owner.clone());
-                self.ask_leader(&held, ObjectsAsked::CreateDatabase { name, database }).await
+                self.ask_leader(&held, ObjectsAsked::UpdateExtension { name, database }).await
             }
             ObjectsAsked::CreateExtension { name, database } => {
                 self.check_installed(&held, std::iter::once(&name))?;
@@ -59,10 +53,87 @@ impl NodeBackend {
         }
     }
 
-    /// The leader says that it has no such role. What took too long may still come.
-    async fn is_without(&self, held: &ClusterRecord, role: &str) -> bool {
-        let all = self.ask_leader(held, ObjectsAsked::ListRoles).await;
-        matches!(all, Ok(ObjectsAnswer::Roles(all)) if all.iter().all(|one| one.name != role))
+    /// Creates the role, or gives an existing one the options that the request names.
+    async fn ensure_role(
+        &self,
+        held: &ClusterRecord,
+        name: String,
+        role: RoleSpec,
+        password: Option<Secret>,
+    ) -> Result<ObjectsAnswer, Rejected> {
+        if role.createdb.is_some() {
+            self.check_known(SAFEGUARDS, "a role with createdb")?;
+        }
+        if role.logs_in() {
+            self.check_known(SETTINGS_CHANGE, "to create a role with a password")?;
+        }
+        if self.listed_role(held, &name).await?.is_some() {
+            return self.alter_role(held, name, role, password).await;
+        }
+        if !role.logs_in() {
+            return self.ask_leader(held, ObjectsAsked::CreateRole { name, role, password: None }).await;
+        }
+        // Recorded first: whatever ends this now, no role has a password that nobody knows.
+        let password = password.unwrap_or_else(pki::random_secret);
+        self.record_password(held.id, name.clone(), Some(password.clone()), false).await?;
+        let made = ObjectsAsked::CreateRole { name: name.clone(), role, password: Some(password) };
+        let made = self.ask_leader(held, made).await;
+        // A statement that took too long may still succeed, so only the leader's word counts.
+        if made.is_err() && matches!(self.listed_role(held, &name).await, Ok(None)) {
+            self.forget_password(held.id, name).await;
+        }
+        made
+    }
+
+    async fn alter_role(
+        &self,
+        held: &ClusterRecord,
+        name: String,
+        role: RoleSpec,
+        password: Option<Secret>,
+    ) -> Result<ObjectsAnswer, Rejected> {
+        let mut answer = ObjectsAnswer::Done { changed: false };
+        // During an upgrade the request keeps its earlier meaning, which leaves the role alone.
+        if self.check_known(SAFEGUARDS, "").is_ok() {
+            answer = self.ask_leader(held, ObjectsAsked::AlterRole { name: name.clone(), role }).await?;
+        }
+        let Some(password) = password else { return Ok(answer) };
+        let check = ObjectsAsked::CheckPassword { role: name.clone(), password: password.clone() };
+        let has_it = matches!(self.ask_leader(held, check).await?, ObjectsAnswer::Password { fits: true });
+        if has_it && held.password(&name) == Some(&password) {
+            return Ok(answer);
+        }
+        self.new_password(held.id, name, PasswordAsked::Set(password)).await?;
+        Ok(ObjectsAnswer::Altered)
+    }
+
+    /// Creates the database, or gives an existing one the owner and the extensions that the request names.
+    async fn ensure_database(
+        &self,
+        held: &ClusterRecord,
+        name: String,
+        mut database: DatabaseSpec,
+    ) -> Result<ObjectsAnswer, Rejected> {
+        if !database.locale_choice().is_default() {
+            self.check_known(SAFEGUARDS, "a database with a locale or an encoding")?;
+        }
+        self.check_hosts_have(held, &needed_by([&database]))?;
+        let asked_owner = database.owner.clone().filter(|_| self.check_known(SAFEGUARDS, "").is_ok());
+        database.owner.get_or_insert_with(|| held.spec.owner.clone());
+        match (self.ask_leader(held, ObjectsAsked::CreateDatabase { name: name.clone(), database }).await?, asked_owner)
+        {
+            (ObjectsAnswer::Done { changed: false }, Some(owner)) => {
+                self.ask_leader(held, ObjectsAsked::SetDatabaseOwner { name, owner }).await
+            }
+            (answer, _) => Ok(answer),
+        }
+    }
+
+    async fn listed_role(&self, held: &ClusterRecord, role: &str) -> Result<Option<RoleSeen>, Rejected> {
+        match self.ask_leader(held, ObjectsAsked::ListRoles).await? {
+            ObjectsAnswer::Roles(all) => Ok(all.into_iter().find(|one| one.name == role)),
+            _ => Err(internal("the leader's node sent an unexpected answer")),
+        }
     }
 
     async fn record_password(
@@ -103,7 +174,7 @@ impl NodeBackend {
     pub(crate) fn check_extensions(&self, held: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
         match held.spec.databases == spec.databases {
             true => Ok(()),
-            false => self.check_installed(held, spec.databases.values().flat_map(|database| &database.extensions)),
+            false => self.check_hosts_have(held, &needed_by(spec.databases.values())),
         }
     }
 
@@ -114,14 +185,17 @@ impl NodeBackend {
         extensions: impl Iterator<Item = &'a String>,
     ) -> Result<(), Rejected> {
         let extensions: BTreeMap<String, String> = extensions.map(|name| (name.clone(), String::new())).collect();
-        let used = SoftwareUsed { extensions, ..SoftwareUsed::default() };
+        self.check_hosts_have(cluster, &SoftwareUsed { extensions, ..SoftwareUsed::default() })
+    }
+
+    fn check_hosts_have(&self, cluster: &ClusterRecord, used: &SoftwareUsed) -> Result<(), Rejected> {
         let view = self.controller.view().ok_or(Rejected::NotController)?;
         let lacking: Vec<String> = cluster
             .members
             .values()
             .filter_map(|member| {
                 let host = view.observed.nodes.get(&member.node)?.report.software.as_ref()?;
-                let lacks = software::named(&host.lacks(cluster.postgres_major, &used))?;
+                let lacks = software::named(&host.lacks(cluster.postgres_major, used))?;
                 Some(format!("{} lacks {lacks}", member.name))
             })
             .collect();
@@ -149,15 +223,25 @@ impl NodeBackend {
         let taken_over = matches!(asked, PasswordAsked::TakeOver(_));
         let password = match asked {
             PasswordAsked::Rotate => {
-                if role != held.spec.owner && role != CONSUMER_ROLE {
-                    self.check_role(&held, &role).await?;
-                }
+                self.check_role(&held, &role).await?;
                 pki::random_secret()
+            }
+            PasswordAsked::Set(password) => {
+                self.check_role(&held, &role).await?;
+                password
             }
             PasswordAsked::TakeOver(password) => {
                 let question = ObjectsAsked::CheckPassword { role: role.clone(), password: password.clone() };
                 match self.ask_leader(&held, question).await? {
                     ObjectsAnswer::Password { fits: true } => password,
+                    _ if self.listed_role(&held, &role).await?.is_some_and(|listed| listed.password_md5) => {
+                        return Err(Rejected::Conflict {
+                            why: format!(
+                                "role {role} has an MD5 password, and only SCRAM passwords can log in; store the same password \
+                                 again with --set, or make a new one with --rotate"
+                            ),
+                        });
+                    }
                     _ => {
                         return Err(Rejected::Conflict {
                             why: format!("role {role} has another password than this one; nothing was changed"),
@@ -184,8 +268,11 @@ impl NodeBackend {
     }
 
     async fn check_role(&self, held: &ClusterRecord, role: &str) -> Result<(), Rejected> {
-        match self.ask_leader(held, ObjectsAsked::ListRoles).await? {
-            ObjectsAnswer::Roles(all) if all.iter().any(|one| one.name == role && one.login) => Ok(()),
+        if role == held.spec.owner || role == CONSUMER_ROLE {
+            return Ok(());
+        }
+        match self.listed_role(held, role).await? {
+            Some(RoleSeen { login: true, .. }) => Ok(()),
             _ => Err(Rejected::NotFound { what: "role that can log in", id: role.to_string() }),
         }
     }
@@ -201,6 +288,16 @@ impl NodeBackend {
     }
 }
 
+/// The extensions, in any version, and the locales of these databases.
+fn needed_by<'a>(databases: impl IntoIterator<Item = &'a DatabaseSpec>) -> SoftwareUsed {
+    let mut used = SoftwareUsed::default();
+    for database in databases {
+        used.extensions.extend(database.extensions.iter().map(|name| (name.clone(), String::new())));
+        used.locales.extend(database.locale.as_deref().map(software::locale_key));
+    }
+    used
+}
+
 /// Names that cannot be, and what the spec would have made again.
 fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> {
     let spec = &cluster.spec;
@@ -208,6 +305,15 @@ fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> 
         Err(Rejected::Conflict {
             why: format!(
                 "{what} {name} is in the spec of {} and would be recreated; take it out of the spec first",
+                spec.name
+            ),
+        })
+    };
+    let own = |what: &str, name: &str| {
+        Err(Rejected::Conflict {
+            why: format!(
+                "{name} is the cluster's own {what}, which the connection strings of {} name, and cannot be dropped; to remove \
+                 it, delete the cluster",
                 spec.name
             ),
         })
@@ -221,19 +327,25 @@ fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> 
             let one = [(name.clone(), database.clone())].into();
             pgstead_types::objects::check_objects(&BTreeMap::new(), &one)?;
         }
-        ObjectsAsked::CreateExtension { name, database } => {
+        ObjectsAsked::CreateExtension { name, database } | ObjectsAsked::UpdateExtension { name, database } => {
             check_object(Kind::Extension, name)?;
             check_form(Kind::Database, database)?;
         }
         ObjectsAsked::DropRole { name } => {
             check_object(Kind::Role, name)?;
-            if *name == spec.owner || spec.roles.contains_key(name) {
+            if *name == spec.owner {
+                return own("role", name);
+            }
+            if spec.roles.contains_key(name) {
                 return in_spec("role", name);
             }
         }
         ObjectsAsked::DropDatabase { name, .. } => {
             check_object(Kind::Database, name)?;
-            if *name == spec.database || spec.databases.contains_key(name) {
+            if *name == spec.database {
+                return own("database", name);
+            }
+            if spec.databases.contains_key(name) {
                 return in_spec("database", name);
             }
         }
@@ -245,6 +357,8 @@ fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> 
         ObjectsAsked::ListRoles
         | ObjectsAsked::ListDatabases
         | ObjectsAsked::ListExtensions { .. }
+        | ObjectsAsked::AlterRole { .. }
+        | ObjectsAsked::SetDatabaseOwner { .. }
         | ObjectsAsked::CheckPassword { .. }
         | ObjectsAsked::GivePassword { .. }
         | ObjectsAsked::Verifiers => {}

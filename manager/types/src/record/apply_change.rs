@@ -170,6 +170,10 @@ impl ClusterRecord {
                 self.change_password(role, password.as_ref(), *has_it, outcome)
             }
             ClusterChange::SettlePasswords => self.settle_passwords(),
+            ClusterChange::NoteRecreated { objects } => {
+                self.note_recreated(objects, outcome);
+                Ok(())
+            }
             ClusterChange::RevertSettings { member, why } => self.revert_settings(*member, why, outcome),
             ClusterChange::NoteOverrides { member, seen } => self.note_overrides(*member, seen, outcome),
             ClusterChange::SettleSettings { settings } => self.settle_settings(*settings),

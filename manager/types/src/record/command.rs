@@ -267,6 +267,10 @@ pub enum ClusterChange {
     },
     /// Every role has its own.
     SettlePasswords,
+    /// The leader has created objects of the spec again. It only records events. Of the form [`super::SAFEGUARDS`].
+    NoteRecreated {
+        objects: Vec<String>,
+    },
     /// A member does not start with the new settings: the ones before are back.
     RevertSettings {
         member: MemberId,

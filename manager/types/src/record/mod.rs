@@ -27,6 +27,7 @@ mod passwords;
 mod pending;
 mod place;
 mod recovery;
+mod recreated;
 mod refusal;
 mod repository;
 mod safeguards;

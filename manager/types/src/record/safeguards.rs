@@ -3,7 +3,9 @@
 use super::Record;
 
 /// One check for each kind of such state.
-const CHECKS: &[fn(&Record) -> bool] = &[Record::has_overrides, Record::has_newer_repositories];
+const CHECKS: &[fn(&Record) -> bool] = &[Record::has_overrides, Record::has_newer_repositories, |record| {
+    record.clusters.values().any(|cluster| cluster.spec.has_newer_object_options())
+}];
 
 impl Record {
     /// True if the record holds state of the form [`super::SAFEGUARDS`].

@@ -43,11 +43,6 @@ pub enum SpecError {
     #[error("the value of the setting {name} has a line break or a NUL in it; expected one line")]
     BadSettingValue { name: String },
     #[error(
-        "database and owner must be Postgres identifiers of up to 63 lower-case letters, digits and underscores \
-         that begin with a letter and not with pg; {text:?} is not valid"
-    )]
-    BadIdentifier { text: String },
-    #[error(
         "slot_wal_budget = {budget} and the setting max_slot_wal_keep_size both limit how much WAL a slot may keep; \
          leave one out"
     )]

@@ -1,6 +1,7 @@
 //! The rules for names.
 
 use super::error::SpecError;
+use crate::objects::{Kind, check_object};
 
 /// A label: short, lower case, safe in a path, a URL and a DNS name.
 pub fn check_name(what: &'static str, text: &str) -> Result<(), SpecError> {
@@ -12,11 +13,16 @@ pub fn check_name(what: &'static str, text: &str) -> Result<(), SpecError> {
     if good { Ok(()) } else { Err(SpecError::BadName { what, text: text.chars().take(80).collect() }) }
 }
 
-pub(super) fn check_identifier(text: &str) -> Result<(), SpecError> {
-    let good = (1..=63).contains(&text.len())
+/// The cluster's own database and owner follow the rule for all databases and roles. Stored specs may have any plain identifier.
+pub(super) fn check_identifier(kind: Kind, text: &str) -> Result<(), SpecError> {
+    if is_plain_identifier(text) { Ok(()) } else { check_object(kind, text) }
+}
+
+/// The only names that version 0.2.0 accepts for them.
+pub(super) fn is_plain_identifier(text: &str) -> bool {
+    (1..=63).contains(&text.len())
         && text.starts_with(|c: char| c.is_ascii_lowercase())
         && text.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
         && !text.starts_with("pg")
-        && !["postgres", "template0", "template1", "public", "user", "all", "replication"].contains(&text);
-    if good { Ok(()) } else { Err(SpecError::BadIdentifier { text: text.chars().take(80).collect() }) }
+        && !["postgres", "template0", "template1", "public", "user", "all", "replication"].contains(&text)
 }

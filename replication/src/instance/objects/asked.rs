@@ -1,22 +1,29 @@
 //! What a person asks the leader for: lists, and objects that are made or dropped at once.
 
-use super::{ask, create_database, create_extension, create_role, name, passwords, run, session, text};
+use super::databases::{create_database, create_extension, locale_mismatch};
+use super::roles::{change_role, create_role, roles_found};
+use super::statements::{ask, name, run, session, text};
 use crate::instance::sql::Sql;
-use crate::instance::{Instance, InstanceError};
+use crate::instance::{Instance, InstanceError, hba, passwords};
 use pgstead_types::Secret;
-use pgstead_types::objects::{DatabaseSpec, ExtensionSeen, ObjectsAnswer, ObjectsAsked};
+use pgstead_types::objects::{DatabaseSpec, ExtensionSeen, ObjectsAnswer, ObjectsAsked, RoleSpec};
 
 /// Databases whose extensions are listed: each takes a session of its own.
 const DATABASES_MAX: usize = 200;
 
 const ROLES: &str = "SELECT coalesce(json_agg(one), '[]') FROM (SELECT rolname AS name, rolcanlogin AS login, rolsuper AS superuser, \
-    rolpassword IS NOT NULL AS has_password, least(nullif(rolconnlimit, -1), 65535) AS connection_limit, \
+    rolpassword IS NOT NULL AS has_password, nullif(least(rolconnlimit, 65535), -1) AS connection_limit, \
+    rolcreatedb AS createdb, coalesce(rolpassword LIKE 'md5%', false) AS password_md5, \
+    coalesce(rolvaliduntil < now(), false) AS expired, \
     (SELECT coalesce(json_agg(of.rolname ORDER BY of.rolname), '[]') FROM pg_auth_members JOIN pg_roles AS of ON of.oid = roleid \
      WHERE member = pg_authid.oid) AS member_of \
     FROM pg_authid WHERE rolname !~ '^pg(_|stead_)' ORDER BY rolname) AS one";
 
+/// The column for the locale of other providers than libc is `daticulocale` before version 17.
 const DATABASES: &str = "SELECT coalesce(json_agg(one), '[]') FROM (SELECT datname AS name, pg_get_userbyid(datdba) AS owner, \
-    pg_database_size(oid) AS bytes, datcollate AS locale, \
+    pg_database_size(oid) AS bytes, pg_encoding_to_char(encoding) AS encoding, \
+    coalesce(to_jsonb(pg_database) ->> 'datlocale', to_jsonb(pg_database) ->> 'daticulocale', datcollate) AS locale, \
+    CASE datlocprovider WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE 'libc' END AS locale_provider, \
     (SELECT count(*) FROM pg_stat_activity WHERE datid = pg_database.oid AND backend_type = 'client backend') AS sessions \
     FROM pg_database WHERE NOT datistemplate ORDER BY datname) AS one";
 
@@ -47,7 +54,24 @@ impl Instance {
             ObjectsAsked::ListExtensions { database } => self.extensions(&sql, database.as_ref()).await,
             ObjectsAsked::CreateRole { name, role, password } => {
                 let there = exists(&sql, "pg_authid", "rolname", name).await?;
-                bring_about(&sql, !there, &create_role(name, role, password.as_ref())).await
+                bring_about(&sql, !there, &create_role(&self.config(), name, role, password.as_ref()).await?).await
+            }
+            ObjectsAsked::AlterRole { name, role } => self.alter_role(&sql, name, role).await,
+            ObjectsAsked::SetDatabaseOwner { name: database, owner } => {
+                let question =
+                    format!("SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = {}", text(database));
+                if sql.value("read the owner of a database", &question).await?.as_ref() == Some(owner) {
+                    return Ok(ObjectsAnswer::Done { changed: false });
+                }
+                run(&sql, &format!("ALTER DATABASE {} OWNER TO {}", name(database), name(owner))).await?;
+                Ok(ObjectsAnswer::Altered)
+            }
+            ObjectsAsked::UpdateExtension { name: extension, database } => {
+                let sql = session(self, Some(database)).await?;
+                let installed: Vec<ExtensionSeen> = ask(&sql, EXTENSIONS).await?;
+                // For a missing extension the statement runs, so that Postgres says so.
+                let is_current = installed.iter().any(|one| one.name == *extension && one.newer.is_none());
+                bring_about(&sql, !is_current, &format!("ALTER EXTENSION {} UPDATE", name(extension))).await
             }
             ObjectsAsked::DropRole { name: role } => {
                 let there = exists(&sql, "pg_authid", "rolname", role).await?;
@@ -73,10 +97,10 @@ impl Instance {
             ObjectsAsked::CheckPassword { role, password } => {
                 let question = format!("SELECT rolpassword FROM pg_authid WHERE rolname = {}", text(role));
                 let kept = sql.value("look at a password", &question).await?;
-                Ok(ObjectsAnswer::Password { fits: kept.is_some_and(|kept| passwords::fits(password, &kept)) })
+                Ok(ObjectsAnswer::Password { fits: passwords::fits(password, &kept.unwrap_or_default()).await })
             }
             ObjectsAsked::GivePassword { role, password } => {
-                let verifier = passwords::verifier(password);
+                let verifier = passwords::verifier(&self.config(), password).await?;
                 bring_about(&sql, true, &format!("ALTER ROLE {} PASSWORD '{verifier}'", name(role))).await
             }
             ObjectsAsked::Verifiers => {
@@ -87,6 +111,18 @@ impl Instance {
         }
     }
 
+    async fn alter_role(&self, sql: &Sql, role: &str, spec: &RoleSpec) -> Result<ObjectsAnswer, InstanceError> {
+        let found = roles_found(sql, &format!("ARRAY[{}]", text(role))).await?;
+        let missing = || InstanceError::ObjectRefused { why: format!("role {role} was dropped meanwhile; try again") };
+        let statements = change_role(self.config().major, role, spec, found.get(role).ok_or_else(missing)?);
+        if statements.is_empty() {
+            return Ok(ObjectsAnswer::Done { changed: false });
+        }
+        // Statements that are sent together are one transaction.
+        run(sql, &statements.join("; ")).await?;
+        Ok(ObjectsAnswer::Altered)
+    }
+
     async fn create_database(
         &self,
         sql: &Sql,
@@ -94,8 +130,11 @@ impl Instance {
         spec: &DatabaseSpec,
     ) -> Result<ObjectsAnswer, InstanceError> {
         let there = exists(sql, "pg_database", "datname", database).await?;
-        let owner = spec.owner.as_deref().unwrap_or(super::super::hba::SUPERUSER);
-        let done = bring_about(sql, !there, &create_database(database, owner)).await?;
+        if let Some(why) = locale_mismatch(sql, database, spec).await? {
+            return Err(InstanceError::ObjectRefused { why: format!("database {database}: {why}") });
+        }
+        let owner = spec.owner.as_deref().unwrap_or(hba::SUPERUSER);
+        let done = bring_about(sql, !there, &create_database(database, owner, spec)).await?;
         if spec.extensions.is_empty() {
             return Ok(done);
         }

@@ -2,22 +2,22 @@
 //! asks for. Nothing that the record does not name is changed.
 
 mod asked;
+mod databases;
+mod roles;
+mod statements;
 
 pub(super) use asked::take_verifier;
+pub(super) use statements::name;
 
 use super::sql::Sql;
 use super::{Instance, InstanceError, passwords};
+use databases::{create_database, create_extension, locale_mismatch};
 use pgstead_types::Secret;
 use pgstead_types::objects::{DatabaseSpec, Databases, ObjectsSeen, RoleSpec, Roles};
 use pgstead_types::record::PasswordHeld;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use roles::{RoleFound, change_role, create_role, grant, roles_found, with_host_access};
+use statements::{ask, list, run, session};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// Making a database copies a template, and a commit waits for standbys.
-const STATEMENT_TIME_MAX: Duration = Duration::from_secs(60);
-const DOING: &str = "manage roles and databases";
 
 /// What the record says of them.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +27,28 @@ pub struct ObjectsWanted {
     pub passwords: BTreeMap<String, PasswordHeld>,
     /// Owns databases whose spec names nobody.
     pub owner: String,
+}
+
+impl ObjectsWanted {
+    /// Every object, named for people: `role reporter`, `database shop`, `extension pg_trgm in database shop`.
+    pub fn names(&self) -> BTreeSet<String> {
+        let mut names: BTreeSet<String> = self.roles.keys().map(|role| role_label(role)).collect();
+        for (database, spec) in &self.databases {
+            names.insert(database_label(database));
+            names.extend(spec.extensions.iter().map(|extension| extension_label(extension, database)));
+        }
+        names
+    }
+}
+
+fn role_label(role: &str) -> String {
+    format!("role {role}")
+}
+fn database_label(database: &str) -> String {
+    format!("database {database}")
+}
+fn extension_label(extension: &str, database: &str) -> String {
+    format!("extension {extension} in database {database}")
 }
 
 /// Whether passwords were seen to fit what Postgres keeps: that costs milliseconds each, and changes seldom.
@@ -40,67 +62,10 @@ impl PasswordsSeen {
         {
             return *fits;
         }
-        let asked = (password.clone(), verifier.to_string());
-        let fits = tokio::task::spawn_blocking(move || passwords::fits(&asked.0, &asked.1)).await.unwrap_or(false);
+        let fits = passwords::fits(password, verifier).await;
         self.0.insert(role.to_string(), (password.clone(), verifier.to_string(), fits));
         fits
     }
-}
-
-#[derive(Deserialize)]
-struct RoleFound {
-    login: bool,
-    connection_limit: i32,
-    member_of: BTreeSet<String>,
-    verifier: Option<String>,
-}
-
-/// A session for statements that people count on: each waits for as many standbys as their own commits do. What they say stays out of logs.
-pub(super) async fn session(instance: &Instance, database: Option<&str>) -> Result<Sql, InstanceError> {
-    let config = instance.config();
-    let sql = match database {
-        Some(database) => Sql::try_connect_to(&config, database).await?,
-        None => Sql::connect(&config).await?,
-    };
-    if sql.is_in_recovery().await? {
-        return Err(InstanceError::NotAPrimary);
-    }
-    let own = "SET synchronous_commit = 'on'; SET log_statement = 'none'; SET log_min_duration_statement = -1; \
-               SET log_min_error_statement = 'panic'";
-    sql.values(DOING, own).await?;
-    Ok(sql)
-}
-
-pub(super) async fn run(sql: &Sql, statement: &str) -> Result<(), InstanceError> {
-    let done = sql.values_within(DOING, statement, STATEMENT_TIME_MAX).await;
-    if let Err(InstanceError::SqlTooSlow { .. }) = done {
-        // Its session would stay for as long as no standby confirms, and the next attempt's beside it.
-        sql.cancel().await;
-    }
-    done.map(drop)
-}
-
-/// One row of JSON.
-pub(super) async fn ask<T: DeserializeOwned>(sql: &Sql, question: &str) -> Result<T, InstanceError> {
-    let answer = sql.value(DOING, question).await?.unwrap_or_default();
-    serde_json::from_str(&answer).map_err(|error| InstanceError::SqlAnswer {
-        doing: DOING,
-        answer: format!("it is not in the expected format: {error}"),
-    })
-}
-
-pub(super) fn name(text: &str) -> String {
-    format!("\"{}\"", text.replace('"', "\"\""))
-}
-
-/// Our sessions have `standard_conforming_strings`.
-pub(super) fn text(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
-fn list<'a>(names: impl Iterator<Item = &'a String>) -> String {
-    let names: Vec<String> = names.map(|one| text(one)).collect();
-    format!("ARRAY[{}]::text[]", names.join(", "))
 }
 
 /// Refusals are for the person who wrote the spec, and the next thing is tried all the same; anything else ends the attempt.
@@ -117,38 +82,12 @@ fn note_refused(refused: &mut Vec<String>, what: &str, done: Result<(), Instance
     }
 }
 
-/// For a role that is not there yet.
-pub(super) fn create_role(role: &str, spec: &RoleSpec, password: Option<&Secret>) -> String {
-    let login = if spec.logs_in() { "LOGIN" } else { "NOLOGIN" };
-    let limit = spec.connection_limit.map_or_else(String::new, |limit| format!(" CONNECTION LIMIT {limit}"));
-    let password = password.filter(|_| spec.logs_in());
-    let password = password.map_or_else(String::new, |it| format!(" PASSWORD '{}'", passwords::verifier(it)));
-    let granted: Vec<String> = spec.member_of.iter().map(|of| name(of)).collect();
-    let granted = if granted.is_empty() { String::new() } else { format!(" IN ROLE {}", granted.join(", ")) };
-    format!("CREATE ROLE {} {login}{limit}{password}{granted}", name(role))
-}
-
-/// What a role lacks that is there.
-fn change_role(role: &str, spec: &RoleSpec, found: &RoleFound) -> Vec<String> {
-    let mut statements = Vec::new();
-    if let Some(login) = spec.login.filter(|login| *login != found.login) {
-        statements.push(format!("ALTER ROLE {} {}", name(role), if login { "LOGIN" } else { "NOLOGIN" }));
-    }
-    if let Some(limit) = spec.connection_limit.filter(|limit| i32::from(*limit) != found.connection_limit) {
-        statements.push(format!("ALTER ROLE {} CONNECTION LIMIT {limit}", name(role)));
-    }
-    let missing = spec.member_of.difference(&found.member_of);
-    statements.extend(missing.map(|of| format!("GRANT {} TO {}", name(of), name(role))));
-    statements
-}
-
-pub(super) fn create_database(database: &str, owner: &str) -> String {
-    format!("CREATE DATABASE {} OWNER {}", name(database), name(owner))
-}
-
 impl InstanceError {
     /// What Postgres says against a statement, in its own words; `None` where it was something else, which may pass.
     pub fn refusal(&self) -> Option<String> {
+        if let Self::ObjectRefused { why } = self {
+            return Some(why.clone());
+        }
         let Self::Sql { error, .. } = self else { return None };
         let said = error.as_db_error()?;
         // Shutting down, cancelled, or short of something: it may be taken the next time.
@@ -162,54 +101,49 @@ impl InstanceError {
 
 impl Instance {
     /// Makes what the record names and is not there, on the primary. What Postgres refuses is told, and who has another password than the
-    /// recorded one. `revision` is for the answer.
+    /// recorded one. `revision` is for the answer. `created` gets each new object, named as by [`ObjectsWanted::names`], also if a later
+    /// statement fails.
     pub async fn ensure_objects(
         &self,
         wanted: &ObjectsWanted,
         seen: &mut PasswordsSeen,
+        created: &mut Vec<String>,
         revision: u64,
     ) -> Result<ObjectsSeen, InstanceError> {
         let sql = session(self, None).await?;
+        let config = self.config();
         let mut refused = Vec::new();
         // A right may be that of another one that is still to be made.
         let mut late = Vec::new();
-        let found = Self::roles_found(&sql, wanted).await?;
-        for (role, spec) in &wanted.roles {
-            let statements = match found.get(role) {
-                Some(found) => change_role(role, spec, found),
-                None => {
-                    let password = wanted.passwords.get(role).map(|held| &held.password);
-                    let bare = RoleSpec { member_of: BTreeSet::new(), ..spec.clone() };
-                    late.extend(
-                        spec.member_of.iter().map(|of| (role, format!("GRANT {} TO {}", name(of), name(role)))),
-                    );
-                    vec![create_role(role, &bare, password)]
-                }
-            };
-            for statement in statements {
-                note_refused(&mut refused, &format!("role {role}"), run(&sql, &statement).await)?;
-            }
-        }
-        for (role, statement) in late {
-            note_refused(&mut refused, &format!("role {role}"), run(&sql, &statement).await)?;
-        }
-        let other_passwords = Self::ensure_passwords(&sql, wanted, &found, seen).await?;
-        self.ensure_databases(&sql, wanted, &mut refused).await?;
-        Ok(ObjectsSeen { revision, refused, other_passwords })
-    }
-
-    async fn roles_found(sql: &Sql, wanted: &ObjectsWanted) -> Result<BTreeMap<String, RoleFound>, InstanceError> {
         let names = list(wanted.roles.keys().chain(wanted.passwords.keys()));
-        let question = format!(
-            "SELECT coalesce(json_object_agg(rolname, json_build_object('login', rolcanlogin, 'connection_limit', rolconnlimit, \
-             'verifier', rolpassword, 'member_of', (SELECT coalesce(json_agg(of.rolname), '[]') FROM pg_auth_members \
-             JOIN pg_roles AS of ON of.oid = roleid WHERE member = pg_authid.oid))), '{{}}') FROM pg_authid WHERE rolname = ANY ({names})"
-        );
-        ask(sql, &question).await
+        let found = roles_found(&sql, &names).await?;
+        for (role, spec) in &wanted.roles {
+            let what = role_label(role);
+            if let Some(found) = found.get(role) {
+                for statement in change_role(config.major, role, spec, found) {
+                    note_refused(&mut refused, &what, run(&sql, &statement).await)?;
+                }
+                continue;
+            }
+            let password = wanted.passwords.get(role).map(|held| &held.password);
+            let bare = RoleSpec { member_of: BTreeSet::new(), ..spec.clone() };
+            late.extend(spec.member_of.iter().map(|of| (what.clone(), grant(config.major, of, role))));
+            let done = run(&sql, &create_role(&config, role, &bare, password).await?).await;
+            created.extend(done.is_ok().then(|| what.clone()));
+            note_refused(&mut refused, &what, done)?;
+        }
+        for (what, statement) in late {
+            note_refused(&mut refused, &what, run(&sql, &statement).await)?;
+        }
+        let other_passwords = self.ensure_passwords(&sql, wanted, &found, seen).await?;
+        self.ensure_databases(&sql, wanted, &mut refused, created).await?;
+        let host_access = with_host_access(&sql).await?;
+        Ok(ObjectsSeen { revision, refused, other_passwords, host_access, recreated: BTreeSet::new() })
     }
 
     /// Roles that have passwords which are not recorded. A role that is not there, or that cannot log in, has none to speak of.
     async fn ensure_passwords(
+        &self,
         sql: &Sql,
         wanted: &ObjectsWanted,
         found: &BTreeMap<String, RoleFound>,
@@ -226,7 +160,7 @@ impl Instance {
                 others.insert(role.clone());
                 continue;
             }
-            let new = passwords::verifier(&held.password);
+            let new = passwords::verifier(&self.config(), &held.password).await?;
             run(sql, &format!("ALTER ROLE {} PASSWORD '{new}'", name(role))).await?;
         }
         Ok(others)
@@ -237,6 +171,7 @@ impl Instance {
         sql: &Sql,
         wanted: &ObjectsWanted,
         refused: &mut Vec<String>,
+        created: &mut Vec<String>,
     ) -> Result<(), InstanceError> {
         if wanted.databases.is_empty() {
             return Ok(());
@@ -247,9 +182,9 @@ impl Instance {
         );
         let found: BTreeMap<String, String> = ask(sql, &question).await?;
         for (database, spec) in &wanted.databases {
-            let what = format!("database {database}");
+            let what = database_label(database);
             let statement = match (found.get(database), &spec.owner) {
-                (None, owner) => create_database(database, owner.as_ref().unwrap_or(&wanted.owner)),
+                (None, owner) => create_database(database, owner.as_ref().unwrap_or(&wanted.owner), spec),
                 (Some(owner), Some(asked)) if owner != asked => {
                     format!("ALTER DATABASE {} OWNER TO {}", name(database), name(asked))
                 }
@@ -257,11 +192,14 @@ impl Instance {
             };
             let before = refused.len();
             if !statement.is_empty() {
-                note_refused(refused, &what, run(sql, &statement).await)?;
+                let done = run(sql, &statement).await;
+                created.extend((done.is_ok() && !found.contains_key(database)).then(|| what.clone()));
+                note_refused(refused, &what, done)?;
             }
             if refused.len() == before && !spec.extensions.is_empty() {
-                self.ensure_extensions(database, spec, refused).await?;
+                self.ensure_extensions(database, spec, refused, created).await?;
             }
+            refused.extend(locale_mismatch(sql, database, spec).await?.map(|why| format!("{what}: {why}")));
         }
         Ok(())
     }
@@ -271,6 +209,7 @@ impl Instance {
         database: &str,
         spec: &DatabaseSpec,
         refused: &mut Vec<String>,
+        created: &mut Vec<String>,
     ) -> Result<(), InstanceError> {
         let sql = match session(self, Some(database)).await {
             // Such as a database that takes no connections.
@@ -282,13 +221,10 @@ impl Instance {
         let found: BTreeSet<String> = ask(&sql, "SELECT coalesce(json_agg(extname), '[]') FROM pg_extension").await?;
         for extension in spec.extensions.difference(&found) {
             let done = run(&sql, &create_extension(extension)).await;
-            note_refused(refused, &format!("extension {extension} in database {database}"), done)?;
+            let what = extension_label(extension, database);
+            created.extend(done.is_ok().then(|| what.clone()));
+            note_refused(refused, &what, done)?;
         }
         Ok(())
     }
-}
-
-/// With those that it needs. They go where the extension says, or into `public`: our sessions have no other schema in their path.
-pub(super) fn create_extension(extension: &str) -> String {
-    format!("SET search_path = public; CREATE EXTENSION IF NOT EXISTS {} CASCADE", name(extension))
 }

@@ -22,6 +22,7 @@ mod leases;
 mod logical;
 mod members;
 mod moves;
+mod object_options;
 mod objects;
 mod operator;
 mod orphans;

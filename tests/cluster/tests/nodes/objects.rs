@@ -67,7 +67,7 @@ async fn a_spec_brings_roles_and_databases_and_commands_make_more() -> anyhow::R
     ensure!(who(&reporter).await? == "reporter@My-Shop");
     for (args, said) in [
         (vec!["role", "drop", "app", "reader"], "take it out of the spec"),
-        (vec!["database", "drop", "app", "main", "--yes"], "take it out of the spec"),
+        (vec!["database", "drop", "app", "main", "--yes"], "the cluster's own database"),
         (vec!["role", "drop", "app", "reporter"], "owner of database"),
         (vec!["role", "create", "app", "pg_mine"], "role \"pg_mine\" is not allowed"),
         (vec!["extension", "create", "app", "no_such"], "lacks extension no_such"),

@@ -1,0 +1,48 @@
+//! Remembers the objects of the spec that the leader has created again, until the record has an event for each.
+
+use pgstead_types::ClusterId;
+use pgstead_types::record::{ClusterRecord, Record};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub struct Recreated {
+    /// The objects of the spec at the end of the previous check. `None` before the first one.
+    named_before: Option<BTreeSet<String>>,
+    /// Each with the lowest sequence number that its event can have. The spec bounds their number.
+    unrecorded: BTreeMap<String, u64>,
+    next_event: u64,
+}
+
+impl Recreated {
+    /// The objects of the spec that must exist already. Creating one of the others is expected, and needs no event.
+    pub fn expected(&self, cluster: &ClusterRecord, named: &BTreeSet<String>) -> BTreeSet<String> {
+        let is_new_spec = cluster.updating.is_some() || (cluster.creating.is_some() && !cluster.has_source());
+        self.named_before.clone().unwrap_or_else(|| if is_new_spec { BTreeSet::new() } else { named.clone() })
+    }
+
+    /// `named`: the spec's objects, if the check has come to its end.
+    pub fn note(&mut self, recreated: Vec<String>, named: Option<BTreeSet<String>>) {
+        self.unrecorded.extend(recreated.into_iter().map(|object| (object, self.next_event)));
+        if let Some(named) = named {
+            self.unrecorded.retain(|object, _| named.contains(object));
+            self.named_before = Some(named);
+        }
+    }
+
+    /// While another member leads, the spec may change unseen.
+    pub fn on_standby(&mut self) {
+        self.named_before = None;
+    }
+
+    pub fn forget_recorded(&mut self, record: &Record, cluster: ClusterId) {
+        self.next_event = record.next_event;
+        self.unrecorded.retain(|object, since| {
+            let mut newer = record.events.iter().rev().take_while(|event| event.sequence >= *since);
+            !newer.any(|event| event.cluster == Some(cluster) && event.tells_of_recreated(object))
+        });
+    }
+
+    pub fn unrecorded(&self) -> BTreeSet<String> {
+        self.unrecorded.keys().cloned().collect()
+    }
+}

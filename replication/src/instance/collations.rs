@@ -1,0 +1,38 @@
+//! Compares the collation versions in the catalog with this host's glibc and ICU. A standby has the leader's catalog, so the same check
+//! finds a host whose libraries differ from the leader's, before it is elected.
+
+use super::restored_checks::OUTDATED;
+use super::sql::Sql;
+use super::{Instance, InstanceError};
+use std::time::Duration;
+
+const DATABASES_MAX: usize = 200;
+const TIME_MAX: Duration = Duration::from_secs(10);
+
+/// How much a check reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CollationScan {
+    /// It goes on into each database only if the default collation of one has changed.
+    Defaults,
+    /// It also finds the collations of single columns and indexes, with one connection to each database.
+    All,
+}
+
+impl Instance {
+    /// Each database whose indexes may be sorted by another version, with the collations: `shop ("default", "de-x-icu")`.
+    pub async fn changed_collations(&self, scan: CollationScan) -> Result<Vec<String>, InstanceError> {
+        let doing = "compare the versions of collations";
+        let defaults = "SELECT datname FROM pg_database \
+                        WHERE datallowconn AND datcollversion <> pg_database_collation_actual_version(oid)";
+        if scan == CollationScan::Defaults && self.ask_soon(doing, defaults).await?.is_empty() {
+            return Ok(Vec::new());
+        }
+        let config = self.config();
+        let in_database = format!(
+            "SELECT format('%I (%s)', current_database(), left(string_agg(name::text, ', ' ORDER BY name::text), 200)) \
+             FROM ({OUTDATED}) AS outdated HAVING count(*) > 0"
+        );
+        let sql = Sql::connect(&config).await?;
+        Ok(sql.of_databases(&config, doing, &in_database, DATABASES_MAX, TIME_MAX).await?.0)
+    }
+}

@@ -1,0 +1,33 @@
+//! `pg_dumpall` of a pgstead cluster restores, which `pg_upgrade` needs too.
+
+use crate::support::*;
+
+#[expect(clippy::disallowed_methods, reason = "the test runs Postgres' own client programs")]
+async fn run(member: &Member, program: &str, args: &[&str]) -> String {
+    let config = member.instance.config();
+    let mut command = tokio::process::Command::new(config.bin_dir.join(program));
+    command.env("PGHOST", &config.run_dir).env("PGPORT", config.port.to_string()).env("PGUSER", "postgres");
+    let output = command.env("LC_ALL", "C").args(args).output().await.unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{program}: {errors}");
+    errors
+}
+
+#[tokio::test]
+async fn a_dump_of_the_roles_restores_also_after_an_earlier_version_has_tended_them() {
+    let cluster = Cluster::new();
+    let leader = cluster.leader(1, &[], 0).await;
+    let earlier = "SELECT set_config('session_preload_libraries', '', false); \
+                   ALTER ROLE pgstead_rewind SET session_preload_libraries FROM CURRENT";
+    leader.admin().await.batch_execute(earlier).await.unwrap();
+    in_time(async || leader.instance.tend_own_roles().await).await;
+    let dump = cluster.folder.join("roles.sql").to_string_lossy().into_owned();
+    run(&leader, "pg_dumpall", &["--roles-only", "--file", &dump]).await;
+    assert!(std::fs::read_to_string(&dump).unwrap().contains("SET session_preload_libraries TO"));
+    // Postgres parses and runs each statement. Only `CREATE ROLE` fails, because the roles exist.
+    let errors = run(&leader, "psql", &["--no-psqlrc", "--file", &dump, "postgres"]).await;
+    assert!(
+        errors.lines().filter(|line| line.contains("ERROR")).all(|line| line.ends_with("already exists")),
+        "{errors}"
+    );
+}
