@@ -58,6 +58,7 @@ pub fn for_restore(
         RestorePurpose::NewCluster => {
             change.members = asked.members.or(change.members);
             let spec = change.apply_to(fork_spec(&base, &name("restored")?, change.members.unwrap_or(1)));
+            crate::operator::settings_change::refuse_apply_delay(&base.settings, &spec.settings)?;
             let left_out = left_out(source, &spec, &change);
             (spec, left_out)
         }
