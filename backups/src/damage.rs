@@ -43,7 +43,7 @@ impl Damage {
             return Error::NeedsOlderBackup { why, older };
         }
         let runs = rest.replayable_runs();
-        let before = runs.iter().rev().filter(|run| run.from < limit).find_map(|run| rest.times_of(run));
+        let before = runs.iter().rev().filter(|run| run.to < stop).find_map(|run| rest.times_of(run));
         Error::Refused(match before {
             Some(range) => format!(
                 "{why}; the last time before it that can be restored is {0}. Choose --at {0}, or another repository",
