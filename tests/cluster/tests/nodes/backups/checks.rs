@@ -83,7 +83,7 @@ async fn a_drill_passes_on_unusual_data_and_fails_on_settings_that_prevent_a_sta
     bed.as_superuser(1, "drop extension plpgsql; alter database app set search_path = nowhere").await?;
     bed.as_superuser(1, "create schema shop authorization app; alter role app set search_path = shop, public").await?;
     bed.as_superuser(1, "create table shop.accounts as select 1 as id; grant select on shop.accounts to app").await?;
-    bed.as_superuser(1, "begin; alter table t add c int; prepare transaction 'it''s'").await?;
+    bed.as_superuser(1, "begin; alter table public.t add c int; prepare transaction 'it''s'").await?;
     bed.typed("backup mark app prepared").await?;
     bed.as_superuser(1, "commit prepared 'it''s'").await?;
 
