@@ -62,8 +62,8 @@ where
 }
 
 impl Instance {
-    /// Logs in on the members' port, with TLS and a password.
-    pub async fn try_login(&self, database: &str, role: &str, password: &Secret) -> LoginTried {
+    /// Logs in on the members' port, with TLS and a password. `host` is the node's name in the certificate.
+    pub async fn try_login(&self, host: &str, database: &str, role: &str, password: &Secret) -> LoginTried {
         let config = self.config();
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(config.tls.ca_pem.as_bytes()).flatten());
@@ -74,7 +74,11 @@ impl Instance {
         };
         let tls = builder.with_root_certificates(roots).with_no_client_auth();
         let mut options = Config::new();
-        options.host(&config.listen_host).port(config.port).ssl_mode(SslMode::Require);
+        options.host(host).port(config.port).ssl_mode(SslMode::Require);
+        // Behind NAT, Postgres listens on another address.
+        if let Ok(address) = config.listen_host.parse() {
+            options.hostaddr(address);
+        }
         options.dbname(database).user(role).password(password.expose()).application_name(APPLICATION_NAME);
         log_in(options.connect(tokio_postgres_rustls::MakeRustlsConnect::new(tls))).await
     }

@@ -32,6 +32,7 @@ impl LoginWatch {
     pub async fn look(
         &mut self,
         instance: &Arc<Instance>,
+        host: &str,
         cluster: &ClusterRecord,
         seen: &MemberReport,
     ) -> Option<Finding> {
@@ -55,7 +56,7 @@ impl LoginWatch {
         let generation = instance.generation();
         if self.attempt.is_none() && self.last.is_none_or(|(at, of)| of != generation || now.since(at) >= every) {
             self.last = Some((now, generation));
-            self.attempt = Some(self.begin(instance, cluster, now));
+            self.attempt = Some(self.begin(instance, host.to_string(), cluster, now));
         }
         let text = format!(
             "clients cannot log in to database {}: {}. Correct the setting, or restore the database's name or access",
@@ -66,13 +67,19 @@ impl LoginWatch {
     }
 
     /// Applications may use other roles than the owner. So if the owner is refused, the superuser checks the database.
-    fn begin(&self, instance: &Arc<Instance>, cluster: &ClusterRecord, now: Tick) -> JoinHandle<(LoginTried, bool)> {
+    fn begin(
+        &self,
+        instance: &Arc<Instance>,
+        host: String,
+        cluster: &ClusterRecord,
+        now: Tick,
+    ) -> JoinHandle<(LoginTried, bool)> {
         let (instance, database) = (Arc::clone(instance), cluster.spec.database.clone());
         let (owner, password) = (cluster.spec.owner.clone(), cluster.secrets.owner_password.clone());
         let tries_owner = self.owner_refused_at.is_none_or(|at| now.since(at) >= REFUSED_OWNER_EVERY);
         tokio::spawn(async move {
             let as_owner =
-                if tries_owner { Some(instance.try_login(&database, &owner, &password).await) } else { None };
+                if tries_owner { Some(instance.try_login(&host, &database, &owner, &password).await) } else { None };
             match as_owner {
                 Some(tried @ (LoginTried::Works | LoginTried::Fails(_))) => (tried, false),
                 other => (instance.try_local_login(&database).await, other == Some(LoginTried::RoleRefused)),

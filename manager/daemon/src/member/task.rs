@@ -248,7 +248,7 @@ impl MemberTask {
         seen.objects = self.objects.look(&self.instance, cluster, &seen, &done).await;
         self.collations.look(&self.instance, &seen).await;
         seen.settings = self.settings.look(&self.instance, cluster, &self.notes, &seen).await;
-        let login = self.logins.look(&self.instance, cluster, &seen).await;
+        let login = self.logins.look(&self.instance, &self.context.config.host, cluster, &seen).await;
         let stalled = self.replay.finding(cluster, &seen, Tick::now());
         seen.findings.extend(login.into_iter().chain(stalled));
         seen.volume_size = self.growth.size(Part::Data);
