@@ -117,12 +117,24 @@ async fn two_of_three_nodes_are_gone_for_good_the_third_serves_again_and_a_new_h
         if reachable && node.votes { Ok(()) } else { Err(format!("{node:?}")) }
     };
     bed.wait_for("the new host takes part", LATER, joined).await?;
-    let findings = client.node(&names[0]).await?.findings;
-    let codes: Vec<&str> = findings.iter().map(|finding| finding.code.as_str()).collect();
-    ensure!(codes.contains(&"node_declared_lost") && !codes.contains(&"not_voting_yet"), "{findings:?}");
+    // The controller moves to the new host about now.
+    let is_called_lost = async || {
+        let findings = client.node(&names[0]).await.map_err(|error| error.to_string())?.findings;
+        let has = |code: &str| findings.iter().any(|finding| finding.code == code);
+        if has("node_declared_lost") && !has("not_voting_yet") { Ok(()) } else { Err(format!("{findings:?}")) }
+    };
+    bed.wait_for("the lost node is shown as lost", SOON, is_called_lost).await?;
     // This change waits for a standby. It must not keep the drain from making one.
-    let waited = bed.pgstead(&["cluster", "update", "app", "--sync-replicas", "1", "--timeout", "2s"]).await?;
-    ensure!(waited.code == Some(6) && waited.stderr.contains("waiting for standbys"), "{waited:?}");
+    let waits = async || {
+        let said = bed.pgstead(&["cluster", "update", "app", "--sync-replicas", "1", "--timeout", "2s"]).await;
+        let said = said.map_err(|error| error.to_string())?;
+        if said.code == Some(6) && said.stderr.contains("waiting for standbys") {
+            Ok(())
+        } else {
+            Err(format!("{said:?}"))
+        }
+    };
+    bed.wait_for("the update says what it waits for", SOON, waits).await?;
     bed.pgstead(&["node", "drain", &names[0], "--no-wait"]).await?.output()?;
     let replaced = async || {
         let members = client.cluster_members("app").await.map_err(|error| error.to_string())?;
