@@ -33,6 +33,7 @@ async fn a_node_is_drained_while_clients_write_though_it_leads() -> anyhow::Resu
     let snapshot = client.take_snapshot("app", &Default::default()).await?.id.to_string();
     let said = bed.pgstead(&["node", "drain", &drained]).await?;
     ensure!(said.succeeded() && said.stderr.contains(&snapshot), "{said:?}");
+    ensure!(said.stderr.contains("has not left yet"), "the drain does not say what it waits for: {said:?}");
     let node = client.node(&drained).await?;
     ensure!(node.members.is_empty() && node.service == NodeServiceView::Draining, "{node:?}");
     let after = members_are(&bed, 3).await?;

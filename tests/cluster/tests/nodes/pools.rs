@@ -86,7 +86,7 @@ async fn members_live_in_pools_of_their_class_and_a_pool_that_is_gone_keeps_nobo
     // One node alone has the class, and says so where more are wanted.
     let hdd = ["--storage-class", "hdd"];
     let refused = bed.pgstead(&[&["cluster", "create", "app", "--members", "2"][..], &hdd].concat()).await?;
-    ensure!(!refused.succeeded() && refused.stderr.contains("1 no pool of class"), "{refused:?}");
+    ensure!(!refused.succeeded() && refused.stderr.contains("1 without a pool of that class"), "{refused:?}");
     let explained = bed.pgstead(&[&["placement", "explain", "--members", "2"][..], &hdd].concat()).await?.output()?;
     ensure!(explained.contains("it has no pool of class hdd"), "{explained}");
     let schedule = ["--members", "1", "--snapshots", "every 6h keep 7d"];
