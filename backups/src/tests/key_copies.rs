@@ -50,8 +50,9 @@ fn any_wrong_byte_in_one_object_is_reported_and_the_other_object_opens_the_repos
                 bytes[at] ^= 2;
                 fs::write(&path, bytes).unwrap();
                 assert_eq!(unlock(&record, recovery).as_ref(), Ok(&record), "{name} at {at}");
-                assert_eq!(Catalog::read(&archive).unwrap().damaged(), [name], "{name} at {at}");
+                assert_eq!(archive.repository.damaged_format().unwrap(), [name], "{name} at {at}");
             }
+            assert_eq!(Catalog::read(&archive).unwrap().damaged(), [name]);
             assert!(Repository::check(&record).unwrap_err().to_string().contains("repository repair near"));
             assert_eq!(repair(&record, None).unwrap().written, [name]);
             assert_eq!(fs::read(&path).unwrap(), right);

@@ -33,20 +33,18 @@ fn increments() -> World {
 
 #[test]
 fn whichever_backups_are_removed_the_others_restore_and_the_plan_is_true() {
+    let mut world = increments();
+    let (before, objects) = (world.catalog(), world.store.objects.lock().unwrap().clone());
+    let after_oldest = before.pieces().find(|piece| piece.from == before.backups[0].manifest.end.lsn).unwrap();
     for chosen in 1..16_u32 {
-        let mut world = increments();
-        let before = world.catalog();
+        world.store.objects.lock().unwrap().clone_from(&objects);
         let removal = run(&world, &named((0..4_u128).filter(|number| (chosen >> *number) & 1 == 1))).unwrap();
         let after = world.catalog();
         assert!(after.objects.keys().all(|name| before.objects.contains_key(name)), "{chosen}: something was written");
         assert_eq!((after.restorable(), before.size().0 - after.size().0), (removal.restorable, removal.size.0));
         assert_eq!((after.good().count() + removal.backups.len(), removal.takes_last), (4, chosen == 15));
         after.good().for_each(|backup| assert_eq!(world.stop(Target::Backup(backup.id)), backup.end.lsn));
-        assert_eq!(
-            after.pieces().count() < before.pieces().count() - 1,
-            chosen & 1 == 1,
-            "{chosen}: WAL goes with the oldest"
-        );
+        assert_eq!(after.objects.contains_key(&after_oldest.name()), chosen & 1 == 0, "WAL goes with the oldest");
         if removal.takes_last {
             world.backup().unwrap();
         }
@@ -56,15 +54,17 @@ fn whichever_backups_are_removed_the_others_restore_and_the_plan_is_true() {
 
 #[test]
 fn an_interrupted_removal_is_finished_by_the_same_command() {
-    let whole = increments();
-    run(&whole, &named([0])).unwrap();
+    let world = increments();
+    let objects = world.store.objects.lock().unwrap().clone();
+    run(&world, &named([0])).unwrap();
+    let finished = world.catalog().objects;
     for call in 0.. {
-        let world = increments();
+        world.store.objects.lock().unwrap().clone_from(&objects);
         if world.store.with_fault(Fault::Down, call, || run(&world, &named([0]))).0.is_ok() {
             break;
         }
         run(&world, &named([0])).unwrap();
-        assert_eq!(world.catalog().objects.len(), whole.catalog().objects.len(), "call {call}");
+        assert_eq!(world.catalog().objects, finished, "call {call}");
     }
 }
 

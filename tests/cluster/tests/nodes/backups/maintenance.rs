@@ -117,3 +117,27 @@ async fn backups_are_removed_from_a_full_store_and_the_last_one_only_on_request(
     bed.wait_for("a new backup was taken", LATER, has_another).await?;
     bed.restores("", "1").await
 }
+
+mod long {
+    use super::*;
+    use std::time::Duration;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "waits until the shortest recovery window, a minute, has passed"]
+    async fn a_shorter_policy_names_the_backups_that_it_deletes() -> anyhow::Result<()> {
+        let bed = Bed::with_backups(1, "", "").await?;
+        let between = bed.take_backup().await?.id.to_string();
+        bed.insert(1).await?;
+        bed.take_backup().await?;
+        let update = ["cluster", "update", "app", "--backups", "every 9999d keep 1", "--recovery-window", "1m"];
+        let warns = async || match bed.pgstead(&[&update[..], &["--dry-run"]].concat()).await {
+            Ok(said) if said.stderr.contains(&between) && said.stderr.contains("window 1 minute") => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        bed.wait_for("the update names the second backup", LATER + Duration::from_mins(1), warns).await?;
+        bed.pgstead(&update).await?.output()?;
+        bed.says("backup remove app --expired --yes", &[&between]).await?;
+        ensure!(!bed.typed("backup list app").await?.contains(&between), "the backup is still there");
+        bed.restores("", "1").await
+    }
+}
