@@ -26,8 +26,12 @@ pub const READS: [&str; 4] = [
 ];
 
 /// The roles' own settings, each since a major version. The list of libraries is not empty, because `pg_dumpall` prints an empty list
-/// as invalid SQL, which also fails `pg_upgrade`. Every installation has `plpgsql`.
-const SETTINGS: &[(u16, &str, &str)] = &[(15, "session_preload_libraries", "plpgsql"), (17, "event_triggers", "off")];
+/// as invalid SQL, which also fails `pg_upgrade`. Every installation has `plpgsql` in `$libdir`.
+const SETTINGS: &[(u16, &str, &str)] = &[
+    (15, "dynamic_library_path", "$libdir"),
+    (15, "session_preload_libraries", "plpgsql"),
+    (17, "event_triggers", "off"),
+];
 
 /// Asks for the statements that are still to be run.
 fn lacking(major: u16) -> String {
