@@ -22,6 +22,8 @@ const TIED: &[&str] = &[
     "createCluster.maintenance_window",
     "createCluster.snapshots",
     "createCluster.placement_weights",
+    "updateCluster.postgres",
+    "checkUpdate.postgres",
     "updateCluster.members",
     "updateCluster.sync_replicas",
     "updateCluster.zones_min",

@@ -19,6 +19,7 @@ mod https;
 mod io_limits;
 mod kill_points;
 mod leases;
+mod links;
 mod logical;
 mod members;
 mod moves;

@@ -120,6 +120,7 @@ async fn everyday_work_needs_only_commands() -> anyhow::Result<()> {
 
     // A memory limit reaches the sessions, also on a host without cgroup v2.
     run(&bed, "cluster update app --memory 256MB --set shared_buffers=128MB --restart now").await?;
+    ensure!(bed.finding("app", "memory_limit_not_applied").await?.contains("its processes together"));
     let limited = async || {
         let large = "SELECT cardinality(array_agg(repeat('x', 1000000))) FROM generate_series(1, 200)";
         match as_superuser(&bed, large).await {
