@@ -36,6 +36,12 @@ pub(crate) fn read_change(mut body: Map<String, Value>, held: &ClusterSpec) -> R
 /// Adds these fields to the description of a change.
 pub(crate) fn describe(api: &mut Value) {
     let schemas = &mut api["components"]["schemas"];
+    // A restore changes the spec of a backup, and does not take these fields.
+    schemas["SpecOverrides"] = schemas["SpecChange"].clone();
+    let choices = schemas.pointer_mut("/RestoreBody/properties/spec/oneOf").and_then(Value::as_array_mut);
+    for reference in choices.into_iter().flatten().filter_map(|choice| choice.get_mut("$ref")) {
+        *reference = "#/components/schemas/SpecOverrides".into();
+    }
     for name in FIXED.iter() {
         let kind = schemas["ClusterSpec"]["properties"][name]["type"].clone();
         let text = "Cannot be changed. If it is given, it must have its present value.";

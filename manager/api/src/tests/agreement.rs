@@ -44,6 +44,7 @@ const TIED: &[&str] = &[
     "checkUpdate.maintenance_window",
     "addRepository.virtual_hosted",
     "previewRepository.virtual_hosted",
+    "restoreCluster.spec.placement_weights",
     "rollBackCluster.snapshot",
     "rollBackCluster.undo",
     "explainPlacement.zones_min",
@@ -190,7 +191,10 @@ async fn bodies_are_taken_as_they_are_described() {
                 }
                 for value in described.allowed(schema) {
                     let answer = ask(field, &value).await;
-                    if refused_for_its_form(answer.status) && !TIED.contains(&format!("{name}.{field}").as_str()) {
+                    let inner = value.as_object().and_then(|inner| inner.keys().next()).map_or("", String::as_str);
+                    let places = [format!("{name}.{field}"), format!("{name}.{field}.{inner}")];
+                    if refused_for_its_form(answer.status) && !places.iter().any(|place| TIED.contains(&place.as_str()))
+                    {
                         faults.push(format!("{name}: {field} = {value} is allowed, and refused: {}", answer.detail()));
                     }
                 }
