@@ -90,3 +90,20 @@ async fn completions_and_manual_pages_know_the_drills() -> anyhow::Result<()> {
     ensure!(!bed.folder().join("pgstead-drill-inject.1").exists(), "an internal command has a page");
     Ok(())
 }
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "waits two minutes for the command to leave the silent host"]
+    async fn a_repeated_command_that_hangs_on_a_silent_host_aborts_the_drill() -> anyhow::Result<()> {
+        let bed = Bed::empty().await?;
+        let file = bed.drill_file("load.warm_up = '10s'\n[[fault]]\ndo = 'freeze-host'\non = 'standby'")?;
+        let command =
+            "for host in $(echo $PGHOST | tr , ' '); do PGCONNECT_TIMEOUT=0 psql -h $host -Xqc '' || exit; done";
+        let said = bed.drill(&file, &["--command", command, "--repeat"], 1).await?;
+        ensure!(said.stdout.starts_with("ABORTED") && said.stdout.contains("hung on a silent host"), "{said:?}");
+        ensure!(bed.verdict()?["timeline"]["command_runs"][0]["succeeded"] == true, "{}", bed.verdict()?);
+        bed.has_nothing_left().map_err(Error::msg)
+    }
+}
