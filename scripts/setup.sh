@@ -12,6 +12,7 @@
 #   faults     ip, nft and strace, for drills that break the network or a disk
 #   package    the tools that build a Debian package
 #   docker     Docker, Compose, debootstrap, and a YAML reader for the CI templates
+#   seaweedfs  a second S3 server, from conda-forge into target/; it needs micromamba
 #   pgbackrest the program that backups are measured beside
 # Quick and silent but for one line when nothing is missing. Works on Debian and its kin; elsewhere it names what to install.
 set -euo pipefail
@@ -39,6 +40,7 @@ packages=() # Debian packages.
 rust=()     # Any of: toolchain, components.
 deny=no
 linters=no
+seaweedfs=no
 newer=no # Postgres, unpacked under target/.
 s3=no    # Python packages, under target/.
 vm=no    # A kernel and a root for it, under target/.
@@ -135,12 +137,13 @@ check_docker() {
 for part in "${parts[@]}"; do
     case "$part" in
     build | postgres | test | vm | verify | faults | package | docker) "check_$part" ;;
+    seaweedfs) has weed || [ -x target/seaweedfs/bin/weed ] || seaweedfs=yes ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker or pgbackrest" ;;
+    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, seaweedfs or pgbackrest" ;;
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ ${#rust[@]} -eq 0 ] && [ "$deny$linters$newer$vm$s3" = nonononono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ ${#rust[@]} -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs" = nononononono ]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
@@ -149,6 +152,7 @@ fi
 [[ " ${rust[*]-} " != *" components "* ]] || say "will install rustfmt and clippy with rustup, for this user"
 [ "$s3" = no ] || say "will install the Python packages of tests/cluster/requirements.txt into target/python"
 [ "$deny" = no ] || say "will install cargo-deny $deny_wanted into target/tools (without micromamba, its build takes two minutes)"
+[ "$seaweedfs" = no ] || say "will install SeaweedFS from conda-forge into target/seaweedfs"
 [ "$linters" = no ] || say "will install the Python packages of scripts/linters.txt into target/linters"
 
 # Installing it. ------------------------------------------------------------------------------------------------------
@@ -223,6 +227,12 @@ install_linters() {
     cp scripts/linters.txt target/linters/
 }
 
+install_seaweedfs() {
+    has micromamba || fail "SeaweedFS comes from conda-forge; install micromamba, or put the program weed into the PATH"
+    micromamba create --quiet --yes --prefix "$PWD/target/seaweedfs" --channel conda-forge seaweedfs ||
+        fail "micromamba could not install seaweedfs; see above"
+}
+
 install_deny() {
     rm -rf target/tools
     if has micromamba && micromamba create --quiet --yes --prefix "$PWD/target/tools" --channel conda-forge "cargo-deny=$deny_wanted"; then
@@ -240,6 +250,7 @@ for what in "${rust[@]}"; do "install_$what"; done
 [ "$deny" = no ] || install_deny
 [ "$linters" = no ] || install_linters
 [ "$s3" = no ] || install_s3
+[ "$seaweedfs" = no ] || install_seaweedfs
 # It says itself what it fetches.
 [ "$newer" = no ] || scripts/newer-postgres.sh
 [ "$vm" = no ] || scripts/vm-root.sh
