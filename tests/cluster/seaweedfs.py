@@ -1,6 +1,7 @@
-"""SeaweedFS with the bucket `backups` on free loopback ports. It prints the S3 port, and ends with its standard input.
+"""SeaweedFS with the bucket `backups` on free loopback ports. It prints the S3 port, and ends with its input.
 
-The keys `deleter` and `writer` have the secret `secret`. `writer` cannot delete. The program is `PGSTEAD_WEED`, or `weed` in the path.
+The keys `deleter` and `writer` have the secret `secret`. `writer` cannot delete.
+The program is `PGSTEAD_WEED`, or `weed` in the path.
 """
 
 import json
