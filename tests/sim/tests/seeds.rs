@@ -91,3 +91,30 @@ fn clusters_whose_members_change_hold() {
     ];
     hold("--moving", run_moving_seed, (1..=40).chain(kept));
 }
+
+/// The effect of the mutant `override_only_undone`, without a second build.
+#[test]
+fn an_override_that_is_recorded_as_harmless_breaks_the_invariant() {
+    use pgstead_sim::faults::Fault;
+    use pgstead_sim::world::{World, member_id};
+    use pgstead_types::record::ClusterChange;
+    use pgstead_types::settings::{Overrides, OverridesSeen};
+    use std::time::Duration;
+
+    let mut world = World::new(1, 3, None, 3);
+    world.add_client(None, u64::MAX);
+    pgstead_sim::run::settle(&mut world, Duration::from_secs(60)).unwrap();
+    let leader = world.leader().unwrap();
+    for standby in (0..3).filter(|n| *n != leader) {
+        world.inflict(Fault::CutPostgres(leader, standby));
+    }
+    // The client's commit now waits, and the override releases it.
+    world.run_for(Duration::from_millis(500)).unwrap();
+    assert_eq!(world.override_sync_set(), Some(leader));
+    let end = world.now + Duration::from_secs(5);
+    assert!(world.run_until(end, |world| world.machines[leader].disk.notes.overrides == 1).unwrap());
+    let seen = OverridesSeen { number: 1, found: Overrides::default() };
+    assert!(world.request(ClusterChange::NoteOverrides { member: member_id(leader), seen }));
+    let broken = world.run_for(Duration::from_secs(5)).unwrap_err();
+    assert!(broken.contains("claims RPO 0") || broken.contains("can miss what"), "{broken}");
+}
