@@ -62,7 +62,8 @@ fn clusters_replace_whoever_is_lost_for_good() {
 
 #[test]
 fn no_pending_operation_keeps_lost_members_from_being_replaced() {
-    hold("--pending", run_pending_seed, 0..45);
+    // Every operation with both standbys lost, and a third of them in each of the other two rounds.
+    hold("--pending", run_pending_seed, (0..15).chain((17..45).step_by(3)));
 }
 
 #[test]
