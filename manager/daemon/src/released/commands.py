@@ -13,7 +13,7 @@ def show(words):
     usage = re.search(r"^Usage: .*$", text, re.M).group()
     # Options that are needed stand there with their values, and what need not be said in brackets.
     needed = re.sub(r"--[a-z-]+[ =]<[^>]*>|\[[^]]*\]|<COMMAND>", "", usage)
-    print(f"{name} needs {len(re.findall('<[A-Z]+>', needed))}")
+    print(f"{name} needs {len(re.findall('<[A-Z|]+>', needed))}")
     for option in re.findall(r"^ +(?:-\w, )?--([a-z-]+)", text, re.M):
         print(f"{name} --{option}")
     commands = re.search(r"^Commands:\n((?:.+\n)+)", text, re.M)
