@@ -1,7 +1,7 @@
 //! An access key from a file on this host. The file is read for each request, so another program can renew the key.
 //!
 //! The file may instead have the one setting `credential_process`, as in the configuration of AWS. That command prints the key.
-//! The API can only name the file, and so cannot make a daemon run a command that the host's administrator has not written there.
+//! The API names the file, so a daemon accepts only files that the host's administrator has put beside its `node.toml`.
 
 use super::command::output_of;
 use object_store::CredentialProvider;
@@ -14,7 +14,7 @@ use std::fs::{File, Metadata};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -28,6 +28,24 @@ type Slot = Arc<tokio::sync::Mutex<Option<Printed>>>;
 
 /// By file. It outlives the clients, because every task opens the repository anew. Only files that name a command get an entry.
 static PRINTED: Mutex<BTreeMap<PathBuf, Slot>> = Mutex::new(BTreeMap::new());
+
+/// Unset in commands that run without a daemon: their user names the file, and has every right that they have.
+static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
+
+/// From now on this process takes keys only from files directly in `directory`, an absolute path.
+///
+/// A file's owner and mode prove too little. Any key of root's could be sent to the caller's endpoint, and `/proc` has files
+/// of root's whose content another user chooses.
+pub fn confine_host_keys(directory: PathBuf) {
+    DIRECTORY.get_or_init(|| directory);
+}
+
+fn check_directory(path: &Path, allowed: &Path) -> Result<(), String> {
+    match path.file_name().is_some() && path.parent() == Some(allowed) {
+        true => Ok(()),
+        false => Err(format!("expected a file in the directory of node.toml; move it to {}", allowed.display())),
+    }
+}
 
 struct Printed {
     command: String,
@@ -63,6 +81,7 @@ impl CredentialProvider for HostKey {
 }
 
 async fn current(path: &Path) -> Result<Arc<AwsCredential>, String> {
+    DIRECTORY.get().map_or(Ok(()), |allowed| check_directory(path, allowed))?;
     let (text, file) = read(path).map_err(|error| format!("{error}; expected a readable text file on every host"))?;
     let Some(command) = command_in(&text)? else { return Ok(Key::parse(&text)?.credential) };
     if ![0, rustix::process::geteuid().as_raw()].contains(&file.uid()) || file.mode() & 0o022 != 0 {
@@ -94,8 +113,9 @@ fn read(path: &Path) -> std::io::Result<(String, Metadata)> {
     // Opening a named pipe would block without the flag.
     let file = File::from(rustix::fs::open(path, OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY, Mode::empty())?);
     let metadata = file.metadata()?;
-    if !metadata.is_file() {
-        return Err(std::io::Error::other("it is not a regular file"));
+    // The files of `/proc` have the size 0.
+    if !metadata.is_file() || metadata.len() == 0 {
+        return Err(std::io::Error::other("it is empty, or not a regular file"));
     }
     Ok((std::io::read_to_string(file.take(FILE_BYTES_MAX))?, metadata))
 }
@@ -176,6 +196,18 @@ mod tests {
         write(&output, "very-secret").unwrap();
         make_due().await;
         assert_eq!(token().await.unwrap(), "second");
+    }
+
+    #[test]
+    fn a_daemon_takes_only_a_file_beside_its_configuration() {
+        let check = |path: &str| check_directory(Path::new(path), Path::new("/etc/pgstead"));
+        assert_eq!(check("/etc/pgstead/far"), Ok(()));
+        for other in
+            ["/proc/1/cmdline", "/etc/pgstead/..", "/etc/pgstead/../far", "/etc/pgstead/keys/far", "/etc/pgstead"]
+        {
+            assert!(check(other).is_err_and(|why| why.contains("/etc/pgstead")), "{other}");
+        }
+        assert!(read(Path::new("/proc/self/cmdline")).is_err());
     }
 
     #[tokio::test]

@@ -257,6 +257,9 @@ fn join(args: &ConfigArgs, token: String) -> anyhow::Result<()> {
 
 fn run_node(args: &ConfigArgs) -> anyhow::Result<()> {
     let config = config::NodeConfig::load(&args.config)?;
+    let mut directory = std::path::absolute(&args.config)?;
+    directory.pop();
+    pgstead_backups::confine_host_keys(directory);
     tls::install_provider();
     log_to_stderr();
     // Two threads: one may be busy with TLS or JSON while Raft's heartbeats go out on the other.

@@ -99,7 +99,7 @@ pub struct AccessArgs {
     /// A file with access_key_id, secret_access_key and perhaps session_token, or - for standard input. It is read once
     #[arg(long, value_name = "FILE")]
     pub credentials_file: Option<PathBuf>,
-    /// The absolute path of such a file on every host. It is read for each request, so another program can renew the key.
+    /// The absolute path of such a file beside node.toml on every host. It is read for each request, so another program can renew the key.
     /// The file may instead name a command, as credential_process
     #[arg(long, value_name = "PATH", conflicts_with = "credentials_file")]
     pub host_credentials_file: Option<String>,

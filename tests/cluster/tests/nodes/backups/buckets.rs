@@ -7,12 +7,15 @@ use std::fs::{Permissions, rename, set_permissions, write};
 use std::os::unix::fs::PermissionsExt;
 
 impl Bed {
-    /// Replaces the file `@/s3` in one step, because a daemon may be reading it.
+    /// Replaces the files `@/s3` and `@/n1/s3`, each in one step, because a daemon may be reading them.
     fn put_credentials(&self, text: &str) -> anyhow::Result<()> {
         let new = self.folder().join("s3.new");
-        write(&new, text)?;
-        set_permissions(&new, Permissions::from_mode(0o600))?;
-        Ok(rename(new, self.folder().join("s3"))?)
+        for directory in [self.folder(), &self.node(1).folder] {
+            write(&new, text)?;
+            set_permissions(&new, Permissions::from_mode(0o600))?;
+            rename(&new, directory.join("s3"))?;
+        }
+        Ok(())
     }
 
     fn use_key(&self, id: &str) -> anyhow::Result<()> {
@@ -75,7 +78,8 @@ async fn a_bucket_works_with_any_addressing_and_a_key_that_the_hosts_renew() -> 
         |token: &str| format!("aws_access_key_id=temporary\naws_secret_access_key=s\naws_session_token={token}");
     bed.put_credentials(&temporary("valid-1"))?;
     bed.typed(update).await?;
-    bed.typed("repository update far --host-credentials-file @/s3").await?;
+    bed.refuses("repository update far --host-credentials-file @/s3", "in the directory of node.toml").await?;
+    bed.typed("repository update far --host-credentials-file @/n1/s3").await?;
     bed.put_credentials(&temporary("very-secret"))?;
     let said = bed.pgstead(&["repository", "check", "far"]).await?.stdout;
     ensure!(said.contains("ExpiredToken") && !said.contains("very-secret") && !said.contains('<'), "{said}");
