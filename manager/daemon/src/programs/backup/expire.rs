@@ -19,8 +19,11 @@ use std::collections::BTreeSet;
     --url s3://backups/prod --credentials-file deleter.toml --recovery-key-file far.key"
 )]
 pub struct ExpireArgs {
-    /// Name or id. A name selects every cluster that has had it, as after a rollback
+    /// Name or id
     cluster: String,
+    /// Apply the policy to every cluster that has had this name, as after a rollback
+    #[arg(long)]
+    all: bool,
     /// The backups that are kept, such as "daily keep 14d, weekly keep 8w". Units: min (or m), h, d, w, mo, y
     #[arg(long, value_name = "SCHEDULE")]
     backups: BackupSchedule,
@@ -66,6 +69,13 @@ pub fn run(args: &ExpireArgs, output: Output) -> anyhow::Result<()> {
         let ids: BTreeSet<ClusterId> = asked.map(|(id, _)| *id).collect();
         let names: BTreeSet<&String> = held.iter().map(|(_, name)| name).collect();
         ensure!(!ids.is_empty(), "the repository has no cluster {:?}; it has {names:?}", args.cluster);
+        // Another deployment may use the same name in this repository, with another policy.
+        ensure!(
+            args.all || ids.len() == 1,
+            "several clusters were called {}: {}; give an id, or --all if this policy is right for each of them",
+            args.cluster,
+            ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+        );
 
         let run_all =
             |pass: Pass| ids.iter().map(|id| outcome(&repository.archive(*id), args, pass)).collect::<Vec<_>>();

@@ -43,8 +43,9 @@ async fn backups_need_no_right_to_delete_and_retention_runs_with_another_key() -
     // After a rollback, two clusters have had the name.
     bed.typed(&format!("cluster rollback app --backup {} --yes", second.id)).await?;
     bed.wait_protected("app").await?;
+    ensure!(expire(&["daily keep 1"]).await.is_err_and(|why| why.to_string().contains("--all")));
     let said: Vec<serde_json::Value> =
-        serde_json::from_str(&expire(&["daily keep 1", "--now", "--yes", "--output", "json"]).await?)?;
+        serde_json::from_str(&expire(&["daily keep 1", "--all", "--now", "--yes", "--output", "json"]).await?)?;
     ensure!(said.len() == 2 && said[0]["deleted_bytes"].as_u64() > Some(0), "{said:?}");
     bed.restores("", "1").await?;
     s3.wait()?;
