@@ -4,6 +4,8 @@
 It reads the recovery key from standard input. Without a target it restores the newest state.
 It needs the Python packages cryptography and zstandard.
 """
+from __future__ import annotations
+
 import argparse
 import atexit
 import base64
@@ -215,15 +217,16 @@ target.add_argument("backup", nargs="?", help="stop at the end of the backup wit
 target.add_argument("--at", type=moment, metavar="TIME", help='stop at this time, such as "2026-12-15 14:03:20+01:00"')
 target.add_argument("--position", type=lsn, metavar="LSN", help="stop at this WAL position, such as 16/B374D848")
 parser.add_argument("--from-backup", metavar="ID", help="begin with this backup, for example if a newer one is damaged")
+parser.add_argument("--format-copy", action="store_true", help="read FORMAT.copy, if FORMAT is damaged or missing")
 args = parser.parse_args()
 repository, into, sys.excepthook = args.repository, args.into, explain_file_error
 if into.exists() and any(into.iterdir()):
     sys.exit(f"{into} is not empty; choose an empty directory")
 
 try:
-    about = json.loads((repository / "FORMAT").read_text())
+    about = json.loads((repository / ("FORMAT.copy" if args.format_copy else "FORMAT")).read_text())
 except (FileNotFoundError, ValueError):
-    sys.exit(f"{repository} has no valid file FORMAT; expected the directory of a repository")
+    sys.exit(f"{repository} has no valid file FORMAT; expected the directory of a repository, or try --format-copy")
 cluster = f"clusters/{find_cluster(args.cluster)}"
 if about["reads"] > 1:
     sys.exit("the repository has a newer format; take this script from a newer pgstead")

@@ -100,7 +100,10 @@ async fn tidy(keeper: &Keeper) -> anyhow::Result<()> {
         if may_delete {
             expire(&archive, &cluster.spec.backups, cluster.spec.recovery_window, now, progress)?;
         }
-        archive.ensure_format_copy()?;
+        // A key that could use the repository with version 0.2.0 may lack the right to write this object.
+        if let Err(error) = archive.ensure_format_copy() {
+            tracing::warn!(cluster = %archive.cluster, %error, "cannot write FORMAT.copy into the repository");
+        }
         let catalog = Catalog::read(&archive)?;
         merge(&archive, &catalog, progress).map(|()| catalog)
     })
