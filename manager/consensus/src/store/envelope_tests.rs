@@ -451,8 +451,18 @@ fn a_snapshot_survives_its_stored_form() {
 }
 
 #[test]
-fn overrides_are_stored_as_they_always_were() {
-    let stored = r#"{"change":"note_overrides","member":"00000000-0000-0000-0000-000000000007","seen":{"number":2,"found":{"names":["fsync"],"commits_at_risk":true}}}"#;
-    let change: ClusterChange = serde_json::from_str(stored).unwrap();
-    assert_eq!(serde_json::to_string(&change).unwrap(), stored);
+fn the_changes_of_form_4_are_stored_as_they_always_were() {
+    use serde_json::json;
+    let id = "00000000-0000-0000-0000-000000000007";
+    let seen = json!({ "number": 2, "found": { "names": ["fsync"], "commits_at_risk": true } });
+    let added = json!({ "id": id, "name": "app-2", "node": id, "volume": id, "incarnation": 1, "restarts": 1, "standing": "joining" });
+    for stored in [
+        json!({ "change": "note_overrides", "member": id, "seen": seen }),
+        json!({ "change": "note_recreated", "objects": ["database shop"] }),
+        json!({ "change": "replace_member", "operation": id, "member": id, "added": added }),
+        json!({ "change": "release_data", "member": id, "session": 5, "snapshots": [id] }),
+    ] {
+        let change: ClusterChange = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(serde_json::to_value(&change).unwrap(), stored);
+    }
 }
