@@ -9,7 +9,7 @@ const CORE: &[&[&str]] =
     &[&["quorum", "timeouts", "observed"], &["plan", "memory"], &["judged"], &["situations", "placement"], &["decide"]];
 
 const DAEMON: &[&[&str]] = &[
-    &["error_chain", "stop"],
+    &["error_chain", "printing", "stop"],
     &["host", "network", "controller", "member", "lease", "storage", "io_limits", "backups", "gateway", "reporting"],
     &["operator"],
     &["backend"],
