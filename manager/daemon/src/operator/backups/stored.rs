@@ -11,6 +11,10 @@ use pgstead_backups::{Progress, verify_stored};
 use pgstead_types::{BackupId, WallTime};
 use std::sync::Arc;
 
+fn refused(why: impl std::fmt::Display) -> Rejected {
+    Rejected::Conflict { why: format!("{why:#}") }
+}
+
 /// Reads the first repository that holds the source. `None` if none does.
 pub async fn verify(
     nodes: Nodes,
@@ -46,13 +50,13 @@ pub async fn show(
     }
     let newest = candidates.into_iter().max_by_key(|(_, found, place)| found.catalog.backups[*place].manifest.end);
     let Some((repository, Source { archive, catalog, .. }, place)) = newest else {
-        return Err(super::refused(match failures.is_empty() {
+        return Err(refused(match failures.is_empty() {
             true => "no repository has such a backup of this cluster; `pgstead backup list` shows them".to_string(),
             false => failures.join("; "),
         }));
     };
     let (record, cluster) = (nodes.consensus.record(), archive.cluster);
-    let stored = blocking(move || archive.newest_spec()).await.map_err(super::refused)?;
+    let stored = blocking(move || archive.newest_spec()).await.map_err(refused)?;
     let manifest = &catalog.backups[place].manifest;
     Ok(BackupDetailView {
         cluster,
