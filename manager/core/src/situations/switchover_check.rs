@@ -265,8 +265,20 @@ fn target(
         check.findings.push(about(Finding::warning("target_busy", text)));
     }
     // What its own node says of it; what is only worth knowing blocks nothing.
-    let own = report.findings.iter().filter(|finding| finding.severity >= Severity::Warning);
+    let of_leader = cluster.leadership.leader().and_then(|leader| observed.last(cluster, leader));
+    let of_leader = of_leader.map_or(&[][..], |report| &report.findings);
+    let own = report.findings.iter().filter(|finding| speaks_against_target(finding, of_leader));
     check.findings.extend(own.cloned().map(about));
+}
+
+/// Whether a finding from the target's node makes it a worse leader than the present one, whose findings are `of_leader`.
+fn speaks_against_target(finding: &Finding, of_leader: &[Finding]) -> bool {
+    match finding.code.as_str() {
+        // These are about the spec's limit. They do not keep the member from leading.
+        "memory_limit_not_applied" | "memory_exhausted" => false,
+        "collation_changed" => !of_leader.iter().any(|other| other.code == finding.code),
+        _ => finding.severity >= Severity::Warning,
+    }
 }
 
 /// Whether the election that ends it can succeed, also if the old leader fails on the way.
@@ -385,6 +397,21 @@ mod tests {
         let check = check_switchover(&world.record, &world.observed, &world.policy, Some(member("b")));
         assert_eq!(codes(&check), ["disk_fills"]);
         assert!(!check.is_clear(Overrule::Nothing) && check.is_clear(Overrule::Warnings));
+    }
+
+    #[test]
+    fn a_memory_limit_blocks_nothing_and_a_collation_only_if_the_leader_is_free_of_it() {
+        let warnings = || {
+            ["memory_limit_not_applied", "memory_exhausted", "collation_changed"]
+                .map(|code| Finding::warning(code, "x"))
+        };
+        let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
+        let world = world.report("b", |report| report.findings = warnings().into());
+        let check = check_switchover(&world.record, &world.observed, &world.policy, Some(member("b")));
+        assert_eq!(codes(&check), ["collation_changed"]);
+        let world = world.report("a", |report| report.findings = warnings().into());
+        let check = check_switchover(&world.record, &world.observed, &world.policy, Some(member("b")));
+        assert!(check.is_clear(Overrule::Nothing), "{check:?}");
     }
 
     #[test]
