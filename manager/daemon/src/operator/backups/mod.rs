@@ -3,6 +3,7 @@
 pub mod drills;
 mod held;
 mod last_wal;
+mod refusal;
 mod removals;
 mod restored_spec;
 mod restores;
@@ -22,10 +23,7 @@ use pgstead_api::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterVi
 use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
 use pgstead_types::record::{Command, SAFEGUARDS};
 use pgstead_types::{BackupId, ClusterId, Lsn, WallTime};
-
-fn refused(why: impl std::fmt::Display) -> Rejected {
-    Rejected::Conflict { why: format!("{why:#}") }
-}
+use refusal::refused;
 
 #[async_trait]
 impl BackupService for NodeBackend {

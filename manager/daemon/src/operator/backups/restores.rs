@@ -1,5 +1,6 @@
 //! Plans a restore and records the cluster that it makes. Whatever speaks against it is found before anything is recorded.
 
+use super::refusal::refused;
 use super::sources::{self, Source};
 use super::{held, restored_spec};
 use crate::backups::thread::blocking;
@@ -53,7 +54,7 @@ impl NodeBackend {
             check_history(live, &plan)?;
         }
         if replaced.as_ref().is_some_and(|replaced| !replaced.is_confirmed()) {
-            return Err(super::refused(
+            return Err(refused(
                 "the cluster has no leader that could hand over its clients; use `pgstead cluster restore` with a new name",
             ));
         }
@@ -134,8 +135,8 @@ impl NodeBackend {
         let live = sources::live(&record, source);
         let name = live.map_or(source, |live| &live.spec.name);
         match held::namesakes(&record, name, asked.repository.as_deref(), live.map(|live| live.id)).await {
-            Some(others) => super::refused(format!("{why}. {others}")),
-            None => super::refused(why),
+            Some(others) => refused(format!("{why}. {others}")),
+            None => refused(why),
         }
     }
 
@@ -148,7 +149,7 @@ impl NodeBackend {
         });
         let lacking = Vec::from_iter(lacking.collect::<BTreeSet<_>>()).join("; ");
         match refusal {
-            Rejected::Conflict { .. } if placed.refused.is_some() && !lacking.is_empty() => super::refused(format!(
+            Rejected::Conflict { .. } if placed.refused.is_some() && !lacking.is_empty() => refused(format!(
                 "too few nodes can take the restored cluster, because some lack software that it uses; install the \
                  package for {lacking}. {CHANGE_SETTINGS}"
             )),
@@ -209,7 +210,7 @@ impl NodeBackend {
             Some(best) => return Ok(best),
             None => {}
         }
-        Err(super::refused(refusals.join("; ")))
+        Err(refused(refusals.join("; ")))
     }
 
     /// Other clusters live in the same pools, so a reserve must stay free.
@@ -245,7 +246,7 @@ fn check_history(live: &ClusterRecord, plan: &Plan) -> Result<(), Rejected> {
     let newest = live.history.last().map(|entry| entry.timeline).filter(|newest| *newest > plan.last_timeline);
     let forks = newest.map(|newest| live.ancestry(newest)).unwrap_or_default();
     match forks.iter().find(|(timeline, fork)| *timeline == plan.stop.timeline && *fork < plan.stop.lsn) {
-        Some((_, fork)) => Err(super::refused(format!(
+        Some((_, fork)) => Err(refused(format!(
             "a failover has abandoned the WAL after {fork}, and the repository has nothing from the new leader; choose --position {fork}"
         ))),
         None => Ok(()),

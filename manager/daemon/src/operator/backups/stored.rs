@@ -1,5 +1,6 @@
 //! Shows and verifies backups without their cluster, which may be gone. The controller reads the repository itself.
 
+use super::refusal::refused;
 use super::restored_spec::newest_spec;
 use super::sources::{self, Source};
 use crate::backups::calls::Nodes;

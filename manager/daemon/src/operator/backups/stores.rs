@@ -1,5 +1,6 @@
 //! Adds a repository, changes how the hosts reach it, and repairs its key object. A change is recorded only after every host has tried it.
 
+use super::refusal::refused;
 use super::removals;
 use crate::backups::calls::Call;
 use crate::backups::thread::{blocking, in_time};
@@ -12,10 +13,6 @@ use pgstead_backups::{Repaired, Repository, Survey, repair, survey};
 use pgstead_types::backups::{Location, RecoveryKey};
 use pgstead_types::record::{BACKUPS, Command, NodeRecord, RepositoryRecord, SAFEGUARDS};
 use pgstead_types::{BackupId, WallTime};
-
-fn refused(why: impl std::fmt::Display) -> Rejected {
-    Rejected::Conflict { why: format!("{why:#}") }
-}
 
 impl NodeBackend {
     pub(super) async fn reach(&self, nodes: Vec<&NodeRecord>, call: &Call) -> Vec<ReachView> {
