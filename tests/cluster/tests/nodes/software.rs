@@ -69,7 +69,7 @@ async fn a_lost_member_is_not_replaced_on_a_host_that_lacks_an_extension_before_
     bed.kill_node(lost)?;
     // A host that is silent for a moment is told of as that.
     let told = async || match bed.finding("app", "member_not_replaced").await {
-        Ok(told) if told.contains("lacks software") => Ok(()),
+        Ok(told) if told.contains("without the required software") => Ok(()),
         other => Err(format!("{other:?}")),
     };
     bed.wait_for("it is told what the last host lacks", LATER, told).await?;
