@@ -12,10 +12,6 @@ use pgstead_backups::{Progress, verify_stored};
 use pgstead_types::{BackupId, WallTime};
 use std::sync::Arc;
 
-fn refused(why: impl std::fmt::Display) -> Rejected {
-    Rejected::Conflict { why: format!("{why:#}") }
-}
-
 /// Reads the first repository that holds the source. `None` if none does.
 pub async fn verify(
     nodes: Nodes,
