@@ -4,11 +4,11 @@
 use super::{InstanceConfig, InstanceError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, KeyInit, Mac};
 use pgstead_types::Secret;
+use ring::{digest, hmac, pbkdf2};
 use rustix::rand::{GetRandomFlags, getrandom};
-use sha2::{Digest, Sha256};
 use std::io;
+use std::num::NonZeroU32;
 use std::path::Path;
 
 /// Postgres' default for `scram_iterations`, and its only value before version 16.
@@ -45,21 +45,13 @@ pub async fn fits(password: &Secret, verifier: &str) -> bool {
 }
 
 fn make(password: &Secret, salt: &[u8], iterations: u32) -> String {
-    let keyed = |key: &[u8]| Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
-    let sign =
-        |key: &Hmac<Sha256>, text: &[u8]| -> [u8; 32] { key.clone().chain_update(text).finalize().into_bytes().into() };
     // Postgres uses a password as it is if SASLprep refuses it.
     let prepared = stringprep::saslprep(password.expose()).unwrap_or(password.expose().into());
-    let key = keyed(prepared.as_bytes());
-    let mut round = sign(&key, &[salt, &1_u32.to_be_bytes()].concat());
-    let mut salted = round;
-    for _ in 1..iterations {
-        round = sign(&key, &round);
-        salted.iter_mut().zip(round).for_each(|(sum, byte)| *sum ^= byte);
-    }
-    let salted = keyed(&salted);
-    let stored_key = STANDARD.encode(Sha256::digest(sign(&salted, b"Client Key")));
-    let server_key = STANDARD.encode(sign(&salted, b"Server Key"));
+    let (rounds, mut salted) = (NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN), [0; digest::SHA256_OUTPUT_LEN]);
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, salt, prepared.as_bytes(), &mut salted);
+    let salted = hmac::Key::new(hmac::HMAC_SHA256, &salted);
+    let stored_key = STANDARD.encode(digest::digest(&digest::SHA256, hmac::sign(&salted, b"Client Key").as_ref()));
+    let server_key = STANDARD.encode(hmac::sign(&salted, b"Server Key"));
     format!("SCRAM-SHA-256${iterations}:{}${stored_key}:{server_key}", STANDARD.encode(salt))
 }
 
