@@ -106,7 +106,7 @@ async fn backups_are_removed_from_a_full_store_and_the_last_one_only_on_request(
     ensure!(answer.is_err() && ids().await?.len() == 2, "the API has removed the last backup");
     bed.typed(&format!("backup remove app {first} --yes")).await?;
     bed.wait_protected("app").await?;
-    ensure!(ids().await? == [second.clone()]);
+    ensure!(ids().await? == [second.as_str()]);
 
     filler.set_len(0)?;
     bed.typed(&format!("backup remove app {second} --including-last --yes")).await?;
