@@ -46,7 +46,7 @@ pub async fn send(bed: &Bed, number: usize, shown: Option<&Shown>, head: &str, b
     };
     let exchange = async {
         let tcp = TcpStream::connect(address).await?;
-        let name = ServerName::try_from(bed.node(number).host.clone())?;
+        let name = ServerName::from(tcp.peer_addr()?.ip());
         let mut tls = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, tcp).await?;
         let length = body.len();
         let text = format!("{head}\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");
