@@ -1,4 +1,4 @@
-# Three nodes in three zones, an S3 store, and the cluster `app` with backups. See docs/containers.md.
+# Three nodes in three zones, an S3 store, and the cluster `app` with backups. See docs/setup/containers.md.
 
 x-unprivileged: &unprivileged
   restart: unless-stopped

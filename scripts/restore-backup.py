@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Restores a cluster from a pgstead repository, without pgstead. docs/backup-format.md has the format.
+"""Restores a cluster from a pgstead repository, without pgstead. docs/reference/backup-format.md has the format.
 
 It reads the recovery key from standard input. Without a target it restores the newest state.
 It needs the Python packages cryptography and zstandard.

@@ -2,7 +2,7 @@
 //!
 //! Every call blocks, so call it on a thread of its own. From the bottom: `store`, `seal` and `repository` keep objects; `wal` and
 //! `base` write them; `catalog` says what is there; `plan`, `restore`, `verify` and `retention` act on that.
-//! `docs/backup-format.md` describes what is stored.
+//! `docs/reference/backup-format.md` describes what is stored.
 
 mod base;
 mod catalog;

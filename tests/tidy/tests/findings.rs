@@ -1,10 +1,10 @@
-//! The reference of findings: what the product can show, with its severity, is in `docs/findings.md`, and nothing else is.
+//! The reference of findings: what the product can show, with its severity, is in `docs/reference/findings.md`, and nothing else is.
 
 use pgstead_tidy::{assert_none, code_lines, files_ending, read};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const REFERENCE: &str = "docs/findings.md";
+const REFERENCE: &str = "docs/reference/findings.md";
 /// Where `Finding` itself is made.
 const TYPE: &str = "manager/types/src/finding.rs";
 const SEVERITIES: [&str; 3] = ["error", "warning", "info"];

@@ -63,7 +63,7 @@ fn no_quorum(world: &World<'_>) -> Option<FindingView> {
         "the Raft group has no quorum: {why}. Until a majority of the voters is reachable again, no change is \
          recorded, no failover happens, and nothing lost is replaced. Leaders keep serving while enough standbys \
          agree not to elect another one. Start the voters' daemons, or repair the network between them. If they are \
-         permanently lost, see docs/recovery.md"
+         permanently lost, see docs/operating/recovery.md"
     );
     Some(FindingView::new(world, &Finding::error("no_quorum", message)))
 }

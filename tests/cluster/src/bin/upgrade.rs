@@ -1,4 +1,4 @@
-//! `upgrade EARLIER`: a deployment of that earlier `pgstead` is upgraded host by host while clients write, as docs/upgrading.md says, and its
+//! `upgrade EARLIER`: a deployment of that earlier `pgstead` is upgraded host by host while clients write, as docs/operating/upgrading.md says, and its
 //! members are restarted then. A backup of the earlier build, if that has backups, is continued and restored.
 //! Prints the longest time without an acknowledged write of each step; the last line is the verdict.
 

@@ -169,7 +169,7 @@ async fn every_command_in_the_documents_can_be_typed() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let binary = pgstead_cluster_tests::pgstead_binary()?;
     let mut seen = 0;
-    for document in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "docs/gateway.md"] {
+    for document in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "docs/setup/gateway.md"] {
         for command in commands(&fs::read_to_string(root.join(document))?) {
             let mut words: Vec<&str> = command.split_whitespace().skip(1).collect();
             // After `--` words are somebody else's.
