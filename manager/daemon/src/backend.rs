@@ -1,13 +1,13 @@
 //! Where the API meets the daemon. Each call is answered from the record or the controller's view, or goes to `operator`.
 
 use crate::backups::status;
-use crate::controller::membership;
+use crate::controller::raft_membership;
 use crate::network::peers::{Lane, PeerAddress, PeerError};
-use crate::network::pki;
 use crate::operator::context::{FORWARD_TIMEOUT, NodeBackend, node_of};
 use crate::operator::forking::Becomes;
 use crate::operator::memory::drains;
 use crate::operator::new_cluster;
+use crate::pki;
 use crate::storage::{RemoveError, SnapshotRequest};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -83,11 +83,11 @@ impl Backend for NodeBackend {
             }
         }
         observations.findings.extend(view.findings.into_values().flatten());
-        for node in membership::not_voting(&record, &self.consensus.membership().voters) {
+        for node in raft_membership::not_voting(&record, &self.consensus.membership().voters) {
             let is_reachable = observations.nodes.get(&node).is_some_and(|seen| seen.reachable);
             let finding = record.nodes.get(&node).map(|node| match is_reachable {
-                true => membership::catching_up(node),
-                false => membership::absent(&record, node),
+                true => raft_membership::catching_up(node),
+                false => raft_membership::absent(&record, node),
             });
             observations.findings.extend(finding);
         }

@@ -1,17 +1,17 @@
 //! The nodes' own routes, for connections that showed a node's certificate: Raft's messages and reports.
 
-use super::greeting;
-use super::greeting::Greeted;
-use super::peers::{NO_QUORUM, PeerAddress, Peers, REMOVED};
-use super::presence::Presence;
-use super::server::Connection;
 use crate::backups::{self, Backups, calls};
-use crate::controller::granting::GRANT_TIME_MAX;
-use crate::controller::{Arrived, ControllerHandle, granting};
+use crate::controller::lease_grants::GRANT_TIME_MAX;
+use crate::controller::{Arrived, ControllerHandle, lease_grants};
 use crate::lease::Asks;
 use crate::member::LogRequest;
-use crate::member::instances::Instances;
 use crate::member::settings_check::{SettingsCheck, SettingsQuestion};
+use crate::member_state::instances::Instances;
+use crate::network::address_check;
+use crate::network::address_check::Greeted;
+use crate::network::peers::{NO_QUORUM, PeerAddress, Peers, REMOVED};
+use crate::network::reachability::Presence;
+use crate::network::server::Connection;
 use crate::storage::{Pools, RemoveError, SnapshotRequest};
 use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
@@ -127,9 +127,9 @@ async fn report(
             StatusCode::NO_CONTENT.into_response()
         }
         true => {
-            let (grant, answer) = granting::asking();
+            let (grant, answer) = lease_grants::asking();
             internal.controller.arrived(Arrived { grant, ..arrived });
-            match granting::granted(answer, GRANT_TIME_MAX).await {
+            match lease_grants::granted(answer, GRANT_TIME_MAX).await {
                 Some(grant) => Json(grant).into_response(),
                 // The report has arrived; only the quorum did not answer in time.
                 None => StatusCode::NO_CONTENT.into_response(),
@@ -269,7 +269,8 @@ async fn greeting(
     }
     let (consensus, peers) = (&internal.consensus, &internal.peers);
     let record = consensus.record();
-    if let Some(other) = greeting::taken_by(consensus.node(), peers, &record, node.id, &node.host, node.port).await {
+    if let Some(other) = address_check::taken_by(consensus.node(), peers, &record, node.id, &node.host, node.port).await
+    {
         return (StatusCode::CONFLICT, other).into_response();
     }
     let recorded = record.nodes.get(&node.id).map(PeerAddress::from);

@@ -10,12 +10,15 @@ mod controller;
 mod error_chain;
 mod gateway;
 mod host;
+mod internal_routes;
 mod io_limits;
 mod lease;
 mod member;
+mod member_state;
 mod network;
 mod node;
 mod operator;
+mod pki;
 mod programs;
 #[cfg(test)]
 mod released;
@@ -26,7 +29,7 @@ mod storage;
 use anyhow::Context;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use host::{command, config};
-use network::{greeting, tls};
+use network::{address_check, tls};
 use pgstead_cli::{Failure, Output};
 use pgstead_types::Secret;
 use programs::{backup, founding, inject, make_pool, recover, reference};
@@ -216,7 +219,7 @@ fn gateway(args: GatewayArgs) -> ExitCode {
 fn init(args: &ConfigArgs) -> anyhow::Result<()> {
     let config = config::NodeConfig::load(&args.config)?;
     let profile = founding::init(&config)?;
-    if let Some(why) = greeting::only_here(&config.host, &greeting::resolve_here(&config.host), false) {
+    if let Some(why) = address_check::only_here(&config.host, &address_check::resolve_here(&config.host), false) {
         eprintln!("Warning: no other host can join: {why}. Do that before the first start");
     }
     println!("This host is the first node of a new deployment.");

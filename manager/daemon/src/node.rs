@@ -4,31 +4,33 @@
 use crate::backups::calls::Nodes;
 use crate::backups::{self, Backups};
 use crate::controller;
-use crate::controller::succession::Ended;
-use crate::controller::{certificates, membership, succession};
+use crate::controller::raft_leader_death::Ended;
+use crate::controller::{certificates, raft_leader_death, raft_membership};
 use crate::gateway::process::{GatewayFeed, GatewayHealth};
 use crate::host::config::{NodeConfig, Pool, PoolConfig, user_named};
 use crate::host::files::{FolderLock, Layout};
 use crate::host::identity::{Founding, NodeIdentity};
 use crate::host::{command, files, identity};
+use crate::internal_routes;
+use crate::internal_routes::Internal;
 use crate::io_limits::Groups;
 use crate::lease::{Asks, Leases};
-use crate::member::instances::Instances;
 use crate::member::settings_check::SettingsCheck;
 use crate::member::{NodeContext, supervise};
-use crate::network::address::Address;
-use crate::network::internal_routes::Internal;
+use crate::member_state::instances::Instances;
+use crate::member_state::reports::Reports;
+use crate::network::own_address::Address;
 use crate::network::peers::Peers;
-use crate::network::presence::Presence;
 use crate::network::raft_transport::RaftTransport;
+use crate::network::reachability::Presence;
 use crate::network::tls::Shown;
-use crate::network::{internal_routes, lines, pki, server, tls};
+use crate::network::{region_links, server, tls};
 use crate::operator::context::NodeBackend;
 use crate::operator::memory::drains::Draining;
 use crate::operator::memory::drills::Drills;
 use crate::operator::memory::forks::Forks;
 use crate::operator::memory::rollbacks::Places;
-use crate::reporting::members::Reports;
+use crate::pki;
 use crate::reporting::report::Reporter;
 use crate::reporting::software::Software;
 use crate::storage::{LateDriver, Pools, Storage};
@@ -103,7 +105,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let (raft_ends, raft_closed) = mpsc::unbounded_channel();
     let ends = server::Ends { reports: report_ends, raft: raft_ends };
     let ended = Ended::default();
-    tokio::spawn(succession::run(
+    tokio::spawn(raft_leader_death::run(
         consensus.clone(),
         raft_closed,
         ended.clone(),
@@ -169,8 +171,8 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     found(&config, &layout, &identity, &consensus).await?;
     tokio::spawn(address.run(stop.clone()));
     tokio::spawn(presence.clone().run(consensus.clone(), peers.clone(), stop.clone()));
-    tokio::spawn(lines::keep_open(consensus.clone(), peers.clone(), stop.clone()));
-    tokio::spawn(membership::run(consensus.clone(), stop.clone()));
+    tokio::spawn(region_links::keep_open(consensus.clone(), peers.clone(), stop.clone()));
+    tokio::spawn(raft_membership::run(consensus.clone(), stop.clone()));
     tokio::spawn(certificates::run(consensus.clone(), stop.clone()));
     tokio::spawn(backend.clone().drain(stop.clone()));
     tokio::spawn(backend.clone().run_drills(stop.clone()));

@@ -9,10 +9,14 @@ const CORE: &[&[&str]] =
     &[&["quorum", "timeouts", "observed"], &["plan", "memory"], &["judged"], &["situations", "placement"], &["decide"]];
 
 const DAEMON: &[&[&str]] = &[
-    &["error_chain", "printing", "stop"],
-    &["host", "network", "controller", "member", "lease", "storage", "io_limits", "backups", "gateway", "reporting"],
+    &["error_chain", "printing", "stop", "pki"],
+    &["host"],
+    &["network", "member_state"],
+    &["lease", "storage", "io_limits", "backups", "gateway"],
+    &["controller", "member"],
+    &["reporting"],
     &["operator"],
-    &["backend"],
+    &["backend", "internal_routes"],
     &["node", "programs"],
 ];
 

@@ -10,6 +10,7 @@ const COVERED: &[&str] = &[
     "backups/src/wal/",
     "manager/daemon/src/backups/",
     "manager/daemon/src/member/",
+    "manager/daemon/src/member_state/",
     "manager/daemon/src/operator/",
 ];
 const EXEMPT: &[&str] = &[
@@ -20,8 +21,8 @@ const EXEMPT: &[&str] = &[
     // These use only the kernel's files, Postgres' programs, or the daemon's own directory.
     "replication/src/cgroup.rs",
     "manager/daemon/src/member/killpoint.rs",
-    "manager/daemon/src/member/notes.rs",
-    "manager/daemon/src/member/versions.rs",
+    "manager/daemon/src/member_state/notes.rs",
+    "manager/daemon/src/member/checks/postgres_versions.rs",
 ];
 /// Each of these resolves a path in the kernel, which follows links.
 const BANNED: &[&str] = &[

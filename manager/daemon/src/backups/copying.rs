@@ -2,7 +2,7 @@
 
 use super::calls::{Copied, CopyAsked, Nodes};
 use super::thread::{blocking, stoppable};
-use crate::member::instances::Instances;
+use crate::member_state::instances::Instances;
 use anyhow::ensure;
 use pgstead_backups::{Progress, Repository};
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 use super::calls::{Call, FillAsked};
 use super::keeper::Keeper;
 use super::thread::{blocking, stoppable, unless_stalled};
-use crate::member::instances::Instances;
+use crate::member_state::instances::Instances;
 use anyhow::ensure;
 use pgstead_backups::{Progress, Repository, Sender};
 use pgstead_types::{BackupId, Bytes, Lsn, Tick};

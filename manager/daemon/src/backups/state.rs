@@ -5,7 +5,7 @@ use super::calls::{Copied, Nodes};
 use super::jobs::Jobs;
 use super::keeper::Keeper;
 use super::restoring::Restores;
-use crate::member::instances::Instances;
+use crate::member_state::instances::Instances;
 use anyhow::Context;
 use pgstead_api::view::ArchiveView;
 use pgstead_types::{ClusterId, Finding, MemberId};

@@ -1,8 +1,8 @@
 //! Renews clusters' server certificates when nodes have come or moved: each node has a gateway, and the certificate names them all.
 //! Runs on the controller.
 
-use crate::network::pki;
-use crate::network::pki::Pair;
+use crate::pki;
+use crate::pki::Pair;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::WallTime;
 use pgstead_types::record::{ClusterChange, ClusterRecord, ClusterSecrets, Command, Record};

@@ -1,11 +1,11 @@
 //! What runs on the node that leads Raft.
 
 pub mod certificates;
-pub mod granting;
 mod handle;
-pub mod membership;
+pub mod lease_grants;
+pub mod raft_leader_death;
+pub mod raft_membership;
 mod run;
-pub mod succession;
 
 pub use handle::{Arrived, ControllerHandle, View};
 pub use run::start;

@@ -1,9 +1,9 @@
 //! The controller's loop: it takes in reports, decides about the clusters that they touch, records, and looks again. A slow
 //! proposal for one cluster never delays another. Without a quorum it waits.
 
-use super::granting::{Asked, Granting, Round};
 use super::handle::{Arrived, ControllerHandle, View};
-use super::succession::Ended;
+use super::lease_grants::{Asked, Granting, Round};
+use super::raft_leader_death::Ended;
 use crate::network::round_trips::RoundTrips;
 use crate::network::server::Closed;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};

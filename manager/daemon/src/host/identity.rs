@@ -2,7 +2,7 @@
 
 use super::command;
 use super::config::NodeConfig;
-use crate::network::pki::Pair;
+use crate::pki::Pair;
 use pgstead_api::backend::Peer;
 use pgstead_types::record::{Deployment, NodeRecord, NodeService};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId, Secret, WallTime};

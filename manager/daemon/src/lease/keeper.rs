@@ -2,8 +2,8 @@
 //! other members to obey no election for a while.
 
 use super::{Held, Leases, times};
+use crate::member_state::reports::Reports;
 use crate::network::peers::{Lane, PeerAddress, Peers};
-use crate::reporting::members::Reports;
 use futures::future::join_all;
 use pgstead_agent::lease::{Refusals, leads_under_lease, may_forget_lease, refusals_needed, renews_lease};
 use pgstead_consensus::{Consensus, TokioRuntime};

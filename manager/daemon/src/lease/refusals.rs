@@ -1,8 +1,8 @@
 //! A member's word to a leader to obey no election for a while: durable before it is given, and counted anew in full by a
 //! daemon that was restarted.
 
-use crate::member::Notes;
-use crate::member::notes::NotedRefusal;
+use crate::member_state::notes::NotedRefusal;
+use crate::member_state::notes::Notes;
 use pgstead_types::lease::{LeaseTimes, RefusalAnswer, RefusalRequest};
 use pgstead_types::report::RefusalSeen;
 use pgstead_types::{Epoch, MemberId, Tick};

@@ -1,11 +1,11 @@
 //! What all members on this node share.
 
-use super::instances::Instances;
 use crate::backups::Backups;
 use crate::host::config::NodeConfig;
 use crate::host::files::Layout;
 use crate::io_limits::Groups;
 use crate::lease::{Asks, Leases};
+use crate::member_state::instances::Instances;
 use crate::network::peers::Peers;
 use crate::storage::Pools;
 use pgstead_consensus::{Consensus, TokioRuntime};

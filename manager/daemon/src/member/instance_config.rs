@@ -3,8 +3,8 @@
 use super::context::NodeContext;
 use super::killpoint::{self, When};
 use crate::io_limits::Group;
-use crate::network::pki;
-use crate::network::pki::Pair;
+use crate::pki;
+use crate::pki::Pair;
 use pgstead_replication::instance::{ServerTls, UpstreamSource};
 use pgstead_replication::{GuardLaunch, Instance, InstanceConfig, InstanceError};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};

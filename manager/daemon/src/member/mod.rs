@@ -1,39 +1,18 @@
 //! The members on this node. `supervise` starts a `task` for each; the other files are what a task observes and does.
 
-mod collations;
+mod checks;
 mod context;
-mod execute;
-mod false_sender;
-mod fetch_log;
-mod given_up;
-mod growth;
-mod inherited_prepared;
-pub mod instances;
+mod instance_config;
 mod killpoint;
-mod links;
-mod logins;
-mod moved;
-pub(crate) mod notes;
-mod objects;
 mod observe;
-mod overrides;
-mod pace;
-mod places;
-mod recreated;
-mod replay;
 pub mod settings_check;
-mod setup;
-mod slots;
-mod starting;
+mod steps;
 mod supervise;
 mod task;
-mod troubles;
-mod versions;
-mod watch_pid;
+mod upkeep;
 
 pub use context::NodeContext;
-pub use fetch_log::LogRequest;
-pub use notes::Notes;
+pub use steps::fetch_wal::LogRequest;
 pub use supervise::supervise;
 pub use task::MemberTask;
 

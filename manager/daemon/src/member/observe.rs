@@ -1,7 +1,9 @@
 //! One look at a member: its volume, its data, its Postgres, and the node's notes. Nothing else is remembered.
 
-use super::notes::Notes;
-use super::{at_rest, given_up, overrides};
+use super::at_rest;
+use super::steps::abandoned_data;
+use super::upkeep::setting_overrides;
+use crate::member_state::notes::Notes;
 use pgstead_replication::Instance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{DataSeen, LeaseSeen, MemberReport, PostgresSeen};
@@ -28,14 +30,14 @@ impl Observer {
         volume_present: bool,
     ) -> MemberReport {
         let mut data = self.data(instance, cluster, notes, volume_present).await;
-        let kept = given_up::lives(&instance.config().data_dir).unwrap_or_else(|error| {
+        let kept = abandoned_data::lives(&instance.config().data_dir).unwrap_or_else(|error| {
             if cluster.departed.contains_key(&self.member) {
                 data = DataSeen::Foreign { why: format!("the data kept next to it cannot be read: {error}") };
             }
             Default::default()
         });
         // Before the probe, which then reports no sync set if the set was overridden.
-        let overrides = overrides::observe(instance, cluster, self.member, &data, notes).await;
+        let overrides = setting_overrides::observe(instance, cluster, self.member, &data, notes).await;
         let postgres = instance.probe().await;
         let receiving = matches!(&postgres, PostgresSeen::Standby(standby) if standby.receiver.is_some());
         self.receiver = match (receiving, self.receiver) {

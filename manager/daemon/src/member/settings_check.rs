@@ -1,7 +1,7 @@
 //! Postgres settings are asked of the Postgres that is to run with them, on its own node, before they are recorded.
 
-use super::instances::Instances;
-use crate::network::pki;
+use crate::member_state::instances::Instances;
+use crate::pki;
 use pgstead_replication::RunAs;
 use pgstead_replication::instance::{PostgresAt, ServerTls, SettingsRefused};
 use pgstead_types::settings::Settings;

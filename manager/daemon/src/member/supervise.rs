@@ -1,16 +1,17 @@
 //! Starts a task for each member that the record places on this node.
 
 use super::context::{NodeContext, OPEN_PATIENCE};
-use super::growth::{Grower, Growth};
-use super::notes::Notes;
-use super::objects::ObjectsWatch;
 use super::observe::Observer;
-use super::slots::SlotWatch;
-use super::starting::SettingsWatch;
-use super::{MemberTask, moved, setup};
+use super::steps::address_change;
+use super::steps::start_postgres::SettingsWatch;
+use super::upkeep::replication_slots::SlotWatch;
+use super::upkeep::roles_and_databases::ObjectsWatch;
+use super::upkeep::volume_growth::{Grower, Growth};
+use super::{MemberTask, instance_config};
 use crate::io_limits::{Groups, Limiter, MemoryKeeper, MemoryStatus};
 use crate::lease::{Keeper, Refusing};
-use crate::reporting::members::Reports;
+use crate::member_state::notes::Notes;
+use crate::member_state::reports::Reports;
 use anyhow::Context as _;
 use pgstead_replication::Instance;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
@@ -104,9 +105,9 @@ async fn task(
     let volume = opened.ok().and_then(Result::ok).flatten();
     let growth = Growth::default();
     growth.opened(volume.as_ref(), context.storage.limits_size(member.volume));
-    let config = setup::instance_config(context, cluster, member, volume.as_ref())?;
+    let config = instance_config::instance_config(context, cluster, member, volume.as_ref())?;
     let instance = Arc::new(Instance::open(config).await.context("cannot open its Postgres")?);
-    moved::end_at_old_address(&instance, &context.config.listen_host())
+    address_change::end_at_old_address(&instance, &context.config.listen_host())
         .await
         .context("cannot stop it at the old address")?;
     context.instances.put(member.id, instance.clone());
@@ -125,7 +126,7 @@ async fn task(
         memory: MemoryStatus::default(),
         observer: Observer::new(member.id, context.session),
         reports: reports.clone(),
-        pace: super::pace::Pace::default(),
+        pace: super::steps::retry_backoff::Pace::default(),
         reload_after: None,
         watch: Default::default(),
         slots,

@@ -1,20 +1,20 @@
 //! One task per member of this node: observe, decide, do one step, look again. Everything that it knows it either sees or
 //! keeps in its notes on disk, so that a daemon killed at any point goes on where it was.
 
+use super::checks::{collations, false_wal_sender, health_watch, process_exit, refused_symlinks, stalled_replay};
 use super::context::NodeContext;
-use super::execute::Executor;
-use super::notes::Notes;
 use super::observe::Observer;
-use super::pace::{Pace, RETRY_LONGEST};
-use super::{
-    collations, context, execute, false_sender, given_up, growth, links, moved, objects, replay, setup, slots,
-    starting, troubles, watch_pid,
-};
+use super::steps::execute::Executor;
+use super::steps::retry_backoff::{Pace, RETRY_LONGEST};
+use super::steps::{abandoned_data, address_change, execute, start_postgres};
+use super::upkeep::{replication_slots, roles_and_databases, volume_growth};
+use super::{context, instance_config};
 use crate::error_chain::chain;
 use crate::io_limits::{Limiter, MemoryStatus, Wanted};
 use crate::lease;
 use crate::lease::{Ask, Refusing};
-use crate::reporting::members::Reports;
+use crate::member_state::notes::Notes;
+use crate::member_state::reports::Reports;
 use pgstead_agent::{Action, Next, decide};
 use pgstead_replication::{GuardEvent, Instance};
 use pgstead_types::lease::RefusalAnswer;
@@ -49,14 +49,14 @@ pub struct MemberTask {
     pub(super) pace: Pace,
     /// A reload that failed is tried again after this.
     pub(super) reload_after: Option<Tick>,
-    pub(super) watch: troubles::Watch,
-    pub(super) slots: slots::SlotWatch,
-    pub(super) settings: starting::SettingsWatch,
-    pub(super) objects: objects::ObjectsWatch,
+    pub(super) watch: health_watch::Watch,
+    pub(super) slots: replication_slots::SlotWatch,
+    pub(super) settings: start_postgres::SettingsWatch,
+    pub(super) objects: roles_and_databases::ObjectsWatch,
     pub(super) collations: collations::CollationWatch,
-    pub(super) replay: replay::ReplayWatch,
-    pub(super) logins: super::logins::LoginWatch,
-    pub(super) growth: growth::Growth,
+    pub(super) replay: stalled_replay::ReplayWatch,
+    pub(super) logins: super::checks::logins::LoginWatch,
+    pub(super) growth: volume_growth::Growth,
     pub(super) limiter: Limiter,
     pub(super) memory: MemoryStatus,
     /// Leaders that ask this member to obey no election for a while.
@@ -105,7 +105,7 @@ impl MemberTask {
                 Some(ask) = self.asks.recv() => self.on_ask(cluster, ask).await,
                 () = look.notified() => {}
                 event = events.recv() => self.note_event(&cluster.spec.name, event),
-                () = watch_pid::ended(receiver) => self.observer.receiver_ended(),
+                () = process_exit::ended(receiver) => self.observer.receiver_ended(),
                 () = tokio::time::sleep(wait) => {}
             }
         }
@@ -116,7 +116,7 @@ impl MemberTask {
         if self.reload_after.is_some_and(|after| Tick::now() < after) {
             return;
         }
-        match setup::ensure_loaded(&self.context, &self.instance).await {
+        match instance_config::ensure_loaded(&self.context, &self.instance).await {
             Ok(false) => self.reload_after = None,
             Ok(true) => {
                 self.reload_after = None;
@@ -135,7 +135,9 @@ impl MemberTask {
         if self.reload_after.is_some_and(|after| Tick::now() < after) {
             return;
         }
-        if let Err(error) = moved::follow_to_new_address(&self.context, &self.instance, cluster, self.member).await {
+        if let Err(error) =
+            address_change::follow_to_new_address(&self.context, &self.instance, cluster, self.member).await
+        {
             self.reload_after = Some(Tick::now() + RETRY_LONGEST);
             let error = chain(&error);
             tracing::warn!(cluster = %cluster.spec.name, member = %self.member, action = %Step::Follow, %error, "cannot switch to its upstream's new address");
@@ -153,7 +155,7 @@ impl MemberTask {
     }
 
     /// Finds the volume and brings the instance's configuration up to the record.
-    async fn refresh(&mut self, cluster: &ClusterRecord) -> Result<(), setup::SetupError> {
+    async fn refresh(&mut self, cluster: &ClusterRecord) -> Result<(), instance_config::SetupError> {
         let is_there =
             |volume: &Volume| volume.path.is_dir() && volume.wal.as_ref().is_none_or(|wal| wal.path.is_dir());
         if !self.volume.as_ref().is_some_and(is_there)
@@ -189,7 +191,7 @@ impl MemberTask {
             self.unseen = None;
         }
         let settings = self.slots.settings(cluster);
-        setup::refresh(&self.context, &self.instance, cluster, self.member, self.volume.as_ref(), settings)
+        instance_config::refresh(&self.context, &self.instance, cluster, self.member, self.volume.as_ref(), settings)
     }
 
     fn note_event(&mut self, cluster: &str, event: Result<GuardEvent, broadcast::error::RecvError>) {
@@ -211,7 +213,7 @@ impl MemberTask {
     async fn step(&mut self, cluster: &ClusterRecord) -> bool {
         let leaves = cluster.lifecycle.is_deleting() || cluster.departed.contains_key(&self.member);
         let looks_inside =
-            self.volume.as_ref().is_some_and(|volume| given_up::looks_into(&volume.path, &self.data_dir()));
+            self.volume.as_ref().is_some_and(|volume| abandoned_data::looks_into(&volume.path, &self.data_dir()));
         let left = match &self.volume {
             None if leaves => self.left(cluster).await,
             None => Some(Left::Nothing),
@@ -219,7 +221,7 @@ impl MemberTask {
         };
         let volume_present = left != Some(Left::Nothing);
         let mut seen = self.observer.observe(&self.instance, cluster, &mut self.notes, volume_present).await;
-        false_sender::note(&self.instance, &mut self.notes, cluster.epoch);
+        false_wal_sender::note(&self.instance, &mut self.notes, cluster.epoch);
         if leaves && !looks_inside && matches!(left, None | Some(Left::Whole)) {
             // Nobody has looked into it: nothing is removed before the next look has.
             seen.data = DataSeen::Foreign {
@@ -234,7 +236,7 @@ impl MemberTask {
         seen.working = self.pace.working();
         let source = |of| {
             let record = self.context.consensus.record();
-            setup::upstream(&record, cluster, cluster.members.get(&self.member)?, of).ok()
+            instance_config::upstream(&record, cluster, cluster.members.get(&self.member)?, of).ok()
         };
         seen.troubles = self.watch.look(&self.instance, &seen, &mut self.notes, source).await;
         let volume = cluster.held(self.member).map(|member| member.volume);
@@ -255,15 +257,17 @@ impl MemberTask {
         seen.wal_volume_size = self.growth.size(Part::Wal);
         if let Some(member) = cluster.members.get(&self.member) {
             let keeps_apart = self.context.storage.keeps_log_apart(member.volume);
-            let no_wal =
-                self.volume.as_ref().and_then(|volume| growth::no_wal(&cluster.spec, member, volume, keeps_apart));
+            let no_wal = self
+                .volume
+                .as_ref()
+                .and_then(|volume| volume_growth::no_wal(&cluster.spec, member, volume, keeps_apart));
             seen.findings.extend(
                 self.growth
                     .findings(&cluster.spec, member)
                     .into_iter()
                     .chain(no_wal)
                     .chain(self.collations.finding(&member.name))
-                    .chain(links::finding(&self.instance, &member.name))
+                    .chain(refused_symlinks::finding(&self.instance, &member.name))
                     .chain(self.limiter.finding(cluster.spec.io_limits, &member.name))
                     .chain(self.memory.findings(&member.name, Tick::now()))
                     .chain(self.slots.places.finding(&cluster.spec.name, &member.name))
@@ -276,8 +280,8 @@ impl MemberTask {
         seen.findings.extend(findings);
         if let Some(member) = cluster.held(self.member) {
             let own = leaves && seen.incarnation().is_some_and(|life| cluster.is_given_up(life));
-            let kept = given_up::finding(&self.data_dir(), &member.name, own);
-            let doubtful = false_sender::finding(&self.notes, cluster, &member.name);
+            let kept = abandoned_data::finding(&self.data_dir(), &member.name, own);
+            let doubtful = false_wal_sender::finding(&self.notes, cluster, &member.name);
             let said = kept.into_iter().chain(doubtful);
             seen.findings.extend(said.map(|said| said.on_cluster(self.cluster).on_member(self.member)));
         }
@@ -310,7 +314,7 @@ impl MemberTask {
         let cluster = &cluster.spec.name;
         tracing::info!(%cluster, member = %self.member, "restarts Postgres: it has stopped replaying, because max_connections or a similar setting is lower than on its leader");
         self.watch.note_ordered_end();
-        if let Err(error) = moved::end(&self.instance).await {
+        if let Err(error) = address_change::end(&self.instance).await {
             tracing::warn!(%cluster, member = %self.member, error = %chain(&error), "cannot stop it");
         }
         self.observer.forget_probe();

@@ -137,8 +137,8 @@ pub struct NotedRefusal {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FalseSender {
     /// In which it was seen first.
-    pub(super) epoch: Epoch,
-    pub(super) name: String,
+    pub epoch: Epoch,
+    pub name: String,
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 #[derive(Clone, Default)]
 pub struct Reports {
     members: Arc<Mutex<BTreeMap<MemberId, MemberReport>>>,
-    pub(super) changed: Arc<Notify>,
+    pub changed: Arc<Notify>,
     /// Wakes a member's task for another look.
     looks: Arc<Mutex<BTreeMap<MemberId, Arc<Notify>>>>,
 }
@@ -47,7 +47,7 @@ impl Reports {
         self.members.lock().expect("nothing panics while it holds the reports").remove(&member);
         self.changed.notify_one();
     }
-    pub(super) fn all(&self) -> Vec<MemberReport> {
+    pub fn all(&self) -> Vec<MemberReport> {
         self.members.lock().expect("nothing panics while it holds the reports").values().cloned().collect()
     }
 }

@@ -1,6 +1,6 @@
 //! The text of a join token. It tells a new host which nodes to ask, and which CA to trust.
 
-use super::pki;
+use crate::pki;
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

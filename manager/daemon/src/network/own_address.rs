@@ -4,16 +4,16 @@
 //!
 //! It announces itself as well while it hears no controller: the others may look for it where it was.
 
-use super::greeting::Greeted;
+use super::address_check::Greeted;
 use super::peers::{Lane, PeerAddress, Peers};
-use super::pki;
-use super::pki::Pair;
-use super::presence::Presence;
+use super::reachability::Presence;
 use super::tls::Shown;
 use crate::host::config::NodeConfig;
 use crate::host::files::Layout;
 use crate::host::identity::NodeIdentity;
 use crate::host::{files, identity};
+use crate::pki;
+use crate::pki::Pair;
 use anyhow::{Context, bail};
 use futures::future::join_all;
 use pgstead_api::client::Profile;
@@ -191,7 +191,7 @@ impl Address {
 
 #[cfg(test)]
 mod tests {
-    use crate::network::greeting::only_here;
+    use crate::network::address_check::only_here;
     use std::net::IpAddr;
 
     #[test]

@@ -265,7 +265,7 @@ impl Peers {
             let tls = tls.connect(name, tcp).await.map_err(|error| error.to_string())?;
             let shown = tls.get_ref().1.peer_certificates().and_then(|certs| certs.first());
             let node = shown.ok_or("it presented no certificate".to_string())?;
-            let node = super::pki::node_of(node).map_err(|error| error.to_string())?;
+            let node = crate::pki::node_of(node).map_err(|error| error.to_string())?;
             if node != to.node {
                 return Err(format!("node {node} answers there instead of node {}", to.node));
             }
@@ -289,7 +289,8 @@ pub const NO_QUORUM: http::HeaderName = http::HeaderName::from_static("pgstead-n
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::network::{pki, tls};
+    use crate::network::tls;
+    use crate::pki;
 
     #[test]
     fn a_node_that_has_moved_is_looked_for_where_it_says_until_all_know() {

@@ -1,7 +1,7 @@
 //! The daemon's one port: accepts, ends TLS, and serves the public API and the nodes' own routes over HTTP/1.1 and 2.
 //! Who connected is known to every request, and the end of a node's report connection is told to the controller.
 
-use super::pki;
+use crate::pki;
 use crate::stop::stopped;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;

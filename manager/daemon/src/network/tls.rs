@@ -4,7 +4,7 @@
 //! A node's certificate says which node it is. Nodes check that, and not the address: an address may change at any time, and the
 //! others must reach the node to learn of it. The commands check the address as any HTTPS client does.
 
-use super::pki::Pair;
+use crate::pki::Pair;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, ring};
@@ -130,7 +130,7 @@ impl Trusts {
             Trusts::Roots(roots) => return Ok(roots.clone()),
             Trusts::Sum(sum) => sum,
         };
-        let pinned = sent.iter().find(|cert| super::pki::sha256_hex(cert) == *sum);
+        let pinned = sent.iter().find(|cert| crate::pki::sha256_hex(cert) == *sum);
         let pinned = pinned.ok_or(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer))?;
         let mut roots = RootCertStore::empty();
         roots.add(pinned.clone().into_owned())?;

@@ -1,9 +1,10 @@
 //! Hosts that become nodes: a token that works once, and a certificate for whoever shows it.
 
 use super::context::{NodeBackend, internal};
+use crate::network::address_check;
 use crate::network::join_token::{ca_sha256, token_parts, token_text};
-use crate::network::pki::Pair;
-use crate::network::{greeting, pki};
+use crate::pki;
+use crate::pki::Pair;
 use pgstead_api::backend::{JoinAnswer, JoinRequest, NewJoinToken, Peer, Rejected};
 use pgstead_api::servers::servers_of;
 use pgstead_types::record::{Command, JoinToken, NodeRecord, Record};
@@ -21,12 +22,12 @@ impl NodeBackend {
     async fn check_address(&self, record: &Record, request: &JoinRequest) -> Result<(), Rejected> {
         let (me, new) = (self.consensus.node(), NodeId::default());
         let own = record.nodes.get(&me).map(|node| node.host.as_str()).unwrap_or_default();
-        let taken = greeting::taken_by(me, &self.peers, record, new, &request.host, request.port).await;
+        let taken = address_check::taken_by(me, &self.peers, record, new, &request.host, request.port).await;
         let refused = match taken {
             Some(taken) => Some(taken),
             None => {
-                let on_loopback = greeting::is_loopback(own).await;
-                greeting::only_here(&request.host, &greeting::resolve(&request.host).await, on_loopback)
+                let on_loopback = address_check::is_loopback(own).await;
+                address_check::only_here(&request.host, &address_check::resolve(&request.host).await, on_loopback)
             }
         };
         refused.map_or(Ok(()), |why| Err(Rejected::Invalid { why }))

@@ -1,7 +1,7 @@
 //! The ports and secrets of a new cluster.
 
 use crate::controller::certificates::server_hosts;
-use crate::network::pki;
+use crate::pki;
 use pgstead_api::backend::Rejected;
 use pgstead_types::Secret;
 use pgstead_types::record::{ClusterPorts, ClusterSecrets, Record, RolePasswords};

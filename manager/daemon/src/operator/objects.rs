@@ -1,7 +1,7 @@
 //! Databases, roles, extensions and passwords that a person asks for: the leader's Postgres does it, and the record keeps the passwords.
 
 use super::context::{NodeBackend, internal, node_of};
-use crate::network::pki;
+use crate::pki;
 use pgstead_api::backend::{PasswordAsked, Rejected};
 use pgstead_types::objects::{
     DatabaseSpec, Kind, ObjectsAnswer, ObjectsAsked, RoleSeen, RoleSpec, check_form, check_object,
@@ -366,7 +366,7 @@ fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> 
     Ok(())
 }
 
-impl crate::member::instances::Instances {
+impl crate::member_state::instances::Instances {
     /// The error is for whoever asked.
     pub async fn objects(&self, member: MemberId, asked: &ObjectsAsked) -> Result<ObjectsAnswer, String> {
         let done = self.get(member)?.do_asked(asked).await;

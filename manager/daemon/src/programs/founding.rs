@@ -7,7 +7,8 @@ use crate::host::files;
 use crate::host::files::Layout;
 use crate::host::identity::{Founding, NodeIdentity, describe};
 use crate::network::join_token::{ca_sha256, parse_token};
-use crate::network::{greeting, pki, tls};
+use crate::network::{address_check, tls};
+use crate::pki;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -144,9 +145,9 @@ async fn check_host(host: &str, servers: &[String]) -> anyhow::Result<()> {
     let mut on_loopback = true;
     for server in servers {
         let at = server.parse::<http::Uri>().ok().and_then(|uri| uri.host().map(str::to_string)).unwrap_or_default();
-        on_loopback &= greeting::is_loopback(at.trim_matches(['[', ']'])).await;
+        on_loopback &= address_check::is_loopback(at.trim_matches(['[', ']'])).await;
     }
-    match greeting::only_here(host, &greeting::resolve(host).await, on_loopback) {
+    match address_check::only_here(host, &address_check::resolve(host).await, on_loopback) {
         Some(why) => bail!("{why}"),
         None => Ok(()),
     }

@@ -1,7 +1,6 @@
 //! What this node tells the controller and Prometheus.
 
 mod health_metrics;
-pub mod members;
 pub mod metrics;
 pub mod report;
 pub mod software;

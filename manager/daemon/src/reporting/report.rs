@@ -1,16 +1,16 @@
 //! Sends this node's report to the controller: at once on a change, briefly every heartbeat.
 
-use super::members::Reports;
 use super::software::Software;
 use crate::backups::{Backups, status};
-use crate::controller::{Arrived, ControllerHandle, granting};
+use crate::controller::{Arrived, ControllerHandle, lease_grants};
 use crate::gateway::process::GatewayHealth;
 use crate::host::command;
 use crate::lease::{Held, Leases};
-use crate::member::instances::Instances;
-use crate::network::lines;
+use crate::member_state::instances::Instances;
+use crate::member_state::reports::Reports;
 use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
-use crate::network::presence::Presence;
+use crate::network::reachability::Presence;
+use crate::network::region_links;
 use crate::storage::Pools;
 use pgstead_agent::lease::renews_lease;
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -122,7 +122,7 @@ impl Reporter {
         findings.extend(self.storage.findings());
         findings.extend(self.older_builds(&record).await);
         let round_trips = self.peers.round_trips();
-        findings.extend(lines::too_far(
+        findings.extend(region_links::too_far(
             &record,
             self.consensus.node(),
             &round_trips.settled(Tick::now()),
@@ -150,7 +150,7 @@ impl Reporter {
             let arrived = Arrived { report, at: sent, connection: 0, grant: None };
             if asks {
                 let (controller, leases) = (self.controller.clone(), self.leases.clone());
-                let grant = async move { granting::of_own_node(&controller, arrived).await };
+                let grant = async move { lease_grants::of_own_node(&controller, arrived).await };
                 tokio::spawn(async move { take(&leases, sent, grant.await) });
             } else {
                 self.controller.arrived(arrived);
@@ -174,7 +174,7 @@ impl Reporter {
             let (peers, leases, reports) = (self.peers.clone(), self.leases.clone(), self.reports.clone());
             let presence = self.presence.clone();
             tokio::spawn(async move {
-                let limit = granting::GRANT_TIME_MAX + limit;
+                let limit = lease_grants::GRANT_TIME_MAX + limit;
                 let answer = peers.post_json(&to, Lane::Report, "/internal/report?lease=true", body, limit).await;
                 let answer = answer.ok().filter(|answer| answer.status().is_success());
                 answer.iter().for_each(|answer| note_quorum(&presence, answer));

@@ -2,8 +2,8 @@
 //! controller once, and again when it has changed.
 
 use crate::host::command;
-use crate::member::instances::Instances;
 use crate::member::settings_check::memory_of_host;
+use crate::member_state::instances::Instances;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::software::{Installation, NAMES_MAX, SoftwareSeen, library_key, locale_key};

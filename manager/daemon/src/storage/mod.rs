@@ -17,7 +17,7 @@ pub use orphans::RemoveError;
 pub use pools::Pools;
 pub use snapshots::SnapshotRequest;
 
-use crate::member::instances::Instances;
+use crate::member_state::instances::Instances;
 use metadata_backups::Backups;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::report::{ClientAccess, PostgresSeen};

@@ -1,6 +1,6 @@
 //! Checks now and then, on every member, whether this host sorts text as the host did that built the indexes.
 
-use super::at_rest;
+use crate::member::at_rest;
 use pgstead_replication::instance::CollationScan;
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::report::MemberReport;

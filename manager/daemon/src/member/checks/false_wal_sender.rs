@@ -1,6 +1,6 @@
 //! Senders that took a member's name without being it, as the leader's node has seen them: what was acknowledged may be on one disk.
 
-use super::notes::{FalseSender, Notes};
+use crate::member_state::notes::{FalseSender, Notes};
 use pgstead_replication::Instance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::{Epoch, Finding};

@@ -1,7 +1,7 @@
 //! What a single look at a member does not show: a stream that is refused again and again, a recovery that does not move,
 //! starts that all end soon, pages with wrong checksums, storage that takes no writes.
 
-use super::notes::Notes;
+use crate::member_state::notes::Notes;
 use pgstead_replication::instance::{RecoveryMark, UpstreamSource};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};

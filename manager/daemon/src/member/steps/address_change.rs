@@ -1,8 +1,8 @@
 //! Members after a node's address has changed. Postgres listens where it was started to until its next start, and a standby dials where
 //! its upstream was when it was told to follow it.
 
-use super::context::NodeContext;
-use super::setup;
+use crate::member::context::NodeContext;
+use crate::member::instance_config;
 use pgstead_replication::guard::StopMode;
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::record::ClusterRecord;
@@ -38,7 +38,7 @@ pub async fn follow_to_new_address(
     instance: &Instance,
     cluster: &ClusterRecord,
     member: MemberId,
-) -> Result<(), setup::SetupError> {
+) -> Result<(), instance_config::SetupError> {
     let Some((of, host, port)) = instance.dials().filter(|(of, ..)| of.epoch == cluster.epoch) else { return Ok(()) };
     let record = context.consensus.record();
     let source = cluster.members.get(&of.source()).and_then(|source| record.nodes.get(&source.node));
@@ -46,7 +46,7 @@ pub async fn follow_to_new_address(
         return Ok(());
     }
     let Some(held) = cluster.members.get(&member) else { return Ok(()) };
-    instance.follow(&setup::upstream(&record, cluster, held, of)?).await?;
+    instance.follow(&instance_config::upstream(&record, cluster, held, of)?).await?;
     tracing::info!(cluster = %cluster.spec.name, %member, action = %Step::Follow, "its upstream has a new address");
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! Executes one action on the real instance. Each is idempotent; what is half done when the daemon dies is seen by the
 //! next look and done again.
 
-use super::context::NodeContext;
-use super::given_up;
-use super::killpoint::{self, When};
-use super::notes::{Keeping, NotedSnapshot, Notes};
-use super::setup::{self, SetupError};
-use crate::reporting::members::Reports;
+use super::abandoned_data;
+use crate::member::context::NodeContext;
+use crate::member::instance_config::{self, SetupError};
+use crate::member::killpoint::{self, When};
+use crate::member_state::notes::{Keeping, NotedSnapshot, Notes};
+use crate::member_state::reports::Reports;
 use pgstead_agent::Action;
 use pgstead_replication::guard::StopMode;
 use pgstead_replication::instance::{Bootstrap, CloneProgress, Divergence, Isolation, SafetyCopy, Seeded, StartAs};
@@ -199,7 +199,10 @@ impl Executor<'_> {
         }
     }
 
-    pub(super) fn note(&mut self, change: impl FnOnce(&mut super::notes::Noted)) -> Result<(), ExecuteError> {
+    pub(super) fn note(
+        &mut self,
+        change: impl FnOnce(&mut crate::member_state::notes::Noted),
+    ) -> Result<(), ExecuteError> {
         self.notes.change(change).map_err(ExecuteError::Notes)
     }
 
@@ -213,7 +216,7 @@ impl Executor<'_> {
 
     fn source(&self, of: Upstream) -> Result<pgstead_replication::instance::UpstreamSource, SetupError> {
         let record = self.context.consensus.record();
-        let mut source = setup::upstream(&record, self.cluster, self.record()?, of)?;
+        let mut source = instance_config::upstream(&record, self.cluster, self.record()?, of)?;
         let measured = self.context.peers.round_trips().settled(pgstead_types::Tick::now());
         let node = self.cluster.members.get(&of.source()).map(|member| member.node);
         source.round_trip = node.and_then(|node| measured.get(&node).copied()).unwrap_or(source.round_trip);
@@ -408,14 +411,14 @@ impl Executor<'_> {
     async fn check_nothing_kept(&self, volume: VolumeId) -> Result<(), ExecuteError> {
         let Some(volume) = self.context.storage.open(volume).await? else { return Ok(()) };
         let data_dir = self.instance.config().data_dir.clone();
-        let kept = given_up::lives(&data_dir)
+        let kept = abandoned_data::lives(&data_dir)
             .map_err(|source| ExecuteError::Unreadable { path: volume.path.clone(), source })?;
         let own = match self.instance.data_seen(self.cluster.system_identifier.as_deref()).await {
             DataSeen::Present(identity) => self.cluster.is_given_up(identity.incarnation),
             DataSeen::Foreign { .. } => true,
             DataSeen::Absent | DataSeen::Partial | DataSeen::Lost { .. } => false,
         };
-        match given_up::looks_into(&volume.path, &data_dir) && kept.is_empty() && !own {
+        match abandoned_data::looks_into(&volume.path, &data_dir) && kept.is_empty() && !own {
             true => Ok(()),
             false => Err(ExecuteError::AnotherVolume),
         }
@@ -430,7 +433,7 @@ impl Executor<'_> {
         let old = self.notes.get().complete.filter(|life| *life != self.instance.config().incarnation);
         if let Some(old) = old.filter(|old| self.cluster.is_given_up(*old) && pgstead_nofollow::exists(&data_dir)) {
             tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
-            given_up::keep(&data_dir, old).map_err(set_aside)?;
+            abandoned_data::keep(&data_dir, old).map_err(set_aside)?;
         } else if old.is_some() && pgstead_nofollow::exists(&data_dir) {
             let _ = pgstead_nofollow::remove_dir_all(&previous);
             pgstead_nofollow::rename(&data_dir, &previous).map_err(set_aside)?;

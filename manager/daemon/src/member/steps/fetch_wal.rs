@@ -5,7 +5,7 @@
 //! is a longer prefix of the same log.
 
 use super::execute::{ExecuteError, Executor};
-use super::notes::NotedFetch;
+use crate::member_state::notes::NotedFetch;
 use crate::network::peers::{Lane, PeerAddress};
 use backon::{ConstantBuilder, Retryable};
 use pgstead_replication::instance::Segment;

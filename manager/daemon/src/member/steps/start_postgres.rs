@@ -1,10 +1,10 @@
 //! Starts a member's Postgres, and what it runs with then. Settings that changed since it ran last may keep it from starting: then the ones
 //! before are good enough, and the controller is told, so that no other member is started with the new ones.
 
-use super::at_rest;
 use super::execute::{ExecuteError, Executor};
-use super::notes::{Notes, RefusedSettings};
-use super::versions::VersionWatch;
+use crate::member::at_rest;
+use crate::member::checks::postgres_versions::VersionWatch;
+use crate::member_state::notes::{Notes, RefusedSettings};
 use pgstead_replication::instance::{InstanceConfig, StartAs, own_words};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::Tick;

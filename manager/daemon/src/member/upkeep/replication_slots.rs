@@ -1,11 +1,12 @@
 //! Replication slots of a member: looked at now and then, while nothing else is going on, and how much log they may keep.
 
-use super::context::NodeContext;
-use super::inherited_prepared::InheritedPrepared;
-use super::places::PlaceWatch;
-use super::setup::{self, SetupError};
-use super::{Notes, at_rest};
-use crate::network::pki::sha256_hex;
+use crate::member::at_rest;
+use crate::member::checks::connection_slots::PlaceWatch;
+use crate::member::checks::inherited_prepared::InheritedPrepared;
+use crate::member::context::NodeContext;
+use crate::member::instance_config::{self, SetupError};
+use crate::member_state::notes::Notes;
+use crate::pki::sha256_hex;
 use pgstead_agent::wal_budget::{Space, calc_wal_budget};
 use pgstead_replication::Instance;
 use pgstead_replication::instance::Consumer;
@@ -220,7 +221,7 @@ impl SlotWatch {
             return Ok(());
         }
         let of = Upstream { relay: cluster.relay_of(member), ..Upstream::of(leader, cluster.epoch) };
-        let source = setup::upstream(&context.consensus.record(), cluster, own, of)?;
+        let source = instance_config::upstream(&context.consensus.record(), cluster, own, of)?;
         let (instance, name) = (Arc::clone(instance), cluster.spec.name.clone());
         self.moving = Some(tokio::spawn(async move {
             if let Err(error) = instance.tend_copies(&source).await {
@@ -270,7 +271,7 @@ async fn make_room_for_copies(
         return Ok(());
     }
     let of = Upstream::of(leader, cluster.epoch);
-    let source = setup::upstream(&context.consensus.record(), cluster, own, of)?;
+    let source = instance_config::upstream(&context.consensus.record(), cluster, own, of)?;
     Ok(instance.drop_slots_left_over(&source).await?)
 }
 

@@ -1,8 +1,8 @@
 //! Roles, databases and passwords that the record names: the leader's node sees to them, beside everything else, whenever the record has
 //! changed, and looks now and then whether somebody has changed a password by SQL.
 
-use super::at_rest;
-use super::recreated::Recreated;
+use super::recreated_objects::Recreated;
+use crate::member::at_rest;
 use pgstead_replication::instance::{ObjectsWanted, PasswordsSeen};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::objects::ObjectsSeen;

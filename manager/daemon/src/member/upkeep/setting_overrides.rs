@@ -1,7 +1,7 @@
 //! Removes a member's settings from outside the spec at each look, and reports them until the record has them.
 
-use super::notes::Notes;
 use crate::error_chain::chain;
+use crate::member_state::notes::Notes;
 use pgstead_replication::Instance;
 use pgstead_replication::instance::Server;
 use pgstead_types::MemberId;

@@ -1,0 +1,12 @@
+//! Checks that a member's task runs between steps. Most of them detect one kind of problem and report it as a finding.
+
+pub mod collations;
+pub mod connection_slots;
+pub mod false_wal_sender;
+pub mod health_watch;
+pub mod inherited_prepared;
+pub mod logins;
+pub mod postgres_versions;
+pub mod process_exit;
+pub mod refused_symlinks;
+pub mod stalled_replay;

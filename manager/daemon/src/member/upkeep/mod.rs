@@ -1,0 +1,7 @@
+//! Routine work that keeps a running member in line with its cluster's spec: slots, roles, databases, settings and volume size.
+
+pub mod recreated_objects;
+pub mod replication_slots;
+pub mod roles_and_databases;
+pub mod setting_overrides;
+pub mod volume_growth;
