@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the tests with real faults in their long form: each course several times, faults that outlast every lease. Options go
-# to cargo; ONLY chooses some of them by the beginning of their name, such as ONLY=cuts.
+# to cargo; ONLY chooses some of them by the beginning of their name, such as ONLY=network_partitions.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -5,7 +5,7 @@ mod command;
 mod lab;
 mod place;
 mod processes;
-mod reference;
+mod reference_postgres;
 mod testbed;
 mod writers;
 
@@ -20,6 +20,6 @@ pub use pgstead_drills::load::{
 pub use pgstead_drills::{POLL, until};
 pub use place::{Place, PlaceError};
 pub use processes::{Process, all_processes, below_folder, signal_all_below, wait_until_gone};
-pub use reference::Reference;
+pub use reference_postgres::Reference;
 pub use testbed::{Node, Setup, Testbed};
 pub use writers::{Acknowledged, Checked, Gap, Load, Writers, Written, check};

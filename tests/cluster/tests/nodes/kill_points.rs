@@ -436,7 +436,7 @@ async fn a_member_is_made_anew_though_daemons_die_at_every_step() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_standby_comes_to_feed_another_though_daemons_die_at_every_step() -> anyhow::Result<()> {
-    let mut bed = crate::cascade::bed(Cascade::None).await?;
+    let mut bed = crate::cascading_standbys::bed(Cascade::None).await?;
     let writers = bed.writers().await?;
     let mut mortals = Mortals::begin(&mut bed, Operation::Cascading, &[1, 2, 3, 4]).await?;
     let client = mortals.bed.client()?;
@@ -447,7 +447,7 @@ async fn one_standby_comes_to_feed_another_though_daemons_die_at_every_step() ->
     let is_fed = async |bed: &Testbed| {
         let client = bed.client().map_err(|error| error.to_string())?;
         let view = client.cluster("app").await.map_err(|error| error.to_string())?;
-        let is_fed = crate::cascade::fed(&view).is_some() && view.health == Health::Healthy;
+        let is_fed = crate::cascading_standbys::fed(&view).is_some() && view.health == Health::Healthy;
         if is_fed { Ok(()) } else { Err(format!("{:?}: {}", view.health, view.why)) }
     };
     mortals.until_all_died_and(is_fed).await?;

@@ -1,8 +1,8 @@
 //! `make bench-failover`: how long clients are without an acknowledged write when the leader dies, beside a plain pair of
 //! Postgres whose standby is promoted the instant the primary dies; what is lost; and what management costs at rest.
 
+mod idle_usage;
 mod report;
-mod usage;
 
 use anyhow::{Context, bail};
 use pgstead_api::SwitchoverBody;
@@ -50,7 +50,7 @@ async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
     let mut bed = Testbed::start(3).await?;
     bed.create_cluster(&ClusterSpec::named(CLUSTER)).await?;
     println!("Three nodes with a cluster of three members; measuring them at rest for {} s.", IDLE.as_secs());
-    let idle_fresh = usage::measure(&bed, IDLE).await?;
+    let idle_fresh = idle_usage::measure(&bed, IDLE).await?;
     let idle_many = with_many(&mut bed).await?;
     let mut reference = Reference::start().await?;
     println!("{rounds} rounds of {} faults, pgstead and the reference in turn:", faults.len());
@@ -74,7 +74,7 @@ async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
     }
     let proof = prove_the_check(&mut reference, load, first_id + IDS_PER_ROUND).await?;
     drop(reference);
-    let idle_after_rounds = usage::measure(&bed, IDLE).await?;
+    let idle_after_rounds = idle_usage::measure(&bed, IDLE).await?;
     let report = Report {
         rounds,
         release: !cfg!(debug_assertions),
@@ -103,13 +103,13 @@ async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
 }
 
 /// The same at rest with more clusters, which go again.
-async fn with_many(bed: &mut Testbed) -> anyhow::Result<Vec<usage::Usage>> {
+async fn with_many(bed: &mut Testbed) -> anyhow::Result<Vec<idle_usage::Usage>> {
     println!("The same with {MANY} clusters.");
     let others: Vec<String> = (2..=MANY).map(|number| format!("{CLUSTER}{number}")).collect();
     for name in &others {
         bed.create_cluster(&ClusterSpec::named(name)).await?;
     }
-    let usages = usage::measure(bed, IDLE).await?;
+    let usages = idle_usage::measure(bed, IDLE).await?;
     let client = bed.client()?;
     for name in &others {
         client.delete_cluster(name, None).await?;

@@ -1,6 +1,6 @@
 //! The table and the JSON.
 
-use crate::usage::Usage;
+use crate::idle_usage::Usage;
 use anyhow::Context;
 use serde::Serialize;
 use std::fmt;

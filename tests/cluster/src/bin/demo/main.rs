@@ -2,7 +2,7 @@
 //! leader's node; then a dropped table and its restore. With a terminal it stays up afterwards; without one its last line is the result.
 
 mod backups;
-mod checks;
+mod prerequisites;
 mod screen;
 
 use anyhow::{Context, bail};
@@ -53,7 +53,7 @@ async fn until_stopped() -> anyhow::Result<ExitCode> {
     let mut shown = false;
     let result = {
         let demo = async {
-            let place = checks::take_place(NODES)?;
+            let place = prerequisites::take_place(NODES)?;
             let bed = bed.insert(Testbed::prepare(place, Setup { nodes: NODES, ..Setup::default() })?);
             let outcome = show(bed, &mut screen).await?;
             if stays {

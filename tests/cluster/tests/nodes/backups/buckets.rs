@@ -1,6 +1,6 @@
 //! Buckets as people have them: other ways to address and trust a store, temporary keys, and keys with fewer rights.
 
-use super::s3::{refuse_reads, start_server};
+use super::s3_server::{refuse_reads, start_server};
 use crate::support::Bed;
 use anyhow::ensure;
 use std::fs::{Permissions, rename, set_permissions, write};

@@ -1,6 +1,6 @@
 //! Processes die in the middle of backups and restores.
 
-use super::s3::{refuse_reads, start_s3};
+use super::s3_server::{refuse_reads, start_s3};
 use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
 use pgstead_api::backups::{RestoreBody, TakeBackup};

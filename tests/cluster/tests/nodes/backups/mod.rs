@@ -1,18 +1,18 @@
 //! Backups and restores of real clusters, by the commands that people type.
 
+mod append_only;
 mod buckets;
-mod building;
-mod checks;
 mod crashes;
-mod disaster;
-mod gone;
-mod histories;
+mod deleted_cluster;
+mod disaster_recovery;
 mod lost_pages;
-mod maintenance;
-mod outages;
-mod protected;
+mod random_histories;
+mod repository_outages;
+mod repository_repair;
+mod restore_checks;
 mod restores;
-mod s3;
+mod s3_server;
+mod standby_from_repository;
 mod tablespaces;
 
 use crate::support::{Bed, LATER, LONG_LEASE};

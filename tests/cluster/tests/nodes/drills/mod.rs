@@ -1,9 +1,9 @@
 //! `pgstead drill`, as a pipeline runs it: through `ci/drill.sh`.
 
-mod broken;
-mod distance;
+mod distant_regions;
+mod existing_cluster;
+mod failed_expectations;
 mod library;
-mod real;
 mod runner;
 
 use crate::support::{Bed, LATER};

@@ -2,13 +2,13 @@
 //! and a client beside the primary goes on writing there whatever happens to the primary. In a lab, where each node has its
 //! own user, its own address and, if wanted, its own disk.
 
-mod cuts;
-mod deaths;
-mod disk;
-mod moments;
-mod versions;
+mod crashes_at_steps;
+mod full_disk;
+mod major_versions;
+mod network_partitions;
+mod node_crashes;
 
-pub(crate) use versions::newer_postgres;
+pub(crate) use major_versions::newer_postgres;
 
 use crate::support::{Bed, LATER, LOAD, SOON, session};
 use anyhow::{Context, bail, ensure};

@@ -30,7 +30,7 @@ async fn a_cluster_that_is_gone_is_verified_drilled_and_restored_past_a_damaged_
     bed.says("cluster delete app --yes", &[behind, "undelete app"]).await?;
     bed.says("cluster delete app --yes --now", &[behind]).await?;
     bed.says("events", &[behind]).await?;
-    super::outages::put_back(&away, &near)?;
+    super::repository_outages::put_back(&away, &near)?;
 
     for pack in files_in(&packs)?.difference(&intact) {
         let mut bytes = fs::read(pack)?;

@@ -1,7 +1,7 @@
 //! Members move to other nodes while clients write: one by one because a person says so, or all of a node that is drained. Nothing that
 //! was acknowledged is missing, and nothing stays on the node that they left.
 
-use crate::members::{members_are, volume};
+use crate::scaling::{members_are, volume};
 use crate::support::{Bed, LATER, LONG_LEASE, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{Health, MemberView, NodeServiceView, VolumeState};

@@ -5,7 +5,7 @@ use super::{
     rounds,
 };
 use crate::faults::newer_postgres;
-use crate::logical::Following;
+use crate::logical_replication::Following;
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{Appends, Direction, Fault, Setup, Target, between};

@@ -1,6 +1,6 @@
 //! A repository from which the database hosts cannot delete.
 
-use super::s3::start_s3;
+use super::s3_server::start_s3;
 use crate::support::Bed;
 use anyhow::ensure;
 

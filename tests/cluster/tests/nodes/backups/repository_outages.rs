@@ -1,6 +1,6 @@
 //! A repository that is away while the cluster writes and fails over.
 
-use super::building::resize;
+use super::standby_from_repository::resize;
 use crate::support::{Bed, LATER};
 use anyhow::ensure;
 use std::fs::rename;

@@ -1,6 +1,6 @@
 //! Every host is lost. What is left is a repository and its recovery key.
 
-use super::s3::start_s3;
+use super::s3_server::start_s3;
 use crate::support::Bed;
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{postgres_user, run, run_postgres};

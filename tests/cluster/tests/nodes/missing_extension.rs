@@ -1,6 +1,6 @@
 //! Hosts that lack a package which a cluster uses: nobody goes there, people are told why, and it ends when the package is installed.
 
-use crate::members::members_are;
+use crate::scaling::members_are;
 use crate::support::{Bed, LATER, LONG_LEASE, session};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{Setup, postgres_bin, run};
