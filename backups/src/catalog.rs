@@ -1,7 +1,7 @@
 //! What an archive holds, and what can be restored from it. It is derived from listings each time, and never stored.
 
-use crate::base::manifest::Manifest;
-use crate::base::pack::PackId;
+use crate::base_format::manifest::Manifest;
+use crate::base_format::pack::PackId;
 use crate::error::{Error, Result, if_intact};
 use crate::repository::Archive;
 use crate::store::Listing;

@@ -1,14 +1,16 @@
 //! Base backups and WAL in a repository. This crate reads and writes files; it never runs Postgres or talks to it.
 //!
 //! Every call blocks, so call it on a thread of its own. From the bottom: `store`, `seal` and `repository` keep objects; `wal` and
-//! `base` write them; `catalog` says what is there; `plan`, `restore`, `verify` and `retention` act on that.
+//! `base_format` define them; `catalog` says what is there; `base`, `plan`, `restore`, `verify` and `retention` act on that.
 //! `docs/reference/backup-format.md` describes what is stored.
 
 mod base;
+mod base_format;
 mod catalog;
 mod damage;
 mod error;
 mod format;
+mod merge_wal;
 mod pace;
 mod plan;
 mod removal;
@@ -27,10 +29,11 @@ mod wal;
 mod work;
 
 pub use base::copy::{Reuse, copy};
-pub use base::manifest::{Contents, Manifest};
 pub use base::publish::publish;
+pub use base_format::manifest::{Contents, Manifest};
 pub use catalog::{Backup, Catalog};
 pub use error::{DAMAGED_MEMBER, Error, Result};
+pub use merge_wal::merge;
 pub use plan::{Plan, plan};
 pub use removal::{Removal, Selection, plan_removal, remove};
 pub use repair::{Repaired, repair};
@@ -40,7 +43,6 @@ pub use retention::{Dated, Expired, expire, plan_expiry};
 pub use s3::host_key::confine_host_keys;
 pub use survey::{Found, Survey, survey};
 pub use verify::{find_tablespaces, verify, verify_stored};
-pub use wal::merge::merge;
 pub use wal::sender::Sender;
 pub use work::Progress;
 

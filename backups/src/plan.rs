@@ -1,6 +1,6 @@
 //! Turns a target into a backup and a position in the WAL, or refuses it with what can be reached. Nothing is written here.
 
-use crate::base::manifest::Manifest;
+use crate::base_format::manifest::Manifest;
 use crate::catalog::Catalog;
 use crate::damage::{DETOURS_MAX, Damage};
 use crate::error::{Error, Result};

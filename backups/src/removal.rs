@@ -3,7 +3,7 @@
 //! A backup that is being taken meanwhile builds on the newest one. If that one is removed, `publish` refuses the new backup, or the
 //! next listing shows it as flawed. It never counts as good.
 
-use crate::base::manifest::Manifest;
+use crate::base_format::manifest::Manifest;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::repository::Archive;

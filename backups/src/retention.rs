@@ -1,7 +1,7 @@
 //! Deletes what the policy no longer needs, in two phases: an object is listed first, and deleted a day later if it is still not
 //! needed. `calc_unneeded` decides, and is pure.
 
-use crate::base::manifest::Manifest;
+use crate::base_format::manifest::Manifest;
 use crate::catalog::{Catalog, Noted};
 use crate::error::{Error, Result};
 use crate::repository::{Archive, json};

@@ -1,7 +1,7 @@
 //! Reads all that restores need, and stores which objects are damaged. Plans, retention and later backups avoid those from then on.
 
-use crate::base::manifest::Slice;
-use crate::base::pack::Batch;
+use crate::base_format::manifest::Slice;
+use crate::base_format::pack::Batch;
 use crate::catalog::{Catalog, Noted};
 use crate::error::{Result, if_intact};
 use crate::pace::Pace;

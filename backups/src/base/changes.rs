@@ -1,8 +1,8 @@
 //! The pages that have changed between the starts of two backups, according to the WAL in the repository. The later backup need not
 //! read the others. Changes after its own start are replayed by every restore.
 
-use super::manifest::{EXTENT, Manifest};
-use super::pages::PAGE;
+use crate::base_format::manifest::{EXTENT, Manifest};
+use crate::base_format::pages::PAGE;
 use crate::catalog::Catalog;
 use crate::error::{Result, if_intact};
 use crate::pace::Pace;

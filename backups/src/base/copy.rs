@@ -4,11 +4,11 @@
 use super::changes::Changes;
 use super::earlier::{Draft, Earlier, Part};
 use super::files::{self, open_plain, unless_removed};
-use super::manifest::{Contents, EXTENT, Hashes, Index, Layer, Slice, all_pages, page_runs};
-use super::pack::Packer;
-use super::pages::{PAGE, last_change};
 use super::source::{Checked, Source};
 use super::vanished::Comparison;
+use crate::base_format::manifest::{Contents, EXTENT, Hashes, Index, Layer, Slice, all_pages, page_runs};
+use crate::base_format::pack::Packer;
+use crate::base_format::pages::{PAGE, last_change};
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::pace::Pace;

@@ -1,7 +1,7 @@
 //! What a backup can take over: the slices of the last backup, and the drafts of attempts since then.
 
-use super::manifest::Slice;
-use super::pack::{PackId, Packs};
+use crate::base_format::manifest::Slice;
+use crate::base_format::pack::{PackId, Packs};
 use crate::catalog::Catalog;
 use crate::error::{Result, if_intact};
 use crate::repository::Archive;

@@ -1,12 +1,9 @@
-//! Base backups: which files belong to one, how their pages are checked and packed, and the manifest that makes them a backup.
+//! Takes a base backup: selects the files, copies what has changed, and publishes the manifest.
 
 mod changes;
 pub mod copy;
 mod earlier;
 pub mod files;
-pub mod manifest;
-pub mod pack;
-pub mod pages;
 pub mod publish;
 mod source;
 mod vanished;

@@ -1,6 +1,6 @@
 //! Makes a backup of copied files: the manifest is written last, and only when the WAL that it needs has been read back.
 
-use super::manifest::Manifest;
+use crate::base_format::manifest::Manifest;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::repository::{Archive, json};

@@ -1,7 +1,7 @@
 //! Reads a file that Postgres may be writing.
 
 use super::files;
-use super::pages::{PAGE, is_intact};
+use crate::base_format::pages::{PAGE, is_intact};
 use crate::error::{Error, Result};
 use crate::wal::touched::Relation;
 use crate::work::Progress;

@@ -6,8 +6,8 @@
 use super::changes::Changes;
 use super::earlier::Part;
 use super::files;
-use super::manifest::{EXTENT, Hashes, Index, Manifest, Slice, Vanished};
-use super::pages::{PAGE, last_change};
+use crate::base_format::manifest::{EXTENT, Hashes, Index, Manifest, Slice, Vanished};
+use crate::base_format::pages::{PAGE, last_change};
 use crate::catalog::Catalog;
 use crate::error::{Error, Result, if_intact};
 use crate::repository::Archive;

@@ -1,7 +1,7 @@
 //! The data directory that a restore writes. One restore at a time has it.
 
 use crate::base::files::open_plain;
-use crate::base::manifest::EXTENT;
+use crate::base_format::manifest::EXTENT;
 use crate::error::{Error, Result};
 use crate::work::Progress;
 use pgstead_nofollow::{self as fs, File, TryLockError};

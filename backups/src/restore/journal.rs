@@ -4,7 +4,7 @@
 
 use super::folder::Folder;
 use crate::base::files::open_plain;
-use crate::base::pack::Frame;
+use crate::base_format::pack::Frame;
 use crate::error::Result;
 use crate::repository::json;
 use pgstead_types::{BackupId, ClusterId, Lsn, Position, Tick};

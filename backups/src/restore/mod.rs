@@ -10,8 +10,8 @@ mod settings;
 pub use journal::Unfinished;
 pub use settings::FetchedSettings;
 
-use crate::base::manifest::{Index, Manifest};
-use crate::base::pack::Batch;
+use crate::base_format::manifest::{Index, Manifest};
+use crate::base_format::pack::Batch;
 use crate::catalog::Catalog;
 use crate::damage::{DETOURS_MAX, Damage, find_older};
 use crate::error::{Error, Result, if_intact};

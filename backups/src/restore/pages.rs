@@ -1,9 +1,9 @@
 //! Which pages of each frame a restore needs, and where they go.
 
 use super::folder::Folder;
-use crate::base::manifest::{EXTENT, Index, all_pages, page_runs};
-use crate::base::pack::Frame;
-use crate::base::pages::PAGE;
+use crate::base_format::manifest::{EXTENT, Index, all_pages, page_runs};
+use crate::base_format::pack::Frame;
+use crate::base_format::pages::PAGE;
 use crate::error::{Error, Result};
 use pgstead_types::Bytes;
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::Contents;
-use crate::base::pages::{PAGE, checksum};
+use crate::base_format::pages::{PAGE, checksum};
 use crate::wal::touched;
 use pgstead_types::Bytes;
 use pgstead_types::backups::Target;

@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::base::copy::check_index_size;
-use crate::base::pages::PAGE;
+use crate::base_format::pages::PAGE;
 use crate::seal::PLAIN_BYTES_MAX;
 use crate::{Error, publish};
 use pgstead_types::Bytes;

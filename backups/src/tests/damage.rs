@@ -1,7 +1,7 @@
 //! Objects that are damaged or refused, and that no verification has found yet.
 
 use super::world::*;
-use crate::base::manifest::Manifest;
+use crate::base_format::manifest::Manifest;
 use crate::*;
 use pgstead_types::Epoch;
 use pgstead_types::backups::{Moment, Target};

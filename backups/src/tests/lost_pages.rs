@@ -2,7 +2,7 @@
 
 use super::changes::RELATION;
 use super::world::*;
-use crate::base::pages::{PAGE, checksum};
+use crate::base_format::pages::{PAGE, checksum};
 use crate::{Error, Progress, Result, Reuse, copy, publish};
 use pgstead_types::Lsn;
 use pgstead_types::backups::Target;

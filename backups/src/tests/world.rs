@@ -1,7 +1,7 @@
 //! A data directory, a WAL with small segments, a clock and an archive.
 
 use super::memory::Memory;
-use crate::base::pages::{PAGE, checksum};
+use crate::base_format::pages::{PAGE, checksum};
 use crate::wal::chain::Chain;
 use crate::wal::records::POSTGRES_EPOCH_US;
 use crate::*;

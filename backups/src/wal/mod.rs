@@ -1,7 +1,6 @@
 //! WAL in a repository: its records, the chain of timelines, the pieces that hold it, and the sender that writes them.
 
 pub mod chain;
-pub mod merge;
 pub mod parameters;
 pub mod piece;
 pub mod records;

@@ -5,7 +5,6 @@ use super::chain::Chain;
 use super::piece::{Alive, PIECE_BYTES, Piece, calc_runs};
 use super::records::{End, Kind, Records};
 use super::tablespaces::mark_tablespaces;
-use crate::base::files::open_plain;
 use crate::error::{Error, Result, if_intact};
 use crate::repository::{Archive, json};
 use crate::work::Progress;
@@ -28,7 +27,7 @@ impl Sender {
     /// For the confirmed leader of `timeline`, whose oldest segment begins at `oldest`.
     pub fn open(archive: Archive, pg_wal: &Path, timeline: Timeline, segment_size: Bytes, oldest: Lsn) -> Result<Self> {
         let path = pg_wal.join(format!("{:08X}.history", timeline.0));
-        let history = open_plain(&path).and_then(std::io::read_to_string);
+        let history = pgstead_nofollow::open(&path).and_then(std::io::read_to_string);
         let chain =
             history.and_then(|text| Chain::parse(timeline, &text, segment_size).ok_or(ErrorKind::InvalidData.into()));
         let chain = chain.map_err(Error::file("read", &path))?;
@@ -150,7 +149,7 @@ impl Sender {
             let (begin, end) = ((part.start.0 - self.sent.0) as usize, (part.end.0 - self.sent.0) as usize);
             let path = self.pg_wal.join(self.chain.segment_file(part.start, flushed));
             let offset = part.start.0 % self.chain.segment_size.0;
-            match open_plain(&path).and_then(|file| file.read_exact_at(&mut bytes[begin..end], offset)) {
+            match pgstead_nofollow::open(&path).and_then(|file| file.read_exact_at(&mut bytes[begin..end], offset)) {
                 Err(error) if error.kind() == ErrorKind::NotFound && pgstead_nofollow::is_dir(&self.pg_wal) => {
                     bytes.truncate(begin);
                     break;

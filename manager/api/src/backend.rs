@@ -1,28 +1,24 @@
 //! What the API needs of the node it runs on. The daemon implements it; the tests have a fake.
 
-mod observations;
-pub(crate) mod rejected;
-
 use crate::backups::BackupService;
 use async_trait::async_trait;
 use bytes::Bytes;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
-use pgstead_types::placement::{Judged, Judgement};
-use pgstead_types::record::{ForcedLoss, NodeService, Record};
+use pgstead_types::record::{NodeService, Record};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
 use pgstead_types::{
-    ClusterId, DeploymentId, Epoch, Finding, MemberId, NodeId, OperationId, Position, RecoveryId, Secret, SnapshotId,
-    TokenId, VolumeId, WallTime,
+    ClusterId, DeploymentId, MemberId, NodeId, OperationId, RecoveryId, Secret, SnapshotId, TokenId, VolumeId, WallTime,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use observations::{MemberSeen, NodeSeen, Observations, RaftSeen};
-pub use rejected::Rejected;
+pub use crate::backend_answers::checks::{FailoverChecked, PlacementExplained, PresentJudged, SwitchoverChecked};
+pub use crate::backend_answers::observations::{MemberSeen, NodeSeen, Observations, RaftSeen};
+pub use crate::backend_answers::rejected::Rejected;
 
 /// One node of a deployment, as the API sees it.
 #[async_trait]
@@ -215,45 +211,6 @@ pub enum PlacementAsked {
     New(Box<ClusterSpec>),
     /// One that is: of one more member, and of those that it has.
     More(ClusterId),
-}
-
-/// What placement would do now.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlacementExplained {
-    pub judgement: Judgement,
-    /// Why it would not be done.
-    pub refused: Option<String>,
-    pub present: Vec<PresentJudged>,
-}
-
-/// A member that is there, as if it had no node yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PresentJudged {
-    pub member: MemberId,
-    /// Its own node.
-    pub at: Judged,
-    pub better: Option<NodeId>,
-}
-
-/// The result of checking whether a switchover is possible now.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct SwitchoverChecked {
-    pub from: Option<MemberId>,
-    pub to: Option<MemberId>,
-    pub lag: Option<pgstead_types::Bytes>,
-    /// An error blocks, a warning blocks unless it is overruled, the rest does not.
-    pub findings: Vec<Finding>,
-}
-
-/// What a forced failover would be now.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct FailoverChecked {
-    pub epoch: Epoch,
-    pub loss: ForcedLoss,
-    /// Every member, whether it is here, and how far its log was last seen to reach.
-    pub members: Vec<(MemberId, bool, Option<Position>)>,
-    /// Why it is refused; empty if it may be done.
-    pub refused: Vec<Finding>,
 }
 
 /// Long work has begun; it is recorded and goes on without the caller.

@@ -1,6 +1,6 @@
 //! Requests about repositories, backups and restores, and what the node must provide to answer them.
 
-use crate::backend::rejected::Rejected;
+use crate::backend_answers::rejected::Rejected;
 use crate::spec_change::SpecChange;
 use crate::stores::StoreService;
 use crate::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};

@@ -8,6 +8,8 @@ pub mod backups;
 pub mod client;
 
 mod app;
+mod authority;
+mod backend_answers;
 mod extract;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;

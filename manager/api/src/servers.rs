@@ -1,5 +1,7 @@
 //! Which nodes to ask: an answer names some, so that whoever knew one of them finds the others when that one is gone.
 
+pub use crate::authority::authority;
+
 use crate::app::App;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -12,11 +14,6 @@ use std::collections::BTreeMap;
 const HEADER: HeaderName = HeaderName::from_static("pgstead-servers");
 /// Enough to outlive any failure that the deployment outlives.
 const SERVERS_MAX: usize = 8;
-
-/// `host:port`, with brackets around an IPv6 address.
-pub fn authority(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
 
 /// URLs of at most eight nodes, of as many zones as there are.
 pub fn servers_of(record: &Record) -> Vec<String> {

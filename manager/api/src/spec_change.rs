@@ -2,18 +2,18 @@
 
 use crate::view::{DatabaseSchema, IoLimitsSchema, RoleSchema};
 use pgstead_types::backups::{BackupSchedule, DrillSchedule, RecoveryWindow};
-use pgstead_types::growth::VolumeGrowth;
 use pgstead_types::io_limits::IoLimits;
 use pgstead_types::memory::MemoryWanted;
 use pgstead_types::objects::{Databases, Roles};
 use pgstead_types::placement::PlacementWeights;
-use pgstead_types::replacement::ReplaceAfter;
-use pgstead_types::schedule::SnapshotSchedule;
+use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::size::VolumeSize;
 use pgstead_types::slots::WalBudget;
+use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
 use pgstead_types::survival::Survive;
+use pgstead_types::volume_growth::VolumeGrowth;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;

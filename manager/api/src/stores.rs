@@ -1,6 +1,6 @@
 //! Requests that maintain a repository: its access key, its key object and its space. `backups` has those that fill and read it.
 
-use crate::backend::rejected::Rejected;
+use crate::backend_answers::rejected::Rejected;
 use crate::view::{JobView, PreviewView, RemovalView, RepairView};
 use async_trait::async_trait;
 use pgstead_types::backups::{BackupSchedule, Credentials, Location, RecoveryKey, RecoveryWindow};

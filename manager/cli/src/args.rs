@@ -14,7 +14,7 @@ pub use backups::{
     TargetArgs,
 };
 pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, RollbackArgs, SwitchoverArgs, UpdateArgs};
-pub use common::{GlobalArgs, Output, WaitArgs};
+pub use common::{GlobalArgs, WaitArgs};
 pub use connection::ConnectionArgs;
 pub use io_limits::IoLimitArgs;
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};

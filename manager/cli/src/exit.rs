@@ -1,6 +1,6 @@
 //! How a command ends: with a documented code, and in one sentence if not well.
 
-use crate::args::Output;
+use crate::output::Output;
 use crate::plain::shown;
 use pgstead_api::Code;
 use pgstead_api::client::{ClientError, ProfileError};

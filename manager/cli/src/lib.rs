@@ -6,6 +6,7 @@ mod args;
 mod commands;
 mod connection;
 mod exit;
+mod output;
 mod plain;
 mod render;
 mod screen;
@@ -14,9 +15,10 @@ mod spec;
 mod spec_file;
 mod wait;
 
-pub use args::{BackupCommands, Commands, GlobalArgs, LocationArgs, NodeCommands, Output, TargetArgs};
+pub use args::{BackupCommands, Commands, GlobalArgs, LocationArgs, NodeCommands, TargetArgs};
 pub use commands::dialog::type_the_name;
 pub use exit::{EXIT_CODES, Exit, Failure};
+pub use output::Output;
 // For `pgstead drill`, which reads and prints like the commands here.
 pub use plain::one_line;
 pub use render::table;

@@ -1,7 +1,7 @@
 //! Where answers go and questions come from: the terminal, or a test's buffers.
 
-use crate::args::Output;
 use crate::exit::Failure;
+use crate::output::Output;
 use crate::plain::shown;
 use serde::Serialize;
 use std::io::{BufRead, IsTerminal, Write};

@@ -1,7 +1,8 @@
 //! Commands as typed, against a fake deployment over real TLS.
 
-use crate::args::{Commands, GlobalArgs, NodeCommands, Output};
+use crate::args::{Commands, GlobalArgs, NodeCommands};
 use crate::exit::{Exit, Failure};
+use crate::output::Output;
 use crate::screen::Screen;
 use crate::{EXIT_CODES, commands};
 use clap::{CommandFactory, Parser, Subcommand};

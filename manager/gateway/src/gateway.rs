@@ -1,11 +1,11 @@
 //! The gateway as a whole: what its tasks share, how it starts and how it stops.
 
-use crate::admission::Admission;
-use crate::cancel::CancelKeys;
+use crate::checks::shared_snapshots::SharedSnapshots;
+use crate::connections::admission::Admission;
+use crate::connections::cancel::CancelKeys;
 use crate::options::GatewayOptions;
 use crate::routes_feed::RoutesFeed;
 use crate::shared::{Shared, Stopping};
-use crate::shared_snapshots::SharedSnapshots;
 use crate::state_dir::{StateDir, StateDirError};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

@@ -4,36 +4,22 @@
 //!
 //! Start reading at `session`. What it promises to clients: `docs/setup/gateway.md`.
 
-mod admission;
-mod cancel;
-mod client;
-mod commit_watch;
-mod frames;
+mod checks;
+mod connections;
 mod gateway;
 mod listener;
-mod member;
-mod opening;
 mod options;
-mod relay;
+mod protocol;
 mod routes_feed;
-mod search;
+mod routing_table;
 mod session;
 mod shared;
-mod shared_snapshots;
-mod sockets;
-mod standby_check;
-mod startup;
 mod state_dir;
-mod table;
-mod tls;
-mod transaction;
-mod window;
-mod wire;
 
 pub use gateway::Gateway;
 pub use options::GatewayOptions;
+pub use routing_table::ROUTES_VERSION_MAX;
 pub use state_dir::StateDirError;
-pub use table::ROUTES_VERSION_MAX;
 
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};

@@ -1,9 +1,9 @@
 //! One accepting task per address of the routes. An address that cannot be bound is tried again and reported, never
 //! fatal: it may be another cluster's fault, or a port that frees itself.
 
+use crate::routing_table::{Access, RouteTable};
 use crate::session;
 use crate::shared::Shared;
-use crate::table::{Access, RouteTable};
 use pgstead_types::ClusterId;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! The state that all listeners and sessions of a gateway share.
 
-use crate::admission::Admission;
-use crate::cancel::CancelKeys;
+use crate::checks::shared_snapshots::SharedSnapshots;
+use crate::connections::admission::Admission;
+use crate::connections::cancel::CancelKeys;
 use crate::options::GatewayOptions;
-use crate::shared_snapshots::SharedSnapshots;
-use crate::table::{Cluster, RouteTable};
+use crate::routing_table::{Cluster, RouteTable};
 use pgstead_types::ClusterId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,144 +1,160 @@
-//! Where members go: what a spec may ask, and how much each term of a node's score counts. `judged` is what was found of each node.
+//! What was found of each node when somebody was to be placed: the first hard rule that speaks against it, or its score.
 
-mod judged;
+pub use crate::spec_values::placement_weights::{BadWeights, PlacementWeights, REGIONS_MAX, WEIGHT_MAX};
 
-pub use judged::{Against, Judged, Judgement, Load, Terms};
-
-use crate::quoted;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use crate::ids::NodeId;
+use crate::record::NodeService;
 use std::fmt;
-use std::str::FromStr;
+use std::time::Duration;
 
-/// A weight beyond this says no more than one of this.
-pub const WEIGHT_MAX: u16 = 100;
-/// More regions than this is a slip.
-pub const REGIONS_MAX: usize = 20;
+/// All that was looked at for one decision, and its outcome. The nodes come in the order in which they would be taken, those that
+/// cannot be after them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Judgement {
+    /// Nodes that were wanted.
+    pub wanted: usize,
+    /// The version of Postgres that they must have; `None` where nothing has any.
+    pub major: Option<u16>,
+    pub weights: PlacementWeights,
+    pub nodes: Vec<Judged>,
+}
 
-/// How much each term of a node's score counts beside the others, 0 to [`WEIGHT_MAX`]. Not all are 0.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PlacementWeights {
-    /// How near the node is to the controller.
+impl Judgement {
+    /// The nodes that were chosen, in their order.
+    pub fn chosen(&self) -> impl Iterator<Item = &Judged> {
+        self.nodes.iter().filter(|node| node.chosen.is_some())
+    }
+    pub fn of(&self, node: NodeId) -> Option<&Judged> {
+        self.nodes.iter().find(|judged| judged.node == node)
+    }
+}
+
+/// One node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Judged {
+    pub node: NodeId,
+    pub against: Option<Against>,
+    /// Its place among those that were chosen, from 1 on.
+    pub chosen: Option<usize>,
+    /// Members of the cluster in its zone and in its region, when it was chosen or came to be next. Fewer go first.
+    pub in_zone: usize,
+    pub in_region: usize,
+    pub terms: Terms,
+    /// The mean of the terms by their weights, per mille.
+    pub score: u16,
+    /// To the controller and back; `None` where the node has not said.
+    pub round_trip: Option<Duration>,
+    pub load: Load,
+}
+
+/// What a node has to do already.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Load {
+    /// Members of all clusters, leaders among them.
+    pub members: usize,
+    pub leaders: usize,
+}
+
+/// What a score is made of, each per mille: 1000 is the best that can be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Terms {
     pub latency: u16,
-    /// How much of its pool is free.
     pub free: u16,
-    /// Whether it is well, and its members are.
     pub health: u16,
-    /// How little it has to do.
     pub idle: u16,
 }
 
-/// Nodes of one region differ little in latency, and a pool that fills is the dearest mistake. Members count most, so that equal nodes
-/// fill evenly.
-impl Default for PlacementWeights {
-    fn default() -> Self {
-        Self { latency: 10, free: 30, health: 20, idle: 40 }
+impl Terms {
+    /// Per mille.
+    pub fn score(&self, weights: PlacementWeights) -> u16 {
+        let weighed = |term: u16, weight: u16| u32::from(term) * u32::from(weight);
+        let sum = weighed(self.latency, weights.latency)
+            + weighed(self.free, weights.free)
+            + weighed(self.health, weights.health)
+            + weighed(self.idle, weights.idle);
+        let mean = sum.checked_div(u32::from(weights.sum())).unwrap_or(0);
+        u16::try_from(mean).unwrap_or(u16::MAX)
     }
 }
 
-impl PlacementWeights {
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-    fn named(&mut self, name: &str) -> Option<&mut u16> {
-        match name {
-            "latency" => Some(&mut self.latency),
-            "free" => Some(&mut self.free),
-            "health" => Some(&mut self.health),
-            "idle" => Some(&mut self.idle),
-            _ => None,
+/// The first hard rule that speaks against a node, in the order in which they are looked at.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Against {
+    NotReachable,
+    OutOfService(NodeService),
+    OtherRegion {
+        region: String,
+    },
+    /// Not the version that is wanted; `None`: none at all.
+    NoPostgres {
+        major: Option<u16>,
+    },
+    HasMember,
+    HasVolume,
+    /// Extensions, libraries or locales that the cluster uses.
+    LacksSoftware {
+        what: String,
+    },
+    NoPoolOfClass {
+        class: String,
+        /// Those that it has.
+        has: Vec<String>,
+    },
+    NoRoom {
+        why: String,
+    },
+    ZoneTaken {
+        zone: String,
+        zones_min: u8,
+    },
+    /// With a member there, the cluster would not survive what its spec says.
+    TooClose {
+        rule: String,
+    },
+}
+
+impl Against {
+    /// A stable word for programs.
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::NotReachable => "not_reachable",
+            Self::OutOfService(_) => "out_of_service",
+            Self::OtherRegion { .. } => "other_region",
+            Self::NoPostgres { .. } => "no_postgres",
+            Self::HasMember => "has_member",
+            Self::HasVolume => "has_volume",
+            Self::LacksSoftware { .. } => "lacks_software",
+            Self::NoPoolOfClass { .. } => "no_pool_of_class",
+            Self::NoRoom { .. } => "no_room",
+            Self::ZoneTaken { .. } => "zone_taken",
+            Self::TooClose { .. } => "too_close",
         }
     }
-    fn sum(&self) -> u16 {
-        self.latency + self.free + self.health + self.idle
-    }
 }
 
-/// No such weights. The text is for the person who wrote them.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{text:?} is not a list of placement weights; expected any of latency, free, health and idle, each at most \
-     once, with whole numbers from 0 to {WEIGHT_MAX}, not all 0, such as latency=50,idle=20"
-)]
-pub struct BadWeights {
-    text: String,
-}
-
-impl FromStr for PlacementWeights {
-    type Err = BadWeights;
-    /// What is not named counts as it does by default.
-    fn from_str(text: &str) -> Result<Self, BadWeights> {
-        let bad = || BadWeights { text: text.chars().take(80).collect() };
-        let (mut weights, mut seen) = (Self::default(), Vec::new());
-        for part in text.split(',') {
-            let (name, value) = part.split_once('=').ok_or_else(bad)?;
-            let (name, value) = (name.trim(), value.trim().parse::<u16>().ok());
-            let weight = weights.named(name).filter(|_| !seen.contains(&name)).ok_or_else(bad)?;
-            *weight = value.filter(|value| *value <= WEIGHT_MAX).ok_or_else(bad)?;
-            seen.push(name);
-        }
-        Some(weights).filter(|weights| weights.sum() > 0).ok_or_else(bad)
-    }
-}
-impl fmt::Display for PlacementWeights {
+impl fmt::Display for Against {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { latency, free, health, idle } = self;
-        write!(f, "latency={latency},free={free},health={health},idle={idle}")
-    }
-}
-impl Serialize for PlacementWeights {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
-    }
-}
-impl<'de> Deserialize<'de> for PlacementWeights {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = quoted::read(from, "weights in quotes, such as \"latency=50,idle=10\"")?;
-        text.parse().map_err(serde::de::Error::custom)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::spec::{ClusterSpec, SpecError};
-
-    #[test]
-    fn weights_are_read_as_they_are_written() {
-        for text in ["latency=10,free=30,health=20,idle=40", "latency=0,free=0,health=0,idle=1"] {
-            assert_eq!(text.parse::<PlacementWeights>().unwrap().to_string(), text);
+        match self {
+            Self::NotReachable => f.write_str("it is not reachable"),
+            Self::OutOfService(service) => write!(f, "it is {}", service.as_str()),
+            Self::OtherRegion { region } => {
+                write!(f, "it is in region {region}, which is not one of the cluster's regions")
+            }
+            Self::NoPostgres { major: Some(major) } => write!(f, "it has no Postgres {major}"),
+            Self::NoPostgres { major: None } => f.write_str("it has no Postgres"),
+            Self::HasMember => f.write_str("it has a member of it already"),
+            Self::HasVolume => f.write_str("it still holds the volume of a departed member"),
+            Self::LacksSoftware { what } => {
+                write!(f, "it lacks software that the cluster uses; install the package for {what}")
+            }
+            Self::NoPoolOfClass { class, has } => {
+                write!(f, "it has no pool of class {class}, but of {}", has.join(", "))
+            }
+            Self::NoRoom { why } => write!(f, "its pool takes no new volume: {why}"),
+            Self::TooClose { rule } => write!(f, "it is too close to other members: {rule}"),
+            Self::ZoneTaken { zone, zones_min } => {
+                write!(f, "members must span {zones_min} zones at least, and zone {zone} already has one")
+            }
         }
-        let some: PlacementWeights = "idle=5, latency=100".parse().unwrap();
-        assert_eq!(some, PlacementWeights { latency: 100, idle: 5, ..PlacementWeights::default() });
-        for text in
-            ["", "latency", "latency=", "speed=1", "idle=101", "idle=-1", "idle=1.5", "idle=1,idle=2", "idle=1,"]
-        {
-            assert!(text.parse::<PlacementWeights>().is_err(), "{text}");
-        }
-        assert!("latency=0,free=0,health=0,idle=0".parse::<PlacementWeights>().is_err());
-    }
-
-    #[test]
-    fn a_spec_asks_for_no_more_zones_than_members_and_for_regions_that_can_be() {
-        let read = |text: &str| serde_json::from_str::<ClusterSpec>(text).unwrap().check();
-        assert_eq!(read(r#"{"name":"app","regions":["eu","us"],"zones_min":3}"#), Ok(()));
-        for zones in [0, 4] {
-            let refused = read(&format!(r#"{{"name":"app","zones_min":{zones}}}"#));
-            assert!(matches!(refused, Err(SpecError::BadZonesMin { members: 3, .. })), "{refused:?}");
-        }
-        assert!(matches!(read(r#"{"name":"app","regions":["E U"]}"#), Err(SpecError::BadName { what: "region", .. })));
-        let refused = read(r#"{"name":"app","storage_class":"NVMe"}"#);
-        assert!(matches!(refused, Err(SpecError::BadName { what: "storage class", .. })), "{refused:?}");
-        let many: Vec<String> = (0..=REGIONS_MAX).map(|n| format!("r{n}")).collect();
-        let spec = ClusterSpec { regions: many.into_iter().collect(), ..ClusterSpec::named("app") };
-        assert!(matches!(spec.check(), Err(SpecError::TooManyRegions { .. })));
-        // Voters of the version before read what does not ask for more.
-        let plain = serde_json::to_string(&ClusterSpec::named("app")).unwrap();
-        assert!(
-            !plain.contains("region")
-                && !plain.contains("zones")
-                && !plain.contains("weights")
-                && !plain.contains("class"),
-            "{plain}"
-        );
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::ids::Incarnation;
 use crate::position::Bytes;
-use crate::{quoted, size};
+use crate::spec_values::{from_text, size};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
@@ -80,7 +80,7 @@ impl Serialize for WalBudget {
 impl<'de> Deserialize<'de> for WalBudget {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // What was recorded once is read for ever, whatever bounds a later version has for what is asked for then.
-        let text = quoted::read(deserializer, "`auto`, or a size with its unit in quotes, such as \"8GB\"")?;
+        let text = from_text::read(deserializer, "`auto`, or a size with its unit in quotes, such as \"8GB\"")?;
         Self::parse(&text).map_err(serde::de::Error::custom)
     }
 }

@@ -8,7 +8,7 @@ use crate::run::{Course, play, settle};
 use crate::world::{CLUSTER, Event, World, member_id, member_record, node_id};
 use pgstead_core::{Facts, Observed, Policy, emptied, may_leave};
 use pgstead_types::record::{Command, MemberRecord, Record};
-use pgstead_types::replacement::ReplaceAfter;
+use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{OperationId, WallTime};
 use std::time::Duration;

@@ -8,7 +8,7 @@ use crate::run::{Course, play, settle};
 use crate::world::{CLUSTER, World, member_id};
 use pgstead_types::WallTime;
 use pgstead_types::record::{ClusterChange, ClusterRecord, Deleted, OperationState, Standing};
-use pgstead_types::replacement::ReplaceAfter;
+use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ const SEVERITIES: [&str; 3] = ["error", "warning", "info"];
 const HELPERS: [(&str, &str, &str); 3] = [
     ("manager/core/src/situations/forced.rs", "refuse(", "error"),
     ("manager/core/src/situations/switchover_check.rs", "block(", "error"),
-    ("manager/types/src/trouble.rs", "=>", "error"),
+    ("manager/types/src/report/member_trouble.rs", "=>", "error"),
 ];
 
 /// What stands in place of a code where it is handed on: `HELPERS` reads these codes where they are named.

@@ -6,6 +6,8 @@ use pgstead_tidy::{assert_none, code_lines, files_ending, read};
 const COVERED: &[&str] = &[
     "replication/src/",
     "backups/src/base/",
+    "backups/src/base_format/",
+    "backups/src/merge_wal.rs",
     "backups/src/restore/",
     "backups/src/wal/",
     "manager/daemon/src/backups/",

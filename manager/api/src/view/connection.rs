@@ -1,7 +1,7 @@
 //! How applications connect. The only answer with a password in it.
 
+use crate::authority::authority;
 use crate::percent::encode;
-use crate::servers::authority;
 use pgstead_types::Secret;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::CONSUMER_ROLE;

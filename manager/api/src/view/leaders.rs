@@ -2,7 +2,7 @@
 
 use super::world::{member_name, member_ref};
 use super::{FindingView, MemberRef, World};
-use crate::backend::{FailoverChecked, SwitchoverChecked};
+use crate::backend_answers::checks::{FailoverChecked, SwitchoverChecked};
 use pgstead_types::record::{ClusterRecord, ForcedEpoch};
 use pgstead_types::{Epoch, MemberId, OperationId, Severity};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use super::world::{cluster_ref, is_fresh};
 use super::{ClusterRef, FindingView, NodeRef, World};
-use crate::backend::MemberSeen;
+use crate::backend_answers::observations::MemberSeen;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Standing};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, SenderSeen, StandbySeen, Working};
 use pgstead_types::{Epoch, Lsn, MemberId, Timeline, VolumeId};

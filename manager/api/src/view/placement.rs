@@ -2,7 +2,7 @@
 
 use super::world::{cluster_ref, member_ref};
 use super::{ClusterRef, MemberRef, NodeRef};
-use crate::backend::{PlacementExplained, PresentJudged};
+use crate::backend_answers::checks::{PlacementExplained, PresentJudged};
 use pgstead_types::NodeId;
 use pgstead_types::placement::{Against, Judged};
 use pgstead_types::record::{ClusterRecord, Record};

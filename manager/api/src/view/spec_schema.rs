@@ -1,15 +1,15 @@
 //! A cluster's spec, as the API's description shows it.
 
 use super::{DatabaseSchema, IoLimitsSchema, RoleSchema};
-use pgstead_types::growth::VolumeGrowth;
 use pgstead_types::memory::MemorySize;
 use pgstead_types::placement::PlacementWeights;
-use pgstead_types::replacement::ReplaceAfter;
-use pgstead_types::schedule::SnapshotSchedule;
+use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::size::VolumeSize;
 use pgstead_types::slots::WalBudget;
+use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::{Cascade, Durability, OnLeaderCrash};
 use pgstead_types::survival::Survive;
+use pgstead_types::volume_growth::VolumeGrowth;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;

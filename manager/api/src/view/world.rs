@@ -1,7 +1,7 @@
 //! One reading of everything that answers are made from, and the names in it.
 
 use super::{ClusterRef, MemberRef, NodeRef};
-use crate::backend::{MemberSeen, Observations, RaftSeen};
+use crate::backend_answers::observations::{MemberSeen, Observations, RaftSeen};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::{ClusterId, MemberId, NodeId};

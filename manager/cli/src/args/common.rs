@@ -1,6 +1,7 @@
 //! The options that many commands share.
 
-use clap::{Args, ValueEnum};
+use crate::output::Output;
+use clap::Args;
 use pgstead_api::client::{Profile, Server};
 use pgstead_api::parse_duration;
 use std::path::PathBuf;
@@ -41,13 +42,6 @@ fn server(text: &str) -> Result<Server, String> {
         Err(_) => format!("https://{address}:{PORT_DEFAULT}"),
     };
     url.parse().map_err(|_| "expected the `host` of a node, such as 10.0.1.12, or host:port".to_string())
-}
-
-#[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Output {
-    #[default]
-    Table,
-    Json,
 }
 
 /// Whether and how long to wait for long work.

@@ -131,7 +131,7 @@ fn ask(question: &str, screen: &mut Screen<'_>) -> Result<String, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::Output;
+    use crate::output::Output;
 
     const KEY: RecoveryKey = RecoveryKey([7; 20]);
 

@@ -3,7 +3,7 @@
 
 use super::{Copying, Storage, orphans};
 use pgstead_types::record::{ClusterRecord, EpochConfig, MemberRecord, Record};
-use pgstead_types::schedule::SnapshotSchedule;
+use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::storage::{PoolState, SnapshotSeen, SnapshotWhy, StorageSeen};
 use pgstead_types::{ClusterId, MemberId, NodeId, SnapshotId, VolumeId, WallTime};
 use pgstead_volumes::{Capability, NewSnapshot, Snapshot, Snapshotted, Support, ToFill, VolumeError, VolumeTags};

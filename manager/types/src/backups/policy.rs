@@ -1,6 +1,6 @@
 //! What a spec says of backups: how often they are taken, how many are kept, how far back a restore reaches, and drills.
 
-use crate::{quoted, schedule};
+use crate::spec_values::{from_text, snapshot_schedule};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
@@ -127,18 +127,18 @@ impl DrillSchedule {
 
 /// A month has 30 days and a year 365. Both are stored as days, which every version reads. `m` is a minute.
 fn time(text: &str) -> Option<Duration> {
-    // The limits on digits keep the number of days within the six digits that `schedule::time` reads.
+    // The limits on digits keep the number of days within the six digits that `snapshot_schedule::time` reads.
     for (unit, days, digits_max) in [("w", 7, 4), ("mo", 30, 4), ("y", 365, 3)] {
         if let Some(count) = text.strip_suffix(unit).filter(|count| count.len() <= digits_max) {
-            return schedule::time(&format!("{count}d")).map(|time| time * days);
+            return snapshot_schedule::time(&format!("{count}d")).map(|time| time * days);
         }
     }
-    schedule::time(&text.strip_suffix("min").map_or_else(|| text.to_string(), |count| format!("{count}m")))
+    snapshot_schedule::time(&text.strip_suffix("min").map_or_else(|| text.to_string(), |count| format!("{count}m")))
 }
 
 /// Spells the unit out, because other backup tools read `12m` as months.
 fn in_words(time: Duration) -> String {
-    let written = schedule::written(time);
+    let written = snapshot_schedule::written(time);
     let (count, unit) = match written.split_at(written.len() - 1) {
         (count, "d") => (count, "day"),
         (count, "h") => (count, "hour"),
@@ -156,7 +156,7 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
 
 fn how_often(every: Duration) -> String {
     let named = NAMED.iter().find(|(_, time)| *time == every);
-    named.map_or_else(|| format!("every {}", schedule::written(every)), |(name, _)| (*name).to_string())
+    named.map_or_else(|| format!("every {}", snapshot_schedule::written(every)), |(name, _)| (*name).to_string())
 }
 
 impl Default for BackupSchedule {
@@ -175,7 +175,7 @@ impl fmt::Display for BackupSchedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rule = |rule: &BackupRule| match rule.keep {
             Keep::Count(count) => format!("{} keep {count}", how_often(rule.every)),
-            Keep::Age(age) => format!("{} keep {}", how_often(rule.every), schedule::written(age)),
+            Keep::Age(age) => format!("{} keep {}", how_often(rule.every), snapshot_schedule::written(age)),
         };
         f.write_str(&self.0.iter().map(rule).collect::<Vec<_>>().join(", "))
     }
@@ -183,7 +183,7 @@ impl fmt::Display for BackupSchedule {
 
 impl fmt::Display for RecoveryWindow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&schedule::written(self.0))
+        f.write_str(&snapshot_schedule::written(self.0))
     }
 }
 
@@ -220,7 +220,7 @@ macro_rules! as_text {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                quoted::read(from, $expected)?.parse().map_err(serde::de::Error::custom)
+                from_text::read(from, $expected)?.parse().map_err(serde::de::Error::custom)
             }
         }
     };

@@ -1,12 +1,12 @@
 //! The entries of the replicated log. Each is stored as `{version, kind, body}` with named fields; a voter that meets a
 //! kind it does not know stops rather than skips it.
 
-use super::cluster::{ClusterPorts, Forked};
-use super::leadership::{EpochReason, ForcedLoss, LogFetch, PossibleLoss, SyncSet};
-use super::member::is_false;
-use super::pending::{Deleted, ScheduledSwitchover, TakesPlace};
-use super::repository::{RepositoryRecord, Restored};
-use super::secrets::ClusterSecrets;
+use super::state::cluster::{ClusterPorts, Forked};
+use super::state::leadership::{EpochReason, ForcedLoss, LogFetch, PossibleLoss, SyncSet};
+use super::state::member::is_false;
+use super::state::pending_requests::{Deleted, ScheduledSwitchover, TakesPlace};
+use super::state::repository::{RepositoryRecord, Restored};
+use super::state::secrets::ClusterSecrets;
 use super::{Deployment, JoinToken, MemberRecord, NodeRecord, NodeService};
 use crate::backups::{BackupNote, RestoreEnd};
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, SnapshotId, TokenId};

@@ -5,65 +5,31 @@
 //! who streams from another standby, `place` how a cluster takes another one's place, `trash` how one is deleted and given back, `settings` how
 //! those of Postgres change.
 
-mod apply;
-mod apply_change;
-mod backups;
-mod cascade;
-mod cluster;
 mod command;
-mod create;
-mod epoch;
-mod fetch;
-mod leadership;
-mod member;
-mod members;
-mod moves;
-mod neighbours;
-mod operations;
-mod operator;
-mod outcome;
-mod overrides;
-mod passwords;
-mod pending;
-mod place;
-mod recovery;
-mod recreated;
+mod newer_fields;
 mod refusal;
-mod repository;
-mod safeguards;
-mod secrets;
-mod settings;
-mod sync_set;
-mod trash;
-mod update;
+mod state;
+mod transitions;
 
-pub use apply::Applied;
-pub use cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, Seed};
-pub use leadership::{EpochConfig, EpochReason, HistoryEntry, Leadership, PossibleLoss};
-pub use leadership::{SetChange, SyncSet};
-pub use member::MemberRecord;
-pub use member::Moving;
-pub use member::{Departed, Standing};
-pub use members::DEPARTED_MAX;
-pub use pending::{Restart, Switchover};
-pub use refusal::Refusal;
-pub use repository::{Drilled, Proven, RepositoryRecord, Restored};
-pub use secrets::ClusterSecrets;
-
-pub use cluster::OverridesNoted;
 pub use command::{ClusterChange, Command, NewCluster};
-pub use leadership::LogFetch;
-pub use leadership::Recovered;
-pub use leadership::{ForcedEpoch, ForcedLoss};
-pub use operations::{EventRecord, OperationKind, OperationRecord, OperationState};
-pub use operator::ASKED_BY_MAX;
-pub use passwords::PasswordHeld;
-pub use pending::Deleted;
-pub use pending::Unproven;
-pub use pending::{Aside, TakesPlace};
-pub use pending::{PastSwitchover, Planned, ScheduledSwitchover};
-pub use secrets::RolePasswords;
-pub use trash::{KEEP_DEFAULT, KEEP_MAX};
+pub use refusal::Refusal;
+pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted, Seed};
+pub use state::leadership::{
+    EpochConfig, EpochReason, ForcedEpoch, ForcedLoss, HistoryEntry, Leadership, LogFetch, PossibleLoss, Recovered,
+    SetChange, SyncSet,
+};
+pub use state::member::{Departed, MemberRecord, Moving, Standing};
+pub use state::operations::{EventRecord, OperationKind, OperationRecord, OperationState};
+pub use state::pending_requests::{
+    Aside, Deleted, PastSwitchover, Planned, Restart, ScheduledSwitchover, Switchover, TakesPlace, Unproven,
+};
+pub use state::repository::{Drilled, Proven, RepositoryRecord, Restored};
+pub use state::secrets::{ClusterSecrets, RolePasswords};
+pub use transitions::apply::Applied;
+pub use transitions::members::DEPARTED_MAX;
+pub use transitions::operator_requests::ASKED_BY_MAX;
+pub use transitions::passwords::PasswordHeld;
+pub use transitions::soft_delete::{KEEP_DEFAULT, KEEP_MAX};
 
 use crate::ids::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, TokenId};
 use crate::secret::Secret;

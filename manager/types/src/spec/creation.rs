@@ -1,10 +1,10 @@
 //! The choices that are fixed when a cluster is created: its major version, its locale, and the names of its database and owner.
 
 use super::limits::POSTGRES_MAJORS;
+use super::locale::LocaleChoice;
 use super::names::{check_identifier, is_plain_identifier};
+use super::objects::Kind;
 use super::{ClusterSpec, SpecError};
-use crate::locale::LocaleChoice;
-use crate::objects::Kind;
 
 impl ClusterSpec {
     pub fn locale_choice(&self) -> LocaleChoice<'_> {

@@ -2,12 +2,12 @@
 
 use super::choices::Durability;
 use super::limits::{MEMBERS_MAX, OBJECTS_MAX};
-use crate::io_limits::BadIoLimit;
-use crate::placement::REGIONS_MAX;
 use crate::position::Bytes;
-use crate::size::VolumeSize;
 use crate::slots::WalBudget;
-use crate::window::BadWindow;
+use crate::spec_values::io_limits::BadIoLimit;
+use crate::spec_values::maintenance_window::BadWindow;
+use crate::spec_values::placement_weights::REGIONS_MAX;
+use crate::spec_values::size::VolumeSize;
 
 /// A spec that cannot be. The text is for the person who wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! The rules for names.
 
 use super::error::SpecError;
-use crate::objects::{Kind, check_object};
+use super::objects::{Kind, check_object};
 
 /// A label: short, lower case, safe in a path, a URL and a DNS name.
 pub fn check_name(what: &'static str, text: &str) -> Result<(), SpecError> {

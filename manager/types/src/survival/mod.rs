@@ -1,7 +1,7 @@
 //! Zones and regions that fail as a whole, and what the loss of one does to a cluster.
 
-mod loss;
-mod place;
+mod failure_domain;
+mod loss_forecast;
 
-pub use loss::{Host, LossEffect, Part, Spread};
-pub use place::{Place, Survive};
+pub use failure_domain::{Place, Survive};
+pub use loss_forecast::{Host, LossEffect, Part, Spread};

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use pgstead_api::backend::{Accepted, Backend, ForkAsked, ForkOf, Rejected};
 use pgstead_core::{Who, place};
 use pgstead_types::record::{Command, Forked, OperationKind, OperationRecord, Record, TakesPlace};
-use pgstead_types::schedule::SnapshotSchedule;
+use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
 use pgstead_types::{ClusterId, NodeId, OperationId, SnapshotId, Tick, WallTime};

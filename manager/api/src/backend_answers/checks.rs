@@ -1,0 +1,44 @@
+//! The results of dry runs: where members would be placed, and what a switchover or a forced failover would do.
+
+use pgstead_types::placement::{Judged, Judgement};
+use pgstead_types::record::ForcedLoss;
+use pgstead_types::{Epoch, Finding, MemberId, NodeId, Position};
+
+/// What placement would do now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlacementExplained {
+    pub judgement: Judgement,
+    /// Why it would not be done.
+    pub refused: Option<String>,
+    pub present: Vec<PresentJudged>,
+}
+
+/// A member that is there, as if it had no node yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PresentJudged {
+    pub member: MemberId,
+    /// Its own node.
+    pub at: Judged,
+    pub better: Option<NodeId>,
+}
+
+/// The result of checking whether a switchover is possible now.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SwitchoverChecked {
+    pub from: Option<MemberId>,
+    pub to: Option<MemberId>,
+    pub lag: Option<pgstead_types::Bytes>,
+    /// An error blocks, a warning blocks unless it is overruled, the rest does not.
+    pub findings: Vec<Finding>,
+}
+
+/// What a forced failover would be now.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FailoverChecked {
+    pub epoch: Epoch,
+    pub loss: ForcedLoss,
+    /// Every member, whether it is here, and how far its log was last seen to reach.
+    pub members: Vec<(MemberId, bool, Option<Position>)>,
+    /// Why it is refused; empty if it may be done.
+    pub refused: Vec<Finding>,
+}

@@ -1,0 +1,213 @@
+//! Connections to members: TCP, SSLRequest, TLS checked by the cluster's CA and the member's name.
+
+use super::sockets;
+use crate::protocol::wire::{SSL_REQUEST_PACKET, error_field};
+use pgstead_types::routes::Endpoint;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+/// For TCP and TLS together. Longer than a few lost packets (1 + 2 s), shorter than the hold, so that a dead leader
+/// is given up in time for the next one.
+const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Of a member's first words. Real ones have a few hundred bytes; with what a relay reads at once it fits a window.
+const ANSWER_BYTES_MAX: usize = 8 * 1024;
+
+/// Where to connect and whom to trust there.
+#[derive(Clone)]
+pub struct Member {
+    pub endpoint: Endpoint,
+    pub tls: Arc<ClientConfig>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    #[error("{host:?} is neither a host name nor an IP address")]
+    Name { host: String },
+    #[error("cannot connect to {host}:{port}: {source}")]
+    Tcp { host: String, port: u16, source: std::io::Error },
+    #[error("{host}:{port} does not take TLS; it must present the cluster's certificate")]
+    NoTls { host: String, port: u16 },
+    #[error("TLS with {host}:{port}: {source}")]
+    Tls { host: String, port: u16, source: std::io::Error },
+    #[error("{host}:{port} does not answer")]
+    Silent { host: String, port: u16 },
+    #[error("{host}:{port} takes no connections now: {why}")]
+    NotNow { host: String, port: u16, why: String },
+    #[error("{host}:{port} closed the connection before it answered")]
+    Closed { host: String, port: u16 },
+}
+
+/// A TLS connection on which nothing of the Postgres protocol has been said yet.
+pub async fn connect(member: &Member) -> Result<TlsStream<TcpStream>, ConnectError> {
+    match tokio::time::timeout(CONNECT_DEADLINE, connect_unbounded(member)).await {
+        Ok(result) => result,
+        Err(_) => Err(silent(member)),
+    }
+}
+
+/// Not a word in the time that there was.
+pub fn silent(member: &Member) -> ConnectError {
+    ConnectError::Silent { host: member.endpoint.host.clone(), port: member.endpoint.port }
+}
+
+async fn connect_unbounded(member: &Member) -> Result<TlsStream<TcpStream>, ConnectError> {
+    let Endpoint { host, port, .. } = member.endpoint.clone();
+    let name = ServerName::try_from(host.clone()).map_err(|_| ConnectError::Name { host: host.clone() })?;
+    let tcp = |source| ConnectError::Tcp { host: host.clone(), port, source };
+    let dialled = member.endpoint.local_address.map_or_else(|| host.clone(), |address| address.to_string());
+    let mut stream = TcpStream::connect((dialled, port)).await.map_err(tcp)?;
+    sockets::ensure_alive_checked(&stream, &sockets::MEMBER).map_err(tcp)?;
+    stream.write_all(&SSL_REQUEST_PACKET).await.map_err(tcp)?;
+    let mut answer = [0];
+    // One byte and no more: what follows belongs to the handshake.
+    stream.read_exact(&mut answer).await.map_err(tcp)?;
+    if answer != *b"S" {
+        return Err(ConnectError::NoTls { host, port });
+    }
+    let mut stream = TlsConnector::from(member.tls.clone())
+        .connect(name, stream)
+        .await
+        .map_err(|source| ConnectError::Tls { host: host.clone(), port, source })?;
+    stream.get_mut().1.set_buffer_limit(Some(crate::protocol::buffer::WINDOW_BYTES));
+    Ok(stream)
+}
+
+/// A member that has taken a client's start-up packet and said something to it.
+pub struct Greeted {
+    pub stream: TlsStream<TcpStream>,
+    /// The first bytes of its answer, not yet judged.
+    pub answer: Vec<u8>,
+    /// Of the first message in it that says whether the client is let in.
+    pub kind: u8,
+}
+
+/// Connects and forwards the start-up packet. A member that is starting or stopping, or holds clients back, counts as not
+/// connected: nothing has been said to the client yet, so another attempt is free.
+pub async fn greet(member: &Member, startup_packet: &[u8], user: &str) -> Result<Greeted, ConnectError> {
+    let Endpoint { host, port, .. } = member.endpoint.clone();
+    let mut stream = connect(member).await?;
+    let lost = |source| ConnectError::Tcp { host: host.clone(), port, source };
+    stream.write_all(startup_packet).await.map_err(lost)?;
+    stream.flush().await.map_err(lost)?;
+    let mut answer = Vec::with_capacity(ANSWER_BYTES_MAX);
+    let read = async {
+        loop {
+            if let Some(first) = first_word(&answer) {
+                return Ok(first);
+            }
+            if stream.read_buf(&mut answer).await.map_err(lost)? == 0 {
+                return Err(ConnectError::Closed { host: host.clone(), port });
+            }
+        }
+    };
+    let first = match tokio::time::timeout(CONNECT_DEADLINE, read).await {
+        Ok(first) => first?,
+        Err(_) => return Err(ConnectError::Silent { host, port }),
+    };
+    if let Some(error) = &first.error
+        && error_field(error, b'C').is_some_and(|code| is_not_now(code, user))
+    {
+        let why = String::from_utf8_lossy(error_field(error, b'M').unwrap_or_default()).into_owned();
+        return Err(ConnectError::NotNow { host, port, why });
+    }
+    Ok(Greeted { stream, answer, kind: first.kind })
+}
+
+/// The first message that says whether a client is let in.
+#[derive(PartialEq, Eq, Debug)]
+struct FirstWord {
+    kind: u8,
+    /// Its body, if it is an ErrorResponse.
+    error: Option<Vec<u8>>,
+}
+
+/// Finds it in what a member has said so far; `None` until it is there. A client that asks for a newer protocol than the
+/// member speaks is told that first, whatever follows.
+fn first_word(answer: &[u8]) -> Option<FirstWord> {
+    let mut rest = answer;
+    let is_full = answer.len() >= ANSWER_BYTES_MAX;
+    loop {
+        let (head, body) = rest.split_first_chunk::<5>()?;
+        let [kind, length @ ..] = *head;
+        let length = usize::try_from(u32::from_be_bytes(length)).ok()?.saturating_sub(4);
+        match (kind, body.split_at_checked(length)) {
+            (b'v', Some((_, next))) => rest = next,
+            (b'E', Some((error, _))) => return Some(FirstWord { kind, error: Some(error.to_vec()) }),
+            (b'v' | b'E', None) if !is_full => return None,
+            _ => return Some(FirstWord { kind, error: None }),
+        }
+    }
+}
+
+/// A member that lets clients in refuses nobody's address but for its own roles, so any other refusal by its access rules
+/// means that it holds clients back: a new leader does so until its epoch is confirmed and for a moment after that.
+fn is_not_now(code: &[u8], user: &str) -> bool {
+    match code {
+        b"57P03" => true,
+        b"28000" => user != "postgres" && !user.starts_with("pgstead_"),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+impl Member {
+    pub fn for_tests() -> Self {
+        let endpoint = Endpoint {
+            member: pgstead_types::MemberId::from_u128(1),
+            host: "127.0.0.1".into(),
+            port: 1,
+            local_address: None,
+        };
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let tls = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(rustls::RootCertStore::empty())
+            .with_no_client_auth();
+        Self { endpoint, tls: Arc::new(tls) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(kind: u8, body: &[u8]) -> Vec<u8> {
+        [&[kind], &u32::try_from(body.len() + 4).unwrap().to_be_bytes()[..], body].concat()
+    }
+
+    #[test]
+    fn a_refusal_is_found_behind_the_negotiation_of_the_version() {
+        let (version, refusal) = (message(b'v', &[0, 3, 0, 0, 0, 0, 0, 0]), b"C57P03\0\0".to_vec());
+        let answer = [version.clone(), message(b'E', &refusal)].concat();
+        for length in 0..answer.len() {
+            assert_eq!(first_word(&answer[..length]), None, "{length} bytes");
+        }
+        assert_eq!(first_word(&answer), Some(FirstWord { kind: b'E', error: Some(refusal) }));
+        let question = [version, vec![b'R', 0, 0, 0, 23]].concat();
+        assert_eq!(first_word(&question), Some(FirstWord { kind: b'R', error: None }));
+    }
+
+    #[test]
+    fn an_endless_first_message_is_not_waited_for() {
+        for kind in *b"vE" {
+            let answer = [vec![kind, 0, 1, 0, 0], vec![b'x'; ANSWER_BYTES_MAX]].concat();
+            assert_eq!(first_word(&answer[..100]), None);
+            assert_eq!(first_word(&answer), Some(FirstWord { kind, error: None }));
+        }
+    }
+
+    #[test]
+    fn only_roles_that_are_never_let_in_are_refused_at_once() {
+        assert!(is_not_now(b"28000", "app") && is_not_now(b"57P03", "postgres"));
+        assert!(!is_not_now(b"28000", "postgres") && !is_not_now(b"28000", "pgstead_replication"));
+        assert!(!is_not_now(b"28P01", "app"), "a wrong password is the client's own");
+    }
+}

@@ -1,0 +1,164 @@
+//! Finds the member that serves a new connection, and holds the connection until there is one.
+
+use crate::checks::shared_snapshots::Reader;
+use crate::connections::member::{self, Greeted};
+use crate::protocol::startup::Startup;
+use crate::protocol::wire::Fatal;
+use crate::routing_table::{Access, Cluster, Target};
+use crate::shared::Shared;
+use pgstead_types::{ClusterId, Tick};
+use std::time::Duration;
+
+/// Between two attempts at members that the routes name but that do not answer. The first is short: a new leader is
+/// published some 10 ms before it lets clients in.
+const RETRY_FIRST: Duration = Duration::from_millis(10);
+const RETRY_MAX: Duration = Duration::from_millis(500);
+/// The same while others wait for this one to find out, and how often it may be the one.
+const FIRST_RETRY_MAX: Duration = Duration::from_millis(40);
+const FIRST_ATTEMPTS_MAX: u32 = 20;
+/// A member on another continent answers after five round trips of 300 ms.
+const ATTEMPT_MIN: Duration = Duration::from_secs(2);
+
+/// How the wait for a member ended without one.
+pub enum NoMember {
+    Told(Fatal),
+    /// The address is this cluster's now.
+    Moved(ClusterId),
+    ClientLeft,
+}
+
+/// Tries the members of the current routes until one answers or the hold is over; a change of routes wakes it at once.
+pub async fn search(
+    shared: &Shared,
+    startup: &Startup,
+    address: &str,
+    id: ClusterId,
+    access: Access,
+    reader: Option<Reader>,
+) -> Result<(Target, Greeted), NoMember> {
+    let began = Tick::now();
+    let mut routes = shared.routes.subscribe();
+    let mut pause = RETRY_FIRST;
+    let mut last_error = None;
+    // Kept between two attempts at the same leader, for a while: it may refuse this client for reasons of its own.
+    let (mut goes_first, mut failed) = (None, 0);
+    let hold = shared.options.hold;
+    // A member that answers slowly gets a fair try even when the hold is short.
+    let left = || hold.saturating_sub(Tick::now().since(began)).max(ATTEMPT_MIN);
+    loop {
+        let (cluster, moved) = {
+            let table = routes.borrow_and_update();
+            let Some(cluster) = table.clusters.get(&id).cloned() else { return Err(NoMember::Told(gone())) };
+            if let Some(why) = closed(&cluster) {
+                return Err(NoMember::Told(why));
+            }
+            let moved = if cluster.address(access) == address { None } else { table.served_at(address) };
+            (cluster, moved)
+        };
+        if let Some(to) = moved.filter(|to| *to != id) {
+            return Err(NoMember::Moved(to));
+        }
+        let mut targets = cluster.rank_targets(access, shared.next_turn());
+        if let Some(member) = reader.as_ref().and_then(|reader| shared.snapshots.member_for(reader)) {
+            targets.sort_by_key(|target| target.member.endpoint != member);
+        }
+        let known = !targets.is_empty();
+        for target in targets {
+            let leads = target.leads.is_some();
+            if !leads {
+                goes_first = None;
+            }
+            let attempt = async {
+                if leads && goes_first.is_none() && failed < FIRST_ATTEMPTS_MAX {
+                    goes_first = cluster.opening.turn().await;
+                }
+                let greeting = member::greet(&target.member, &startup.packet, &startup.user);
+                tokio::time::timeout(left(), greeting).await
+            };
+            tokio::select! {
+                greeted = attempt => match greeted {
+                    Ok(Ok(greeted)) => {
+                        // Anything but a question for the password says nothing of other clients.
+                        if leads && greeted.kind == b'R' {
+                            cluster.opening.note_open();
+                        }
+                        return Ok((target, greeted));
+                    }
+                    Ok(Err(why)) => last_error = Some(why),
+                    Err(_) => last_error = Some(member::silent(&target.member)),
+                },
+                () = until_deposed(shared, id, &target) => {}
+            }
+        }
+        let left = hold.saturating_sub(Tick::now().since(began));
+        if left.is_zero() {
+            return Err(NoMember::Told(not_served(&cluster, access, hold, last_error.filter(|_| known))));
+        }
+        // Without a known member only new routes can help; with one, time may.
+        let wait = if known { left.min(pause) } else { left };
+        match tokio::time::timeout(wait, routes.changed()).await {
+            // Perhaps another leader: it has not been tried yet, so it is not made to pay for the attempts at the last one.
+            Ok(Ok(())) => (pause, goes_first, failed) = (RETRY_FIRST, None, 0),
+            Ok(Err(_)) => return Err(NoMember::Told(stopped())),
+            Err(_) => {
+                failed += 1;
+                if failed >= FIRST_ATTEMPTS_MAX {
+                    goes_first = None;
+                }
+                // Whoever goes first asks for all that wait.
+                let longest = if goes_first.is_some() { FIRST_RETRY_MAX } else { RETRY_MAX };
+                pause = (pause * 2).min(longest);
+            }
+        }
+    }
+}
+
+fn not_served(cluster: &Cluster, access: Access, hold: Duration, why: Option<member::ConnectError>) -> Fatal {
+    let name = &cluster.route.name;
+    let waited = hold.as_secs_f32();
+    let message = match (why, access) {
+        (Some(why), Access::ReadWrite) => {
+            format!("the leader of cluster {name} cannot be reached (waited {waited} s): {why}; try again")
+        }
+        (Some(why), Access::ReadOnly) => {
+            format!("no member of cluster {name} can be reached (waited {waited} s): {why}; try again")
+        }
+        (None, Access::ReadWrite) => format!("cluster {name} has no leader now (waited {waited} s); try again"),
+        (None, Access::ReadOnly) => {
+            format!("cluster {name} has no member to read from now (waited {waited} s); try again")
+        }
+    };
+    Fatal::new("57P03", message)
+}
+
+/// No wait opens it: a person has closed it.
+fn closed(cluster: &Cluster) -> Option<Fatal> {
+    let (name, why) = (&cluster.route.name, cluster.route.closed.as_ref()?);
+    Some(Fatal::new("57P03", format!("cluster {name} {why}")))
+}
+
+/// Only members' certificates open that way, and members do not come through a gateway: no wait would help.
+pub fn no_streaming(cluster: &str) -> Fatal {
+    let what = "pg_receivewal, pg_basebackup and other servers cannot stream from it";
+    Fatal::new("28000", format!("cluster {cluster} streams its WAL to its own members only; {what}"))
+        .hint("Copy the data with pg_dump, or follow its changes by logical replication.")
+}
+
+pub fn gone() -> Fatal {
+    Fatal::new("57P03", "this address serves no cluster any more")
+}
+
+pub fn stopped() -> Fatal {
+    Fatal::new("57P01", "the gateway is stopping; reconnect")
+}
+
+/// Returns when the routes say that this member does not serve such sessions any more.
+pub async fn until_deposed(shared: &Shared, id: ClusterId, target: &Target) {
+    let mut routes = shared.routes.subscribe();
+    let deposed = routes.wait_for(|table| !table.clusters.get(&id).is_some_and(|cluster| cluster.still_serves(target)));
+    let ended = deposed.await.is_err();
+    if ended {
+        // The table outlives all sessions; without it there is nobody left to say that it changed.
+        std::future::pending::<()>().await;
+    }
+}

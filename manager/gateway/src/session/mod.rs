@@ -1,0 +1,217 @@
+//! A client connection from its first byte to its last: start-up, admission, the wait for a member, the relay.
+
+mod frames;
+mod member_search;
+mod relay;
+
+use crate::checks::commit_watch::CommitWatch;
+use crate::checks::shared_snapshots::{ExportScan, Reader};
+use crate::connections::cancel::{KeyLease, KeySwap};
+use crate::connections::client::{self, Arrived, Refused};
+use crate::connections::member::Greeted;
+use crate::connections::sockets;
+use crate::protocol::startup::Startup;
+use crate::protocol::wire::Fatal;
+use crate::routing_table::{Access, Target};
+use crate::shared::{Shared, Stopping};
+use member_search::NoMember;
+use pgstead_types::ClusterId;
+use relay::{Ended, Relay};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_rustls::server::TlsStream;
+
+/// Of the address that a client has connected to, from one cluster to another, while it waits.
+const MOVES_MAX: usize = 3;
+/// What a client may send before it has heard anything; real ones send nothing.
+const EARLY_BYTES_MAX: usize = 1024;
+
+/// Serves one connection; never fails, for nobody would hear of it.
+pub async fn serve(
+    shared: Arc<Shared>,
+    stream: TcpStream,
+    from: SocketAddr,
+    to: (String, ClusterId, Access),
+    starting: OwnedSemaphorePermit,
+) {
+    let (address, cluster, access) = to;
+    if let Err(why) = sockets::ensure_alive_checked(&stream, &sockets::CLIENT) {
+        tracing::debug!(%from, %why, "the client disconnected at once");
+        return;
+    }
+    let tls = shared.cluster(cluster).and_then(|cluster| cluster.tls.as_ref().map(|tls| tls.server.clone()));
+    let mut stopping = shared.stopping.subscribe();
+    let arrived = tokio::select! {
+        arrived = client::receive(stream, tls, shared.options.startup_deadline) => arrived,
+        _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => return,
+    };
+    match arrived {
+        Ok(Arrived::Session(stream, startup)) => {
+            drop(starting);
+            let mut session = Session { shared, stream, from, startup, address, cluster, access, early: Vec::new() };
+            session.run().await;
+        }
+        Ok(Arrived::Cancel(key, stream)) => {
+            shared.cancels.forward(key).await;
+            stream.close().await;
+        }
+        Err(Refused::Told(why)) => tracing::info!(%from, %why, "refused a connection"),
+        Err(why) => tracing::debug!(%from, %why, "a connection ended without a session"),
+    }
+}
+
+struct Session {
+    shared: Arc<Shared>,
+    stream: TlsStream<TcpStream>,
+    from: SocketAddr,
+    startup: Startup,
+    /// That it has connected to.
+    address: String,
+    cluster: ClusterId,
+    access: Access,
+    /// Sent by the client while it waited.
+    early: Vec<u8>,
+}
+
+impl Session {
+    /// A cluster may take another one's place while a client waits for that one: it is served by whoever has the address.
+    async fn run(&mut self) {
+        for _ in 0..MOVES_MAX {
+            match self.run_on().await {
+                Some(cluster) => self.cluster = cluster,
+                None => return,
+            }
+        }
+        client::farewell(&mut self.stream, &member_search::gone()).await;
+    }
+
+    /// Serves it as a client of that cluster; the cluster that has its address now, where that is another one.
+    async fn run_on(&mut self) -> Option<ClusterId> {
+        let Some(cluster) = self.shared.cluster(self.cluster) else {
+            client::farewell(&mut self.stream, &member_search::gone()).await;
+            return None;
+        };
+        let (name, from) = (cluster.route.name.clone(), self.from);
+        if self.startup.streams_wal {
+            let why = member_search::no_streaming(&name);
+            tracing::info!(cluster = %name, %from, %why, "refused a connection");
+            client::farewell(&mut self.stream, &why).await;
+            return None;
+        }
+        let _admitted = match self.shared.admission.try_admit(self.cluster) {
+            Ok(admitted) => admitted,
+            Err(why) => {
+                tracing::warn!(cluster = %name, %from, %why, "refused a connection");
+                let why = Fatal::new("53300", why.to_string()).hint("Close idle connections, or use a pool.");
+                client::farewell(&mut self.stream, &why).await;
+                return None;
+            }
+        };
+        let (target, greeted) = match self.wait_for_member().await {
+            Ok(found) => found,
+            Err(NoMember::Told(why)) => {
+                tracing::info!(cluster = %name, %from, %why, "no member for a connection");
+                client::farewell(&mut self.stream, &why).await;
+                return None;
+            }
+            Err(NoMember::Moved(to)) => return Some(to),
+            Err(NoMember::ClientLeft) => return None,
+        };
+        let (user, database) = (&self.startup.user, &self.startup.database);
+        tracing::debug!(cluster = %name, %from, user, database, member = %target.member.endpoint.member, "relays");
+        self.relay(&name, target, greeted).await;
+        None
+    }
+
+    /// Set where several members serve: connections that share a snapshot have to find the same one.
+    fn reader(&self) -> Option<Reader> {
+        let Self { cluster, from, startup, access, .. } = self;
+        let reader =
+            || Reader { cluster: *cluster, host: from.ip().to_canonical(), database: startup.database.clone() };
+        (*access == Access::ReadOnly).then(reader)
+    }
+
+    /// The bounded hold: until a member has answered the start-up packet.
+    async fn wait_for_member(&mut self) -> Result<(Target, Greeted), NoMember> {
+        let reader = self.reader();
+        let Self { shared, stream, startup, address, cluster, access, early, .. } = self;
+        let search = member_search::search(shared, startup, address, *cluster, *access, reader);
+        tokio::pin!(search);
+        let mut stopping = shared.stopping.subscribe();
+        loop {
+            let mut bytes = [0; 256];
+            let listen = early.len() + bytes.len() <= EARLY_BYTES_MAX;
+            tokio::select! {
+                found = &mut search => return found,
+                _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => return Err(NoMember::Told(member_search::stopped())),
+                // A client that gave up frees its place at once.
+                read = stream.read(&mut bytes), if listen => match read {
+                    Ok(0) | Err(_) => return Err(NoMember::ClientLeft),
+                    Ok(length) => early.extend(&bytes[..length]),
+                },
+            }
+        }
+    }
+
+    async fn relay(&mut self, name: &str, target: Target, greeted: Greeted) {
+        let watch = Arc::new(CommitWatch::default());
+        let lease = KeyLease::default();
+        let swap = KeySwap::new(&self.shared.cancels, target.member.clone(), watch.clone(), lease.clone());
+        let exports = self.reader().map(|reader| {
+            ExportScan::new(&self.shared.snapshots, reader, target.member.endpoint.clone(), watch.clone())
+        });
+        let Greeted { stream: mut member, answer, .. } = greeted;
+        let mut relay = Relay::new(swap, watch, exports, &self.early, &answer);
+        drop(answer);
+        if self.access == Access::ReadWrite {
+            relay.refuse_standby();
+        }
+        let ended = {
+            let deposed = member_search::until_deposed(&self.shared, self.cluster, &target);
+            relay.run(&mut self.stream, &mut member, deposed, self.shared.stopping.subscribe()).await
+        };
+        lease.end();
+        if matches!(ended, Ended::Withheld(_) | Ended::Standby) {
+            relay.write_passed(&mut self.stream).await;
+        }
+        let why = match ended {
+            Ended::Client | Ended::Member => None,
+            Ended::Deposed => {
+                tracing::info!(cluster = %name, member = %target.member.endpoint.member, "cut a session");
+                Some(match target.leads {
+                    Some(_) => Fatal::new("57P01", format!("the leader of cluster {name} changed; reconnect"))
+                        .hint("If a commit was under way, its outcome is unknown."),
+                    None => Fatal::new("57P01", format!("this standby of cluster {name} left; reconnect")),
+                })
+            }
+            Ended::Standby => {
+                tracing::warn!(cluster = %name, member = %target.member.endpoint.member, "the leader in the routes is a standby");
+                let text = format!("this gateway does not know the new leader of cluster {name} yet; try again");
+                Some(Fatal::new("57P03", text).hint("Another host of the connection string may know it already."))
+            }
+            Ended::Stopped => Some(member_search::stopped()),
+            Ended::Withheld(why) => {
+                tracing::warn!(cluster = %name, ?why, "withheld a success response: the wait for acknowledgement was cancelled");
+                let text = "the wait for acknowledgement may have been cancelled; whether the transaction is durable is \
+                     unknown";
+                Some(
+                    Fatal::new("08007", text)
+                        .hint("Reconnect and query the transaction's data to check whether it is there."),
+                )
+            }
+            Ended::Protocol(why) => {
+                tracing::warn!(cluster = %name, %why, "ended a session");
+                Some(Fatal::new("08P01", why.to_string()))
+            }
+        };
+        match why {
+            // Never into the middle of a message.
+            Some(why) if relay.is_between_messages() => client::farewell(&mut self.stream, &why).await,
+            _ => client::close(&mut self.stream).await,
+        }
+        let _ = tokio::time::timeout(relay::CLOSE_DEADLINE, member.shutdown()).await;
+    }
+}

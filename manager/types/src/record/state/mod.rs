@@ -1,0 +1,10 @@
+//! The data that the record holds about clusters, members, operations and repositories. Only `transitions` changes it.
+
+pub(super) mod cluster;
+pub(super) mod leadership;
+pub(super) mod member;
+mod neighbours;
+pub(super) mod operations;
+pub(super) mod pending_requests;
+pub(super) mod repository;
+pub(super) mod secrets;

@@ -1,0 +1,273 @@
+//! The only way in which a record changes. Every command either applies whole or is refused with the record as it was;
+//! the result depends on nothing but the record and the command, so all nodes agree.
+//!
+//! The texts of events are part of that result. Do not reword them: a stored log must replay to the same record in every build.
+
+use super::create::Origin;
+use super::outcome::Outcome;
+use crate::ids::{ClusterId, NodeId, OperationId};
+use crate::record::command::{ClusterChange, Command};
+use crate::record::refusal::{Refusal, conflict, not_found};
+use crate::record::state::cluster::Lifecycle;
+use crate::record::{
+    EVENTS_MAX, EventRecord, NodeRecord, NodeService, OPERATIONS_MAX, OperationKind, OperationRecord, OperationState,
+    Record, Standing,
+};
+use crate::time::WallTime;
+use serde::{Deserialize, Serialize};
+
+/// A command took effect (or had done so before and changed nothing now).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Applied {
+    /// The record's revision after it.
+    pub revision: u64,
+}
+
+impl Record {
+    /// Applies one command, whole or not at all.
+    pub fn apply(&mut self, command: &Command) -> Result<Applied, Refusal> {
+        match command {
+            Command::Found { at, deployment, node } => {
+                if self.deployment.is_some() {
+                    return Err(Refusal::Exists { what: "deployment".into(), name: deployment.id.to_string() });
+                }
+                self.deployment = Some(deployment.clone());
+                self.nodes.insert(node.id, node.clone());
+                self.note(
+                    *at,
+                    "deployment_founded",
+                    format!("deployment founded by node {}", node.name),
+                    None,
+                    Some(node.id),
+                );
+            }
+            Command::UpdateNode { at, node } => {
+                let Some(known) = self.nodes.get(&node.id) else { return Err(not_found("node", node.id)) };
+                if *known == (NodeRecord { service: known.service, ..node.clone() }) {
+                    return Ok(Applied { revision: self.revision });
+                }
+                self.check_node_name(node)?;
+                // What a person has said of it holds, whatever the node knows of that.
+                let service = known.service;
+                self.nodes.insert(node.id, NodeRecord { service, ..node.clone() });
+                self.note(*at, "node_updated", format!("node {} updated", node.name), None, Some(node.id));
+            }
+            Command::AdmitNode { at, token, node } => {
+                self.check_node_name(node)?;
+                let expired = |end: WallTime| *at >= end;
+                let held = self.join_tokens.get_mut(token).ok_or(Refusal::BadToken { why: "unknown".into() })?;
+                match held.used_by {
+                    // The same node asking again (its answer was lost) gets the same answer.
+                    Some(by) if by == node.id => return Ok(Applied { revision: self.revision }),
+                    Some(_) => return Err(Refusal::BadToken { why: "used already".into() }),
+                    None if expired(held.expires_at) => return Err(Refusal::BadToken { why: "expired".into() }),
+                    None => held.used_by = Some(node.id),
+                }
+                self.nodes.insert(node.id, node.clone());
+                let message = format!("node {} joined at {}:{}", node.name, node.host, node.port);
+                self.note(*at, "node_joined", message, None, Some(node.id));
+            }
+            Command::SetNodeService { at, node, service } => {
+                let held = self.nodes.get_mut(node).ok_or_else(|| not_found("node", node))?;
+                if held.service == *service {
+                    return Ok(Applied { revision: self.revision });
+                }
+                held.service = *service;
+                let message = match service {
+                    NodeService::Open => format!("node {} takes members again", held.name),
+                    NodeService::Cordoned => format!("node {} takes no new members", held.name),
+                    NodeService::Draining => format!("the members of node {} are to move to others", held.name),
+                };
+                self.note(*at, "node_service_changed", message, None, Some(*node));
+            }
+            Command::RemoveNode { at, node } => {
+                let known = self.nodes.get(node).ok_or_else(|| not_found("node", node))?;
+                // What is left of a cluster that is being deleted goes with the node.
+                if let Some((cluster, _)) =
+                    self.clusters_on(*node).find(|(cluster, _)| !cluster.lifecycle.is_deleting())
+                {
+                    return Err(conflict(format!(
+                        "node {} holds a member of cluster {}",
+                        known.name, cluster.spec.name
+                    )));
+                }
+                let message = format!("node {} removed", known.name);
+                self.forget_left_on(*at, *node);
+                self.nodes.remove(node);
+                self.removed_nodes.insert(*node);
+                self.note(*at, "node_removed", message, None, Some(*node));
+            }
+            Command::AddJoinToken { at, token } => {
+                // Spent and expired tokens go here, so that the list is bounded by what is still of use.
+                self.join_tokens.retain(|_, held| held.used_by.is_none() && held.expires_at > *at);
+                self.join_tokens.insert(token.id, token.clone());
+                let message = format!("join token {} made, expires {}", token.id, token.expires_at);
+                self.note(*at, "join_token_made", message, None, None);
+            }
+            Command::CreateCluster { at, cluster } => self.create_cluster(*at, cluster, None)?,
+            Command::ForkCluster { at, cluster, forked } => {
+                self.create_cluster(*at, cluster, Some(Origin::Fork(forked)))?
+            }
+            Command::RollBackCluster { at, cluster, forked, takes_place } => {
+                self.begin_rollback(*at, cluster, Origin::Fork(forked), takes_place)?;
+            }
+            Command::RestoreCluster { at, cluster, restored, takes_place } => match takes_place {
+                Some(place) => self.begin_rollback(*at, cluster, Origin::Backup(restored), place)?,
+                None => self.create_cluster(*at, cluster, Some(Origin::Backup(restored)))?,
+            },
+            Command::EndRestore { at, cluster, deletion, end } => self.end_restore(*at, *cluster, *deletion, end)?,
+            Command::NoteBackups { at, cluster, note } => self.note_backups(*at, *cluster, note)?,
+            Command::AddRepository { at, repository } => self.add_repository(*at, repository)?,
+            Command::RemoveRepository { at, name } => self.remove_repository(*at, name)?,
+            Command::TakePlace { at, cluster, revision, of_revision } => {
+                self.take_place(*at, *cluster, *revision, *of_revision)?;
+            }
+            Command::ChangeCluster { at, cluster, revision, change } => {
+                self.change_cluster(*at, *cluster, *revision, change)?;
+            }
+            Command::RecoverQuorum { at, recovery, node, by, lost, skips_events } => {
+                if *skips_events {
+                    self.skip_event_numbers();
+                }
+                self.recover_quorum(*at, *recovery, *node, by, lost);
+            }
+            Command::EndOperation { at, operation, failure } => {
+                if !self.end_operation(*at, *operation, failure.clone()) {
+                    return Ok(Applied { revision: self.revision });
+                }
+            }
+        }
+        self.revision += 1;
+        Ok(Applied { revision: self.revision })
+    }
+
+    fn check_node_name(&self, node: &NodeRecord) -> Result<(), Refusal> {
+        match self.node_named(&node.name) {
+            Some(other) if other.id != node.id => Err(Refusal::Exists { what: "node".into(), name: node.name.clone() }),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn change_cluster(
+        &mut self,
+        at: WallTime,
+        id: ClusterId,
+        revision: u64,
+        change: &ClusterChange,
+    ) -> Result<(), Refusal> {
+        let Some(held) = self.clusters.get(&id) else { return Err(not_found("cluster", id)) };
+        if held.revision != revision {
+            return Err(Refusal::StaleRevision { expected: revision, found: held.revision });
+        }
+        let added = match change {
+            ClusterChange::ChangeMembers { added, .. } | ClusterChange::ChangeSettings { added: Some(added), .. } => {
+                added.as_slice()
+            }
+            ClusterChange::MoveMember { added, .. }
+            | ClusterChange::AlsoMoveMember { added, .. }
+            | ClusterChange::ReplaceMember { added, .. } => std::slice::from_ref(added),
+            _ => &[],
+        };
+        if let Some(stranger) = added.iter().find(|member| !self.nodes.contains_key(&member.node)) {
+            return Err(not_found("node", stranger.node));
+        }
+        let mut nodes = added.iter().filter_map(|member| self.nodes.get(&member.node));
+        if let Some(node) = nodes.find(|node| !node.service.is_open()) {
+            return Err(conflict(format!(
+                "node {} accepts no members now; check its state before you try again",
+                node.name
+            )));
+        }
+        self.check_places(held, change)?;
+        // On a copy: a refusal half way leaves the record as it was.
+        let before = held.clone();
+        let mut cluster = before.clone();
+        let mut outcome = Outcome::default();
+        cluster.change(change, &mut outcome)?;
+        self.check_repositories(&cluster.spec)?;
+        cluster.drop_void_upstreams();
+        cluster.revision += 1;
+        cluster.note_returned(&before);
+        let name = cluster.spec.name.clone();
+        if cluster.is_gone() {
+            self.clusters.remove(&id);
+        } else {
+            self.clusters.insert(id, cluster);
+        }
+        if let Some((operation, kind)) = outcome.start {
+            self.start_operation(at, operation, kind, id, &name);
+        }
+        for (operation, failure) in outcome.end.into_iter().chain(outcome.also_end) {
+            self.end_operation(at, operation, failure);
+        }
+        for (kind, message) in outcome.events {
+            self.note(at, kind, message, Some(id), None);
+        }
+        self.reopen_those_aside(at, change, &before);
+        Ok(())
+    }
+
+    pub(crate) fn start_operation(
+        &mut self,
+        at: WallTime,
+        id: OperationId,
+        kind: OperationKind,
+        cluster: ClusterId,
+        name: &str,
+    ) {
+        if self.operations.len() >= OPERATIONS_MAX {
+            // Ids are UUIDs v7, so the first ended one is the oldest.
+            let oldest = self.operations.iter().find(|(_, held)| held.state != OperationState::Running);
+            if let Some(oldest) = oldest.map(|(id, _)| *id) {
+                self.operations.remove(&oldest);
+            }
+        }
+        let state = OperationState::Running;
+        let cluster_name = name.to_string();
+        self.operations.insert(id, OperationRecord { id, kind, cluster, cluster_name, started_at: at, state });
+    }
+
+    /// False when there was nothing to end.
+    pub(crate) fn end_operation(&mut self, at: WallTime, id: OperationId, failure: Option<String>) -> bool {
+        match self.operations.get_mut(&id) {
+            Some(held) if held.state == OperationState::Running => {
+                held.state = match failure {
+                    Some(why) => OperationState::Failed { at, why },
+                    None => OperationState::Succeeded { at },
+                };
+                if let Some(cluster) = self.clusters.get_mut(&held.cluster) {
+                    cluster.creating.take_if(|creating| *creating == id);
+                    if let Lifecycle::Deleted(deleted) = &mut cluster.lifecycle {
+                        deleted.operation.take_if(|stops| *stops == id);
+                    }
+                    if cluster.updating.take_if(|updating| *updating == id).is_some() {
+                        cluster.settle_joining();
+                    }
+                    for moving in cluster.take_moves(|moving| moving.operation == id) {
+                        if let Some(held) = cluster.members.get_mut(&moving.to) {
+                            held.standing = Standing::Settled;
+                        }
+                    }
+                }
+                true
+            }
+            _ => false,
+        }
+    }
+
+    pub(crate) fn note(
+        &mut self,
+        at: WallTime,
+        kind: &str,
+        message: String,
+        cluster: Option<ClusterId>,
+        node: Option<NodeId>,
+    ) {
+        while self.events.len() >= EVENTS_MAX {
+            self.events.pop_front();
+        }
+        let sequence = self.next_event;
+        self.next_event += 1;
+        self.events.push_back(EventRecord { sequence, at, kind: kind.to_string(), message, cluster, node });
+    }
+}

@@ -1,0 +1,150 @@
+//! Repositories, and clusters that begin with a backup. What a repository holds is not recorded: the repository says it.
+
+use crate::backups::{BackupNote, RestoreEnd};
+use crate::record::refusal::{conflict, not_found};
+use crate::record::state::repository::{Drilled, Proven, RepositoryRecord, Restored};
+use crate::record::{ClusterChange, ClusterRecord, Record, Refusal};
+use crate::spec::{ClusterSpec, check_name};
+use crate::{ClusterId, OperationId, WallTime};
+
+/// Repositories of a deployment; one answer of the API lists all of them.
+const RECORDED_MAX: usize = 100;
+
+impl ClusterRecord {
+    /// Its data began as another cluster's, with that one's passwords and subscriptions.
+    pub fn has_source(&self) -> bool {
+        self.forked.is_some() || self.restored.is_some()
+    }
+
+    /// What its first member may still need from a repository.
+    pub fn restoring(&self) -> Option<&Restored> {
+        self.restored.as_ref().filter(|_| self.begins() && !self.lifecycle.is_deleting())
+    }
+
+    pub fn is_drill(&self) -> bool {
+        self.restored.as_ref().is_some_and(|restored| restored.drill)
+    }
+}
+
+impl Record {
+    /// An older build would forget some of it.
+    pub fn has_backups(&self) -> bool {
+        !self.repositories.is_empty()
+            || self.clusters.values().any(|cluster| cluster.restored.is_some() || cluster.spec.names_backups())
+    }
+
+    /// Version 0.2.0 would drop a part of a repository.
+    pub(crate) fn has_newer_repositories(&self) -> bool {
+        self.repositories.values().any(RepositoryRecord::has_safeguards)
+    }
+
+    pub fn repository(&self, name: &str) -> Result<&RepositoryRecord, Refusal> {
+        self.repositories.get(name).ok_or_else(|| not_found("repository", name))
+    }
+
+    pub fn drilled(&self, cluster: ClusterId, repository: &str) -> Option<&Drilled> {
+        self.drills.get(repository)?.get(&cluster)
+    }
+
+    /// Every repository that the spec names is recorded.
+    pub fn check_repositories(&self, spec: &ClusterSpec) -> Result<(), Refusal> {
+        spec.repositories.iter().try_for_each(|name| self.repository(name).map(drop))
+    }
+
+    /// The same repository again under its name gets the new location and credentials.
+    pub(crate) fn add_repository(&mut self, at: WallTime, new: &RepositoryRecord) -> Result<(), Refusal> {
+        check_name("repository name", &new.name).map_err(|error| conflict(error.to_string()))?;
+        if let Some(same) = self.repositories.values().find(|held| held.id == new.id && held.name != new.name) {
+            return Err(conflict(format!("this repository has already been added as {}; use that name", same.name)));
+        }
+        match self.repositories.get(&new.name) {
+            Some(held) if held.id != new.id => {
+                return Err(Refusal::Exists { what: "repository".into(), name: new.name.clone() });
+            }
+            None if self.repositories.len() >= RECORDED_MAX => {
+                return Err(conflict(format!(
+                    "a deployment can have at most {RECORDED_MAX} repositories; remove one first"
+                )));
+            }
+            _ => self.repositories.insert(new.name.clone(), new.clone()),
+        };
+        self.note(at, "repository_added", format!("repository {} is at {}", new.name, new.location.url), None, None);
+        Ok(())
+    }
+
+    pub(crate) fn remove_repository(&mut self, at: WallTime, name: &str) -> Result<(), Refusal> {
+        self.repository(name)?;
+        for cluster in self.clusters.values() {
+            let user = &cluster.spec.name;
+            if cluster.spec.repositories.contains(name) {
+                return Err(conflict(format!(
+                    "cluster {user} backs up to {name}; change that first with `pgstead cluster update {user} --repository`"
+                )));
+            }
+            if cluster.restoring().is_some_and(|restored| restored.repository == name) {
+                return Err(conflict(format!("cluster {user} is being restored from {name}; wait for that to end")));
+            }
+        }
+        self.repositories.remove(name);
+        self.drills.remove(name);
+        self.note(at, "repository_removed", format!("repository {name} removed; its files stay"), None, None);
+        Ok(())
+    }
+
+    /// Whether a recent event has this note.
+    pub fn has_note(&self, cluster: ClusterId, note: &BackupNote) -> bool {
+        let mut events = self.events.iter().filter(|event| event.cluster == Some(cluster) && event.kind == note.kind());
+        events.any(|event| event.message == note.to_string())
+    }
+
+    pub(crate) fn note_backups(&mut self, at: WallTime, id: ClusterId, note: &BackupNote) -> Result<(), Refusal> {
+        if let BackupNote::OlderBackup { older, .. } = note {
+            let cluster = self.clusters.get_mut(&id).filter(|cluster| cluster.restoring().is_some());
+            let Some(ClusterRecord { restored: Some(restored), revision, .. }) = cluster else {
+                return Err(conflict("the cluster is not being restored"));
+            };
+            (restored.backup, restored.size, restored.wal) = (older.backup, older.size, older.wal);
+            *revision += 1;
+        }
+        self.note(at, note.kind(), note.to_string(), Some(id), None);
+        Ok(())
+    }
+
+    /// Deletes the cluster of a drill or of a failed restore. One that was ever promoted may hold commits, and stays.
+    pub(crate) fn end_restore(
+        &mut self,
+        at: WallTime,
+        id: ClusterId,
+        deletion: OperationId,
+        end: &RestoreEnd,
+    ) -> Result<(), Refusal> {
+        let cluster = self.clusters.get(&id).cloned().ok_or_else(|| not_found("cluster", id))?;
+        let restored = cluster.restoring().ok_or_else(|| conflict("the cluster is not being restored"))?;
+        if self.taker_of(id).is_some() {
+            return Err(conflict("another cluster is about to take its place"));
+        }
+        // Before the deletion, which would end them with a reason of its own.
+        for operation in cluster.creating.into_iter().chain(cluster.takes_place.as_ref().map(|place| place.operation)) {
+            self.end_operation(at, operation, end.failure.clone());
+        }
+        self.change_cluster(at, id, cluster.revision, &ClusterChange::RequestDelete { operation: deletion })?;
+        if restored.drill {
+            let drills = self.drills.entry(restored.repository.clone()).or_default();
+            drills.retain(|cluster, _| self.clusters.contains_key(cluster));
+            let held = drills.entry(restored.cluster).or_default();
+            let proven = end.failure.is_none().then_some(Proven { at, took_ms: end.took_ms }).or(held.proven);
+            *held = Drilled { last_at: at, failure: end.failure.clone(), proven };
+        }
+        let outcome =
+            end.failure.as_ref().map_or_else(|| format!("took {} ms", end.took_ms), |why| format!("failed: {why}"));
+        let message = format!("the restore of {} to {} {outcome}", restored.name, restored.moment);
+        self.note(
+            at,
+            if restored.drill { "drill_ended" } else { "restore_failed" },
+            message,
+            Some(restored.cluster),
+            None,
+        );
+        Ok(())
+    }
+}

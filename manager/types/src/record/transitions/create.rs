@@ -1,0 +1,167 @@
+//! Clusters that begin: from nothing, or with the data of others, as forks or from backups.
+
+use crate::ids::{MemberId, NodeId, SnapshotId};
+use crate::position::{Epoch, Position, Timeline};
+use crate::record::command::NewCluster;
+use crate::record::refusal::{Refusal, conflict, not_found};
+use crate::record::state::cluster::{ClusterRecord, Forked, Lifecycle};
+use crate::record::state::leadership::{EpochConfig, Leadership};
+use crate::record::{OperationKind, Record, Restored, SyncSet};
+use crate::time::WallTime;
+use std::collections::BTreeSet;
+
+/// Whose data a cluster begins with.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin<'a> {
+    Fork(&'a Forked),
+    Backup(&'a Restored),
+}
+
+impl Record {
+    pub(crate) fn create_cluster(
+        &mut self,
+        at: WallTime,
+        new: &NewCluster,
+        origin: Option<Origin<'_>>,
+    ) -> Result<(), Refusal> {
+        self.check_repositories(&new.spec)?;
+        if self.clusters.contains_key(&new.id) || self.has_name(&new.spec.name) {
+            return Err(Refusal::Exists { what: "cluster".into(), name: new.spec.name.clone() });
+        }
+        new.spec.check().map_err(|error| conflict(error.to_string()))?;
+        let nodes: BTreeSet<NodeId> = new.members.iter().map(|member| member.node).collect();
+        if nodes.len() != new.members.len() || new.members.len() != usize::from(new.spec.members) {
+            return Err(conflict("every member needs a node of its own"));
+        }
+        if let Some(unknown) = nodes.iter().find(|node| !self.nodes.contains_key(node)) {
+            return Err(not_found("node", unknown));
+        }
+        let taken = |port: u16| {
+            self.clusters.values().any(|cluster| {
+                [cluster.ports.postgres, cluster.ports.read_write, cluster.ports.read_only].contains(&port)
+            })
+        };
+        if let Some(port) =
+            [new.ports.postgres, new.ports.read_write, new.ports.read_only].into_iter().find(|p| taken(*p))
+        {
+            return Err(conflict(format!("port {port} belongs to another cluster")));
+        }
+        let Some(first) = new.members.first() else { return Err(conflict("a cluster needs a member")) };
+        let asynchronous = new.spec.is_asynchronous();
+        let counted = new.members.iter().skip(1).filter(|_| !asynchronous);
+        let standbys = counted.map(crate::record::MemberRecord::current).collect();
+        let epoch = Epoch(1);
+        // Timeline 1 is initdb's own; the first promotion makes timeline 2. That of a fork is above all that its source was given
+        // until now: above all that its data can hold.
+        let (timeline, forked, restored) = match origin {
+            Some(Origin::Fork(forked)) => {
+                (self.check_forked(new, forked, first)?.last_timeline.next(), Some(forked), None)
+            }
+            Some(Origin::Backup(restored)) => {
+                self.repository(&restored.repository)?;
+                // The end of the recovery takes a number too.
+                (restored.last_timeline.next().next(), None, Some(restored.clone()))
+            }
+            None => (Timeline(2), None, None),
+        };
+        let config = EpochConfig {
+            epoch,
+            leader: first.current(),
+            timeline,
+            start: Position::default(),
+            sync_set: SyncSet { members: standbys, needed: new.spec.needed() },
+            asynchronous,
+            possible_loss: None,
+            degraded: false,
+            target: None,
+        };
+        let mut record = ClusterRecord {
+            id: new.id,
+            spec: new.spec.clone(),
+            revision: 1,
+            created_at: at,
+            lifecycle: Lifecycle::Active,
+            ports: new.ports,
+            postgres_major: new.postgres_major,
+            secrets: new.secrets.clone(),
+            system_identifier: None,
+            members: new.members.iter().map(|member| (member.id, member.clone())).collect(),
+            departed: Default::default(),
+            epoch,
+            leadership: Leadership::Chosen { leader: first.id },
+            configs: vec![config],
+            history: Vec::new(),
+            last_timeline: timeline,
+            switchover: None,
+            restart: None,
+            creating: Some(new.operation),
+            planned: crate::record::Planned::default(),
+            forced: Vec::new(),
+            recovered: None,
+            updating: None,
+            moving: None,
+            also_moving: Vec::new(),
+            fetch: None,
+            upstreams: Default::default(),
+            forked: forked.cloned().map(|forked| {
+                let begins_on = (!forked.seeds.is_empty()).then_some(timeline);
+                Forked { begins_on, ..forked }
+            }),
+            restored,
+            returned: Default::default(),
+            takes_place: None,
+            aside: None,
+            unproven: None,
+            overrides: Default::default(),
+        };
+        let neighbours = self.neighbours(&record);
+        record.configs[0].sync_set.members.retain(|life| !neighbours.contains(&life.member));
+        let message = match origin {
+            Some(Origin::Backup(from)) => {
+                format!("cluster {} restored from {} as it was at {}", new.spec.name, from.name, from.moment)
+            }
+            Some(Origin::Fork(forked)) => {
+                format!("cluster {} forked from {} as it was at {}", new.spec.name, forked.name, forked.taken)
+            }
+            None => format!("cluster {} created with {} members", new.spec.name, new.members.len()),
+        };
+        self.start_operation(at, new.operation, OperationKind::CreateCluster, new.id, &new.spec.name);
+        self.clusters.insert(new.id, record);
+        self.note(at, "cluster_created", message, Some(new.id), None);
+        Ok(())
+    }
+
+    /// Clusters that are being made of that snapshot, which is kept for them, and so is the volume that it is of.
+    pub fn forks_of(&self, snapshot: SnapshotId) -> impl Iterator<Item = &ClusterRecord> {
+        let of_it = move |fork: &&ClusterRecord| fork.forked.as_ref().is_some_and(|forked| forked.snapshot == snapshot);
+        self.clusters.values().filter(|fork| fork.is_being_forked()).filter(of_it)
+    }
+
+    /// The cluster that a fork is of.
+    fn check_forked(
+        &self,
+        new: &NewCluster,
+        forked: &Forked,
+        first: &crate::record::MemberRecord,
+    ) -> Result<&ClusterRecord, Refusal> {
+        let source = self.clusters.get(&forked.cluster).ok_or_else(|| not_found("cluster", forked.cluster))?;
+        source.check_active()?;
+        if forked.first != first.id {
+            return Err(conflict("the data of a fork comes with its first member"));
+        }
+        let is_further = |seeded: &MemberId| new.members.iter().skip(1).any(|member| member.id == *seeded);
+        if !forked.seeds.keys().all(is_further) {
+            return Err(conflict("only the additional members of a fork can have seeds"));
+        }
+        if new.postgres_major != source.postgres_major {
+            return Err(conflict(format!(
+                "a fork must use the Postgres version of its source, which is {}",
+                source.postgres_major
+            )));
+        }
+        if (&new.spec.database, &new.spec.owner) != (&source.spec.database, &source.spec.owner) {
+            return Err(conflict("a fork must keep the database and the owner of its source"));
+        }
+        Ok(source)
+    }
+}

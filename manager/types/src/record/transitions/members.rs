@@ -1,0 +1,303 @@
+//! The number of members of a running cluster changes. New ones are recorded together with the spec that asks for them; of
+//! those that are too many each is marked first, leaves the sync set like any other, is a member no more once it counts
+//! nowhere, and is remembered until its node says that the volume is gone.
+
+use super::outcome::Outcome;
+use crate::ids::{MemberId, NodeId, SnapshotId};
+use crate::record::refusal::{conflict, not_found};
+use crate::record::state::cluster::{ClusterRecord, Lifecycle};
+use crate::record::state::member::{Departed, MemberRecord, Standing};
+use crate::record::{OperationKind, OperationState, Record, Refusal};
+use crate::time::WallTime;
+use std::collections::BTreeSet;
+
+/// Departed members whose volume is still somewhere. A cluster that has so many waits for their nodes, or for them to be removed.
+pub const DEPARTED_MAX: usize = 16;
+
+impl ClusterRecord {
+    /// A member, or one that has left and whose volume is still there.
+    pub fn held(&self, member: MemberId) -> Option<&MemberRecord> {
+        self.members.get(&member).or_else(|| self.departed.get(&member).map(|departed| &departed.member))
+    }
+
+    pub fn is_leaving(&self, member: MemberId) -> bool {
+        self.members.get(&member).is_some_and(|member| member.standing == Standing::Leaving)
+    }
+
+    /// How many more members there are than the spec asks for.
+    pub fn members_surplus(&self) -> usize {
+        self.members.len().saturating_sub(usize::from(self.spec.members))
+    }
+
+    /// Deleted, and nothing of it is left on any node.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.members.is_empty() && self.departed.is_empty()
+    }
+
+    pub(crate) fn settle_joining(&mut self) {
+        for member in self.members.values_mut().filter(|member| member.standing == Standing::Joining) {
+            member.standing = Standing::Settled;
+        }
+    }
+
+    /// So many members are asked for from now on. Before the spec says so.
+    pub(crate) fn change_members(
+        &mut self,
+        asked: u8,
+        added: &[MemberRecord],
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        if asked == self.spec.members && added.is_empty() {
+            return Ok(());
+        }
+        self.check_idle()?;
+        if !self.is_confirmed() {
+            return Err(conflict("the cluster has no confirmed leader now; its members can change once it has one"));
+        }
+        if self.planned.scheduled.is_some() {
+            return Err(conflict("a switchover is scheduled; cancel it before the members change"));
+        }
+        if self.moving.is_some() {
+            return Err(conflict(
+                "a member is being moved; wait for the move, or cancel it, before changing the number of members",
+            ));
+        }
+        let missing = usize::from(asked).saturating_sub(self.members.len());
+        if added.len() != missing {
+            let (here, placed) = (self.members.len(), added.len());
+            return Err(conflict(format!(
+                "there are {here} members, and {placed} new ones were placed but {missing} are needed; check the \
+                 cluster before you try again"
+            )));
+        }
+        self.check_added(added)?;
+        // Those that were to go and need not any more stay.
+        let surplus = self.members.len().saturating_sub(usize::from(asked));
+        let marked: Vec<MemberId> = self.members.keys().copied().filter(|id| self.is_leaving(*id)).collect();
+        for id in marked.into_iter().skip(surplus) {
+            if let Some(member) = self.members.get_mut(&id) {
+                member.standing = Standing::Settled;
+                outcome.event("member_stays", format!("{} stays after all", member.name));
+            }
+        }
+        for member in added {
+            outcome.event("member_added", format!("{} is a member from now on", member.name));
+            self.members.insert(member.id, MemberRecord { standing: Standing::Joining, ..member.clone() });
+        }
+        Ok(())
+    }
+
+    /// One member per node, and nothing that was there before: neither a name nor a volume nor a life.
+    pub(crate) fn check_added(&self, added: &[MemberRecord]) -> Result<(), Refusal> {
+        if added.is_empty() {
+            return Ok(());
+        }
+        let departed = || self.departed.values().map(|departed| &departed.member);
+        let all = || self.members.values().chain(departed()).chain(added);
+        let count = all().count();
+        let nodes: BTreeSet<NodeId> = all().map(|member| member.node).collect();
+        let names: BTreeSet<&str> = all().map(|member| member.name.as_str()).collect();
+        let ids: BTreeSet<MemberId> = all().map(|member| member.id).collect();
+        let volumes: BTreeSet<_> = all().map(|member| member.volume).collect();
+        if nodes.len() != count {
+            return Err(conflict(
+                "every member needs its own node, and that node must not hold a departed member's volume",
+            ));
+        }
+        if names.len() != count || ids.len() != count || volumes.len() != count {
+            return Err(conflict("a new member needs a unique name, id and volume"));
+        }
+        if added.iter().any(|member| member.incarnation != 1) {
+            return Err(conflict("a new member begins with its first incarnation"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn mark_leaving(
+        &mut self,
+        member: MemberId,
+        instead_of: Option<MemberId>,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        self.check_active()?;
+        if let Some(stays) = instead_of {
+            let held = self.members.get_mut(&stays).filter(|held| held.standing == Standing::Leaving);
+            let held = held.ok_or_else(|| conflict("only a member that is leaving can stay instead"))?;
+            held.standing = Standing::Settled;
+            outcome.event("member_stays", format!("{} stays after all", held.name));
+        }
+        let marked = self.members.keys().filter(|id| self.is_leaving(**id)).count();
+        if marked >= self.members_surplus() {
+            return Err(conflict("no more members need to leave; enough are already marked as leaving"));
+        }
+        if !self.is_confirmed() || self.leadership.leader() == Some(member) {
+            return Err(conflict("the leader does not leave, and nobody does before the epoch is confirmed"));
+        }
+        let held = self.members.get_mut(&member).ok_or_else(|| not_found("member", member))?;
+        if held.standing == Standing::Leaving {
+            return Err(conflict(format!("{} is leaving already", held.name)));
+        }
+        held.standing = Standing::Leaving;
+        outcome.event("member_leaving", format!("{} is to leave the cluster", held.name));
+        self.end_moot_moves(instead_of, member, outcome);
+        Ok(())
+    }
+
+    /// What was seen of a leader and its standbys says nothing of the next one's.
+    pub(crate) fn withdraw_releases(&mut self) {
+        self.departed.values_mut().for_each(|left| left.released = None);
+    }
+
+    pub(crate) fn release_data(
+        &mut self,
+        member: MemberId,
+        session: u64,
+        snapshots: &[SnapshotId],
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        self.check_active()?;
+        if !self.is_confirmed() {
+            return Err(conflict("nothing is removed before the epoch is confirmed"));
+        }
+        let held = self.departed.get_mut(&member).filter(|held| held.released != Some(session));
+        let held = held.ok_or_else(|| conflict("only a departed member's data can be removed"))?;
+        held.released = Some(session);
+        if !snapshots.is_empty() {
+            let ids: Vec<String> = snapshots.iter().map(ToString::to_string).collect();
+            let (name, ids) = (&held.member.name, ids.join(", "));
+            outcome.event("snapshots_removed", format!("the volume of {name} is deleted with these snapshots: {ids}"));
+        }
+        Ok(())
+    }
+
+    /// No election asks for it any more, no WAL sender counts it, and it does not lead.
+    pub(crate) fn remove_member(&mut self, member: MemberId, lost: bool, outcome: &mut Outcome) -> Result<(), Refusal> {
+        self.check_idle()?;
+        if !self.is_leaving(member) {
+            return Err(conflict("only a member that is leaving can be removed"));
+        }
+        if !self.is_confirmed() || self.leadership.leader() == Some(member) {
+            return Err(conflict("the leader does not leave, and nobody does before the epoch is confirmed"));
+        }
+        let counts = self.configs.iter().any(|config| {
+            config.leader.member == member
+                || config.target.is_some()
+                || config.sync_set.members.iter().any(|life| life.member == member)
+        });
+        if counts {
+            return Err(conflict(format!(
+                "{} still counts in the sync set, or the sync set is being changed",
+                self.member_name(member)
+            )));
+        }
+        if self.departed.len() >= DEPARTED_MAX {
+            return Err(conflict(
+                "too many members that have left are waiting for their nodes; bring those nodes back or remove them",
+            ));
+        }
+        let revision = self.revision + 1;
+        let Some(held) = self.members.remove(&member) else { return Err(conflict("no such member")) };
+        outcome.event("member_removed", format!("{} is a member no more", held.name));
+        self.departed.insert(member, Departed { member: held, revision, released: None, lost });
+        if self.members.len() == 1 {
+            // The only member acknowledges alone without a lease: nobody is there whom a lease that is over would excuse.
+            for config in &mut self.configs {
+                config.asynchronous = false;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn leave_volume(&mut self, member: MemberId, outcome: &mut Outcome) -> Result<(), Refusal> {
+        self.check_active()?;
+        if !self.departed.get(&member).is_some_and(|departed| departed.lost) {
+            return Err(conflict("only a member that left while its node was unreachable leaves its volume behind"));
+        }
+        let Some(departed) = self.departed.remove(&member) else { return Ok(()) };
+        let name = &departed.member.name;
+        outcome.event(
+            "member_data_left",
+            format!("{name} left while its node was away; what it had stays there: `pgstead volume list`"),
+        );
+        Ok(())
+    }
+
+    /// A volume is gone, of a deleted cluster or of a member that has left.
+    pub(crate) fn note_removed(&mut self, member: MemberId, outcome: &mut Outcome) -> Result<(), Refusal> {
+        if let Some(departed) = self.departed.remove(&member) {
+            outcome.event(
+                "member_data_removed",
+                format!("the data of {}, which has left, is removed", departed.member.name),
+            );
+        } else if matches!(self.lifecycle, Lifecycle::Deleting { .. }) {
+            self.members.remove(&member).ok_or_else(|| not_found("member", member))?;
+        } else {
+            return Err(conflict("a member can be forgotten only if it has left or its cluster is being deleted"));
+        }
+        if let (Lifecycle::Deleting { operation }, true) = (self.lifecycle, self.is_gone()) {
+            outcome.event("cluster_deleted", format!("cluster {} deleted", self.spec.name));
+            outcome.end = Some((operation, None));
+        }
+        Ok(())
+    }
+}
+
+impl Record {
+    /// Some cluster has members that are coming or going, or remembers ones that have left.
+    pub fn has_members_moving(&self) -> bool {
+        self.clusters.values().any(|cluster| {
+            !cluster.departed.is_empty() || cluster.members.values().any(|member| !member.standing.is_settled())
+        })
+    }
+
+    /// Some cluster is a fork or has a member that is being replaced, or some node takes no members.
+    pub fn has_moves_or_forks(&self) -> bool {
+        self.clusters.values().any(|cluster| cluster.moving.is_some() || cluster.forked.is_some())
+            || self.nodes.values().any(|node| !node.service.is_open())
+    }
+
+    /// Some cluster has more than one member that is being replaced.
+    pub fn has_several_moves(&self) -> bool {
+        self.clusters.values().any(|cluster| !cluster.also_moving.is_empty())
+    }
+
+    /// Some member began, or is to begin, with a snapshot.
+    pub fn has_seeds(&self) -> bool {
+        self.clusters.values().any(|cluster| cluster.forked.as_ref().is_some_and(|forked| !forked.seeds.is_empty()))
+    }
+
+    /// A node goes, and with it what members that have left, or whose cluster is being deleted, have there.
+    pub(crate) fn forget_left_on(&mut self, at: WallTime, node: NodeId) {
+        let mut ended = Vec::new();
+        let mut events = Vec::new();
+        for cluster in self.clusters.values_mut() {
+            let here = |cluster: &ClusterRecord| {
+                let departed = cluster.departed.values().map(|departed| &departed.member);
+                let deleted = cluster.members.values().filter(|_| cluster.lifecycle.is_deleting());
+                departed.chain(deleted).find(|member| member.node == node).map(|member| member.id)
+            };
+            while let Some(member) = here(cluster) {
+                let mut outcome = Outcome::default();
+                if cluster.note_removed(member, &mut outcome).is_err() {
+                    break;
+                }
+                cluster.revision += 1;
+                ended.extend(outcome.end.take());
+                events.extend(outcome.into_events().map(|(kind, message)| (cluster.id, kind, message)));
+            }
+        }
+        self.clusters.retain(|_, cluster| !cluster.is_gone());
+        for (operation, failure) in ended {
+            debug_assert!(self.operations.get(&operation).is_none_or(|held| {
+                held.kind == OperationKind::DeleteCluster && held.state == OperationState::Running
+            }));
+            self.end_operation(at, operation, failure);
+        }
+        for (cluster, kind, message) in events {
+            self.note(at, kind, message, Some(cluster), None);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,22 @@
+//! How each command changes the record. `apply` is the entry point, and the other files each handle one subject.
+
+pub(super) mod apply;
+mod apply_change;
+mod backups;
+mod cascade;
+mod create;
+mod epoch;
+pub(super) mod members;
+mod moves;
+pub(super) mod operator_requests;
+mod outcome;
+pub(super) mod passwords;
+mod quorum_recovery;
+mod recreated_objects;
+mod rollback;
+mod setting_overrides;
+mod settings;
+pub(super) mod soft_delete;
+mod sync_set;
+mod update_spec;
+mod wal_fetch;

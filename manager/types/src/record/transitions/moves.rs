@@ -1,0 +1,212 @@
+//! A member is replaced by a new one on another node, which is a member beside it until it counts. Several are at once only where
+//! more than one host is lost: a set that needs two acknowledgements, and has lost two of its standbys, lets neither of them go before
+//! both of their successors acknowledge.
+
+use super::members::DEPARTED_MAX;
+use super::outcome::Outcome;
+use crate::ids::{MemberId, OperationId};
+use crate::record::refusal::{conflict, not_found};
+use crate::record::state::cluster::ClusterRecord;
+use crate::record::state::member::{MemberRecord, Moving, Standing};
+use crate::record::{ClusterChange, OperationKind, Refusal};
+
+impl ClusterRecord {
+    /// Members that are being replaced, in the order in which that began.
+    pub fn moves(&self) -> impl Iterator<Item = &Moving> {
+        self.moving.iter().chain(&self.also_moving)
+    }
+
+    /// There are as many members as the spec asks for, and besides them only old ones that are being replaced.
+    pub fn only_moves(&self) -> bool {
+        let beside = self.moves().filter(|moving| self.members.contains_key(&moving.member)).count();
+        self.members.len() == usize::from(self.spec.members) + beside
+    }
+
+    /// Takes out those that are over.
+    pub(crate) fn take_moves(&mut self, is_over: impl Fn(&Moving) -> bool) -> Vec<Moving> {
+        let all = self.moving.take().into_iter().chain(std::mem::take(&mut self.also_moving));
+        let (over, mut left): (Vec<Moving>, Vec<Moving>) = all.partition(is_over);
+        if !left.is_empty() {
+            self.moving = Some(left.remove(0));
+            self.also_moving = left;
+        }
+        over
+    }
+
+    pub(crate) fn move_member(
+        &mut self,
+        operation: OperationId,
+        member: MemberId,
+        added: &MemberRecord,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        self.check_can_move()?;
+        if self.moving.is_some() || !self.only_moves() {
+            return Err(conflict("members are already joining or leaving; wait for that to finish"));
+        }
+        self.moving = Some(self.begin_move(operation, member, added, outcome)?);
+        Ok(())
+    }
+
+    pub(crate) fn also_move_member(
+        &mut self,
+        operation: OperationId,
+        member: MemberId,
+        added: &MemberRecord,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        self.check_can_move()?;
+        if self.moving.is_none() || !self.only_moves() {
+            return Err(conflict("members are already joining or leaving; wait for that to finish"));
+        }
+        if self.moves().any(|moving| [moving.member, moving.to].contains(&member)) {
+            return Err(conflict(format!("{} is being replaced, or replaces another one", self.member_name(member))));
+        }
+        let moving = self.begin_move(operation, member, added, outcome)?;
+        self.also_moving.push(moving);
+        Ok(())
+    }
+
+    /// True if every surplus member is marked as leaving or is being replaced. Until then any member may be chosen to leave.
+    pub fn is_surplus_marked(&self) -> bool {
+        self.lasting_members().count() <= usize::from(self.spec.members)
+    }
+
+    /// The entry that begins a move now. It is of the oldest kind that the record accepts, so that older builds can apply it.
+    pub fn move_entry(&self, operation: OperationId, member: MemberId, added: MemberRecord) -> ClusterChange {
+        let is_pending = self.updating.is_some() || self.planned.scheduled.is_some() || self.restart.is_some();
+        match self.moving {
+            _ if is_pending || !self.only_moves() => ClusterChange::ReplaceMember { operation, member, added },
+            Some(_) => ClusterChange::AlsoMoveMember { operation, member, added },
+            None => ClusterChange::MoveMember { operation, member, added },
+        }
+    }
+
+    /// Begins a move although other operations are pending, because they may be waiting for this very member.
+    ///
+    /// A change of the spec continues. A restart ends, and so does a switchover that is scheduled to this member.
+    pub(crate) fn replace_member(
+        &mut self,
+        operation: OperationId,
+        member: MemberId,
+        added: &MemberRecord,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        self.check_active()?;
+        if !self.is_confirmed() || self.switchover.is_some() {
+            return Err(conflict("the cluster is changing its leader; its members can move after that"));
+        }
+        if !self.is_surplus_marked() {
+            return Err(conflict(
+                "the cluster has more members than its spec asks for; wait until one is chosen to leave",
+            ));
+        }
+        let name = self.member_name(member);
+        if self.is_leaving(member) || self.moves().any(|moving| [moving.member, moving.to].contains(&member)) {
+            return Err(conflict(format!("{name} is already leaving, or is part of a move")));
+        }
+        self.check_departed()?;
+        let why = format!("{name} is being replaced");
+        if self.restart.is_some() {
+            self.end_restart(Some(why.clone()), outcome)?;
+        }
+        if let Some(scheduled) = self.planned.scheduled.take_if(|scheduled| scheduled.to == Some(member)) {
+            outcome.event("switchover_cancelled", format!("the scheduled switchover was not done: {why}"));
+            outcome.also_end.push((scheduled.operation, Some(why)));
+        }
+        let moving = self.begin_move(operation, member, added, outcome)?;
+        match self.moving {
+            Some(_) => self.also_moving.push(moving),
+            None => self.moving = Some(moving),
+        }
+        Ok(())
+    }
+
+    fn check_can_move(&self) -> Result<(), Refusal> {
+        self.check_active()?;
+        self.check_idle()?;
+        if !self.is_confirmed() {
+            return Err(conflict("the cluster has no confirmed leader now; its members can move once it has one"));
+        }
+        if self.planned.scheduled.is_some() {
+            return Err(conflict("a switchover is scheduled; cancel it before a member moves"));
+        }
+        if self.updating.is_some() {
+            return Err(conflict("the cluster's spec is being changed; wait for that to finish"));
+        }
+        self.check_departed()
+    }
+
+    fn check_departed(&self) -> Result<(), Refusal> {
+        if self.departed.len() >= DEPARTED_MAX {
+            return Err(conflict(
+                "too many members that have left are waiting for their nodes; bring those nodes back or remove them",
+            ));
+        }
+        Ok(())
+    }
+
+    fn begin_move(
+        &mut self,
+        operation: OperationId,
+        member: MemberId,
+        added: &MemberRecord,
+        outcome: &mut Outcome,
+    ) -> Result<Moving, Refusal> {
+        let from = self.members.get(&member).ok_or_else(|| not_found("member", member))?;
+        if self.leadership.leader() == Some(member) {
+            let (name, cluster) = (&from.name, &self.spec.name);
+            return Err(conflict(format!(
+                "{name} is the leader; switch over before moving it (`pgstead cluster switchover {cluster}`)"
+            )));
+        }
+        let message = format!("{} is to be replaced by {}, which is on another node", from.name, added.name);
+        self.check_added(std::slice::from_ref(added))?;
+        self.members.insert(added.id, MemberRecord { standing: Standing::Joining, ..added.clone() });
+        outcome.event("member_moving", message);
+        outcome.start = Some((operation, OperationKind::MoveMember));
+        Ok(Moving { operation, member, to: added.id })
+    }
+
+    pub(crate) fn cancel_move(
+        &mut self,
+        operation: OperationId,
+        why: &str,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        self.check_active()?;
+        let moving = self.moves().find(|moving| moving.operation == operation).copied();
+        let Moving { member, to, .. } = moving.ok_or_else(|| conflict("no such move is under way"))?;
+        if !self.is_confirmed() {
+            return Err(conflict("the cluster has no confirmed leader now; wait for one"));
+        }
+        if !self.members.contains_key(&member) {
+            return Err(conflict("the old member has already left; the move is about to finish"));
+        }
+        if self.leadership.leader() == Some(to) {
+            return Err(conflict(format!("{} leads, and stays", self.member_name(to))));
+        }
+        for (id, standing) in [(member, Standing::Settled), (to, Standing::Leaving)] {
+            if let Some(held) = self.members.get_mut(&id) {
+                held.standing = standing;
+            }
+        }
+        let (stays, goes) = (self.member_name(member), self.member_name(to));
+        outcome.event("move_cancelled", format!("{stays} stays where it is, and {goes} goes: {why}"));
+        outcome.end = Some((operation, Some(why.to_string())));
+        self.take_moves(|moving| moving.operation == operation);
+        Ok(())
+    }
+
+    /// The mark is on another one than the one that was to move, or on the new one: the move is over.
+    pub(crate) fn end_moot_moves(&mut self, stays: Option<MemberId>, goes: MemberId, outcome: &mut Outcome) {
+        let why = format!("{} has been lost and leaves instead", self.member_name(goes));
+        for moving in self.take_moves(|moving| goes == moving.to || stays == Some(moving.member)) {
+            // A member like any other from now on.
+            if let Some(held) = self.members.get_mut(&moving.to).filter(|held| held.standing == Standing::Joining) {
+                held.standing = Standing::Settled;
+            }
+            outcome.also_end.push((moving.operation, Some(why.clone())));
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! Events for roles, databases and extensions of the spec that had vanished, and that the leader has created again.
+
+use super::outcome::Outcome;
+use crate::record::state::cluster::ClusterRecord;
+use crate::record::state::operations::EventRecord;
+
+const KIND: &str = "object_recreated";
+const WAS_MISSING: &str = " was missing";
+
+impl ClusterRecord {
+    pub(crate) fn note_recreated(&self, objects: &[String], outcome: &mut Outcome) {
+        for object in objects {
+            let text = format!(
+                "{object}{WAS_MISSING} in {}, and pgstead has created it again because the spec names it. It has none of its \
+                 earlier data or grants",
+                self.spec.name
+            );
+            outcome.event(KIND, text);
+        }
+    }
+}
+
+impl EventRecord {
+    /// Whether this event records that the object, such as `database shop`, was created again.
+    pub fn tells_of_recreated(&self, object: &str) -> bool {
+        self.kind == KIND && self.message.strip_prefix(object).is_some_and(|rest| rest.starts_with(WAS_MISSING))
+    }
+}

@@ -1,0 +1,234 @@
+//! Postgres settings change while a cluster runs. What they were before is kept until every member has been started with the new ones:
+//! where one of them does not start, the record goes back to that.
+
+use super::outcome::Outcome;
+use crate::ids::{MemberId, NodeId, OperationId};
+use crate::position::Bytes;
+use crate::record::refusal::conflict;
+use crate::record::state::cluster::ClusterRecord;
+use crate::record::state::pending_requests::{Restart, Unproven};
+use crate::record::{MemberRecord, OperationKind, Record, Refusal};
+use crate::secret::Secret;
+use crate::settings::{RestartWhen, changed};
+use crate::spec::ClusterSpec;
+use crate::spec_values::memory::MemorySize;
+use std::collections::BTreeMap;
+
+/// Of a value in an event.
+const VALUE_SHOWN_MAX: usize = 60;
+/// Of the settings in an event.
+const SETTINGS_SHOWN_MAX: usize = 20;
+
+/// What is asked for together with other settings.
+pub(crate) struct SettingsAsked<'a> {
+    pub spec: &'a ClusterSpec,
+    pub added: Option<&'a [MemberRecord]>,
+    pub consumer_password: Option<&'a Secret>,
+    pub restart: Option<RestartWhen>,
+    pub passwords: &'a BTreeMap<String, Secret>,
+}
+
+impl ClusterRecord {
+    pub(crate) fn change_settings(
+        &mut self,
+        operation: OperationId,
+        asked: &SettingsAsked<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        let spec = asked.spec;
+        self.check_active()?;
+        spec.check().map_err(|error| conflict(error.to_string()))?;
+        let before = std::mem::replace(&mut self.spec.settings, spec.settings.clone());
+        let memory = std::mem::replace(&mut self.spec.memory, spec.memory);
+        let differences = changed(&before, &spec.settings);
+        let window = std::mem::replace(&mut self.spec.maintenance_window, spec.maintenance_window.clone());
+        let objects = (self.spec.roles.clone(), self.spec.databases.clone());
+        self.spec.roles.clone_from(&spec.roles);
+        self.spec.databases.clone_from(&spec.databases);
+        let same_objects = (&objects.0, &objects.1) == (&spec.roles, &spec.databases);
+        if differences.is_empty()
+            && memory == self.spec.memory
+            && window == self.spec.maintenance_window
+            && same_objects
+        {
+            return Err(conflict("settings, roles and databases already match the request; nothing was changed"));
+        }
+        if !same_objects {
+            self.note_objects(asked.passwords, outcome);
+        }
+        let value = |value: Option<&str>| match value {
+            Some(text) => text.chars().flat_map(char::escape_default).take(VALUE_SHOWN_MAX).collect(),
+            None => "the default".to_string(),
+        };
+        let said = differences.iter().take(SETTINGS_SHOWN_MAX);
+        let said: Vec<String> =
+            said.map(|one| format!("{} = {} (was {})", one.name, value(one.after), value(one.before))).collect();
+        let more = match differences.len().saturating_sub(SETTINGS_SHOWN_MAX) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        if !differences.is_empty() {
+            outcome.event("settings_changed", format!("{}{more}", said.join(", ")));
+        }
+        if *spec == self.spec {
+            self.supersede_update(operation, outcome);
+        } else {
+            if asked.restart.is_some() && spec.members != self.spec.members {
+                return Err(conflict(
+                    "members can be restarted only when there are as many as requested; change the number of \
+                     members first, then the settings",
+                ));
+            }
+            self.update_spec(operation, spec, asked.added, asked.consumer_password, outcome)?;
+        }
+        if memory != self.spec.memory {
+            let said =
+                |memory: Option<MemorySize>| memory.map_or_else(|| "not set".to_string(), |memory| memory.to_string());
+            outcome.event("settings_changed", format!("memory = {} (was {})", said(self.spec.memory), said(memory)));
+        }
+        if before != self.spec.settings || memory != self.spec.memory {
+            let revision = self.revision + 1;
+            self.unproven.get_or_insert(Unproven { before, memory, revision }).revision = revision;
+        }
+        match asked.restart {
+            Some(RestartWhen::Now) => self.begin_restart(operation)?,
+            Some(RestartWhen::InWindow) => self.plan_restart(operation)?,
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Passwords for roles that have none recorded. One that Postgres has already stays as it is, and is told.
+    fn note_objects(&mut self, passwords: &BTreeMap<String, Secret>, outcome: &mut Outcome) {
+        for (role, asked) in &self.spec.roles {
+            let known = *role == self.spec.owner || self.secrets.roles.known.contains_key(role);
+            if let (false, true, Some(password)) = (known, asked.logs_in(), passwords.get(role)) {
+                self.secrets.roles.known.insert(role.clone(), password.clone());
+            }
+        }
+        let names = |names: Vec<&String>| match names.is_empty() {
+            true => "none".to_string(),
+            false => names.into_iter().take(SETTINGS_SHOWN_MAX).cloned().collect::<Vec<_>>().join(", "),
+        };
+        let (roles, databases) = (names(self.spec.roles.keys().collect()), names(self.spec.databases.keys().collect()));
+        outcome.event("objects_changed", format!("the spec asks for roles: {roles}; databases: {databases}"));
+    }
+
+    /// A member does not start with the new settings and runs with the ones before: so does every other one from now on.
+    pub(crate) fn revert_settings(
+        &mut self,
+        member: MemberId,
+        why: &str,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        let unproven = self.unproven.take().ok_or_else(|| conflict("every member runs with the current settings"))?;
+        let before = unproven.effective(&self.spec);
+        let names: Vec<String> =
+            changed(&before, &self.spec.effective_settings()).iter().map(|one| one.name.to_string()).collect();
+        let name = self.member_name(member);
+        let why = format!(
+            "{name} does not start with the new settings, and the ones before are back ({}): {why}",
+            names.join(", ")
+        );
+        (self.spec.settings, self.spec.memory) = (unproven.before, unproven.memory);
+        outcome.event("settings_reverted", why.clone());
+        if let Some(planned) = self.planned.restart.take() {
+            outcome.also_end.push((planned, Some(why.clone())));
+        }
+        if let Some(updating) = self.updating.take() {
+            outcome.also_end.push((updating, Some(why.clone())));
+        }
+        // Its leader may have gone down for it, and leads again or has handed over: nothing of that is left to do.
+        self.switchover.take_if(|switchover| switchover.for_restart);
+        if self.restart.is_some() { self.end_restart(Some(why), outcome) } else { Ok(()) }
+    }
+
+    /// Every member runs with them.
+    pub(crate) fn settle_settings(&mut self, revision: u64) -> Result<(), Refusal> {
+        match self.unproven.take() {
+            Some(unproven) if unproven.revision == revision => Ok(()),
+            _ => Err(conflict("the settings have changed since, or have been settled")),
+        }
+    }
+
+    /// Restarts every member, standbys first, for an operation that has begun.
+    pub(crate) fn begin_restart(&mut self, operation: OperationId) -> Result<(), Refusal> {
+        self.check_idle()?;
+        if self.members_surplus() > 0 {
+            return Err(conflict("members are leaving the cluster; wait for that to end"));
+        }
+        self.restart = Some(Restart {
+            operation,
+            remaining: self.members.keys().copied().collect(),
+            current: None,
+            leader_restarted_in: None,
+        });
+        Ok(())
+    }
+
+    /// The same in the next maintenance window.
+    pub(crate) fn plan_restart(&mut self, operation: OperationId) -> Result<(), Refusal> {
+        self.check_active()?;
+        if self.spec.maintenance_window.is_none() {
+            return Err(conflict(
+                "the cluster has no maintenance window; restart it now, or set one with `pgstead cluster update --maintenance-window`",
+            ));
+        }
+        if self.planned.restart.is_some_and(|planned| planned != operation) {
+            return Err(conflict("a restart in the next maintenance window is planned already"));
+        }
+        self.planned.restart = Some(operation);
+        Ok(())
+    }
+
+    pub(crate) fn request_restart(&mut self, operation: OperationId, outcome: &mut Outcome) -> Result<(), Refusal> {
+        self.begin_restart(operation)?;
+        outcome.start = Some((operation, OperationKind::RestartCluster));
+        outcome.event("restart_requested", "restart of every member requested".to_string());
+        Ok(())
+    }
+
+    /// Its window is open.
+    pub(crate) fn begin_planned_restart(
+        &mut self,
+        operation: OperationId,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        if self.planned.restart != Some(operation) {
+            return Err(conflict("no such restart is planned (any more)"));
+        }
+        self.begin_restart(operation)?;
+        self.planned.restart = None;
+        outcome.event("restart_requested", "the maintenance window is open: every member is restarted".to_string());
+        Ok(())
+    }
+}
+
+impl ClusterRecord {
+    /// No member is to be held to less than it runs with: all have the present settings only once they are proven.
+    pub fn memory_limit(&self) -> Option<MemorySize> {
+        let before = self.unproven.as_ref().map_or(self.spec.memory, |unproven| unproven.memory);
+        self.spec.memory.zip(before).map(|(asked, before)| asked.max(before))
+    }
+}
+
+impl Record {
+    /// What the clusters that have a member there are meant to use of it.
+    pub fn memory_meant_on(&self, node: NodeId) -> Bytes {
+        let there = |cluster: &&ClusterRecord| cluster.members.values().any(|member| member.node == node);
+        let meant = |cluster: &ClusterRecord| cluster.spec.memory.or(cluster.spec.memory_default);
+        let all = self.clusters.values().filter(there).filter_map(meant);
+        Bytes(all.fold(0, |sum, MemorySize(Bytes(memory))| sum.saturating_add(memory)))
+    }
+
+    /// What an older build would forget of it decides what becomes of a cluster's settings, or opens it for people.
+    pub fn has_settings_changing(&self) -> bool {
+        self.clusters.values().any(|cluster| {
+            let taken = cluster.forked.as_ref().is_some_and(|forked| forked.verifiers.is_some());
+            cluster.unproven.is_some()
+                || cluster.planned.restart.is_some()
+                || taken
+                || !cluster.secrets.roles.are_none()
+        })
+    }
+}

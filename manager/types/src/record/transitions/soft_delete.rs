@@ -1,0 +1,80 @@
+//! A cluster is deleted and kept for a while: its members are stopped, and all of it can be asked back.
+
+use super::outcome::Outcome;
+use crate::ids::OperationId;
+use crate::record::refusal::{Refusal, conflict};
+use crate::record::state::cluster::{ClusterRecord, Lifecycle};
+use crate::record::state::leadership::EpochReason;
+use crate::record::state::pending_requests::Deleted;
+use crate::record::{OperationKind, OperationRecord, Record};
+use std::time::Duration;
+
+/// How long `pgstead cluster delete` keeps a cluster without `--keep`.
+pub const KEEP_DEFAULT: &str = "24h";
+/// Longer than that nobody means to have it back, and its room is not free all that time.
+pub const KEEP_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
+
+impl ClusterRecord {
+    pub fn deleted(&self) -> Option<&Deleted> {
+        match &self.lifecycle {
+            Lifecycle::Deleted(deleted) => Some(deleted),
+            Lifecycle::Active | Lifecycle::Deleting { .. } => None,
+        }
+    }
+
+    pub(crate) fn delete_for_now(
+        &mut self,
+        operation: OperationId,
+        deleted: Deleted,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
+        self.check_idle()?;
+        let name = &self.spec.name;
+        if deleted.keep().is_zero() || deleted.keep() > KEEP_MAX {
+            return Err(conflict("a deleted cluster can be kept for 1 ms to 90 days; choose a time in that range"));
+        }
+        let under_way = self.creating.is_some() || self.updating.is_some() || self.moving.is_some() || self.begins();
+        if under_way || self.takes_place.is_some() {
+            return Err(conflict(format!(
+                "cluster {name} is being created or changed and cannot be kept in this state; wait for the end of \
+                 that operation, or delete it permanently (`pgstead cluster delete {name} --now`)"
+            )));
+        }
+        self.end_asked(&format!("cluster {name} is deleted"), outcome);
+        let message = format!("cluster {} deleted; it is kept until {}", self.spec.name, deleted.until);
+        self.lifecycle = Lifecycle::Deleted(Deleted { operation: Some(operation), ..deleted });
+        outcome.start = Some((operation, OperationKind::DeleteCluster));
+        outcome.event("cluster_kept", message);
+        Ok(())
+    }
+
+    /// Whoever led has been stopped, so somebody is elected anew: with all that was acknowledged, whatever became of the members
+    /// meanwhile. Always in a newer epoch: by that a node tells an older record, in which the cluster is deleted still, from this one.
+    pub(crate) fn undelete(&mut self, operation: OperationId, outcome: &mut Outcome) -> Result<(), Refusal> {
+        let Lifecycle::Deleted(deleted) = self.lifecycle else {
+            return Err(conflict(match self.lifecycle {
+                Lifecycle::Deleting { .. } => "its volumes are being removed already; it cannot be undeleted",
+                _ => "the cluster is not deleted",
+            }));
+        };
+        self.lifecycle = Lifecycle::Active;
+        self.begin_epoch(self.epoch.next(), EpochReason::Undeleted, self.leadership.leader(), outcome)?;
+        // Until it serves. What else it lacks, such as a member whose node was lost meanwhile, is then seen to as ever.
+        self.creating = Some(operation);
+        outcome.start = Some((operation, OperationKind::UndeleteCluster));
+        outcome.end = deleted.operation.map(|stops| (stops, Some("the cluster was asked back".to_string())));
+        outcome.event("cluster_undeleted", format!("cluster {} is given back", self.spec.name));
+        Ok(())
+    }
+}
+
+impl Record {
+    /// Some cluster is deleted and kept, or was lately asked back.
+    pub fn has_deleted_kept(&self) -> bool {
+        let undeletes = |operation: &OperationRecord| operation.kind == OperationKind::UndeleteCluster;
+        self.clusters.values().any(|cluster| cluster.deleted().is_some()) || self.operations.values().any(undeletes)
+    }
+}
+
+#[cfg(test)]
+mod tests;

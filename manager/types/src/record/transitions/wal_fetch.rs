@@ -1,0 +1,41 @@
+//! Log that one promiser fetches from another before a leader is chosen: the one that holds most of it should not lead.
+
+use super::outcome::Outcome;
+use crate::ids::Incarnation;
+use crate::record::Refusal;
+use crate::record::refusal::conflict;
+use crate::record::state::cluster::ClusterRecord;
+use crate::record::state::leadership::{Leadership, LogFetch};
+
+impl ClusterRecord {
+    /// The fetch that is ordered in the open election.
+    pub fn fetch(&self) -> Option<&LogFetch> {
+        let electing = matches!(self.leadership, Leadership::Electing { .. });
+        self.fetch.as_ref().filter(|fetch| electing && fetch.epoch == self.epoch)
+    }
+
+    pub(crate) fn order_fetch(&mut self, fetch: LogFetch, outcome: &mut Outcome) -> Result<(), Refusal> {
+        if fetch.epoch != self.epoch {
+            return Err(Refusal::StaleEpoch { asked: fetch.epoch, found: self.epoch });
+        }
+        if !matches!(self.leadership, Leadership::Electing { .. }) {
+            return Err(conflict("WAL is fetched only while an election is open"));
+        }
+        if self.fetch().is_some() {
+            return Err(conflict("WAL has already been fetched in this epoch"));
+        }
+        let is_current =
+            |life: Incarnation| self.members.get(&life.member).is_some_and(|member| member.current() == life);
+        if let Some(stranger) = [fetch.from, fetch.to].into_iter().find(|life| !is_current(*life)) {
+            return Err(conflict(format!("{stranger} is not a present incarnation of a member")));
+        }
+        if fetch.from.member == fetch.to.member {
+            return Err(conflict("a member cannot fetch WAL from itself"));
+        }
+        let (to, from) = (self.member_name(fetch.to.member), self.member_name(fetch.from.member));
+        let text = format!("{to} fetches the log up to {} from {from}, which is not well", fetch.upto);
+        outcome.event("log_fetch", text);
+        self.fetch = Some(fetch);
+        Ok(())
+    }
+}

@@ -1,0 +1,253 @@
+//! What Postgres needs beside itself: extensions, libraries and locales. A host has some, and what a cluster uses its members' hosts
+//! must have: a standby copies the databases, and none of these.
+
+use crate::ids::ClusterId;
+use crate::position::{Bytes, Epoch};
+use crate::spec::ClusterSpec;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+pub use crate::spec::locale::locale_key;
+
+/// So many names of a kind are told. A host with more does not say that it lacks any.
+pub const NAMES_MAX: usize = 2000;
+
+/// Settings that name libraries which Postgres, or each session, loads as it starts.
+pub const PRELOADING: [&str; 3] = ["shared_preload_libraries", "session_preload_libraries", "local_preload_libraries"];
+
+/// What a host has for Postgres, and what the clusters use that are led from there. Told when it has changed.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct SoftwareSeen {
+    /// By major version.
+    #[serde(default)]
+    pub postgres: BTreeMap<u16, Installation>,
+    /// As [`locale_key`] writes them. Empty: they could not be listed.
+    #[serde(default)]
+    pub locales: BTreeSet<String>,
+    #[serde(default)]
+    pub used: BTreeMap<ClusterId, SoftwareUsed>,
+    /// All of the host's; `None` where it does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<Bytes>,
+}
+
+/// One installation of Postgres. What is empty could not be listed.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Installation {
+    /// Extensions, each with the version that `CREATE EXTENSION` takes.
+    #[serde(default)]
+    pub extensions: BTreeMap<String, String>,
+    /// Libraries, as [`library_key`] writes them.
+    #[serde(default)]
+    pub libraries: BTreeSet<String>,
+}
+
+/// What a cluster uses, in any of its databases.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct SoftwareUsed {
+    /// In which its leader's node has looked last.
+    #[serde(default)]
+    pub epoch: Epoch,
+    #[serde(default)]
+    pub extensions: BTreeMap<String, String>,
+    #[serde(default)]
+    pub libraries: BTreeSet<String>,
+    #[serde(default)]
+    pub locales: BTreeSet<String>,
+}
+
+/// Named of what a host lacks; the rest is counted.
+const LACKING_NAMED_MAX: usize = 5;
+
+/// Something that a cluster uses and a host does not have.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Lacking {
+    Extension { name: String, version: String, has: Option<String> },
+    Library { name: String },
+    Locale { name: String },
+}
+
+impl fmt::Display for Lacking {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Extension { name, version, has: None } if version.is_empty() => write!(f, "extension {name}"),
+            Self::Extension { name, version, has: None } => write!(f, "extension {name} {version}"),
+            Self::Extension { name, version, has: Some(has) } => {
+                write!(f, "extension {name} {version} (it has {has})")
+            }
+            Self::Library { name } => write!(f, "library {name}"),
+            Self::Locale { name } => write!(f, "locale {name}"),
+        }
+    }
+}
+
+impl SoftwareUsed {
+    /// What a new cluster needs before anybody has made anything in it.
+    pub fn of_new(spec: &ClusterSpec) -> Self {
+        let named = PRELOADING.iter().filter_map(|name| spec.setting(name)).flat_map(library_names);
+        let asked = spec.databases.values().flat_map(|database| &database.extensions);
+        let locales = spec.databases.values().filter_map(|database| database.locale.as_deref());
+        Self {
+            epoch: Epoch::default(),
+            // Of whatever version the host has.
+            extensions: asked.map(|name| (name.clone(), String::new())).collect(),
+            libraries: named.collect(),
+            locales: locales.chain([spec.locale_choice().locale()]).map(locale_key).collect(),
+        }
+    }
+
+    /// What is used by this or by the other.
+    pub fn and(mut self, other: &Self) -> Self {
+        self.extensions.extend(other.extensions.iter().map(|(name, version)| (name.clone(), version.clone())));
+        self.libraries.extend(other.libraries.iter().cloned());
+        self.locales.extend(other.locales.iter().cloned());
+        self
+    }
+}
+
+impl SoftwareSeen {
+    /// What a member with this Postgres would lack here. Nothing is said of what could not be listed.
+    pub fn lacks(&self, major: u16, used: &SoftwareUsed) -> Vec<Lacking> {
+        let installed = self.postgres.get(&major).cloned().unwrap_or_default();
+        let is_whole = |listed: usize| (1..NAMES_MAX).contains(&listed);
+        let mut lacking = Vec::new();
+        if is_whole(installed.extensions.len()) {
+            lacking.extend(used.extensions.iter().filter_map(|(name, version)| {
+                let has = installed.extensions.get(name);
+                let serves = has.is_some_and(|has| !is_newer(version, has));
+                (!serves).then(|| Lacking::Extension {
+                    name: name.clone(),
+                    version: version.clone(),
+                    has: has.cloned(),
+                })
+            }));
+        }
+        if is_whole(installed.libraries.len()) {
+            let missing = used.libraries.difference(&installed.libraries);
+            lacking.extend(missing.map(|name| Lacking::Library { name: name.clone() }));
+        }
+        if is_whole(self.locales.len()) {
+            let missing = used.locales.difference(&self.locales).filter(|name| !is_built_in(name));
+            lacking.extend(missing.map(|name| Lacking::Locale { name: name.clone() }));
+        }
+        lacking
+    }
+}
+
+/// What a host lacks, in words; `None` where that is nothing.
+pub fn named(lacking: &[Lacking]) -> Option<String> {
+    let names: Vec<String> = lacking.iter().take(LACKING_NAMED_MAX).map(ToString::to_string).collect();
+    let more = match lacking.len().saturating_sub(LACKING_NAMED_MAX) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    (!names.is_empty()).then(|| format!("{}{more}", names.join(", ")))
+}
+
+/// Of versions such as `3.10.2`. Others have no order.
+fn is_newer(one: &str, than: &str) -> bool {
+    let numbers = |version: &str| version.split('.').map(|part| part.parse::<u64>().ok()).collect::<Option<Vec<_>>>();
+    numbers(one).zip(numbers(than)).is_some_and(|(one, than)| one > than)
+}
+
+fn is_built_in(locale: &str) -> bool {
+    locale == "C" || locale == "POSIX"
+}
+
+/// Of a library by whatever path: `$libdir/postgis-3` and `postgis-3.so` are the same.
+pub fn library_key(path: &str) -> String {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    name.strip_suffix(".so").unwrap_or(name).to_string()
+}
+
+/// The libraries in the value of a setting such as `shared_preload_libraries`.
+pub fn library_names(value: &str) -> impl Iterator<Item = String> + '_ {
+    let names = value.split(',').map(|name| name.trim().trim_matches(['"', '\'']));
+    names.filter(|name| !name.is_empty()).map(library_key)
+}
+
+/// For serde: shared in memory, and written as itself.
+pub(crate) mod shared {
+    use super::{Arc, Deserialize, Serialize, SoftwareSeen};
+    use serde::{Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(seen: &Option<Arc<SoftwareSeen>>, to: S) -> Result<S::Ok, S::Error> {
+        seen.as_deref().serialize(to)
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Arc<SoftwareSeen>>, D::Error> {
+        Ok(Option::<SoftwareSeen>::deserialize(from)?.map(Arc::new))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn host() -> SoftwareSeen {
+        let installation = Installation {
+            extensions: [("hstore".to_string(), "1.8".to_string()), ("postgis".into(), "3.10.0".into())].into(),
+            libraries: ["hstore", "postgis-3"].map(String::from).into(),
+        };
+        let locales = ["C.utf8", "de_DE.utf8"].map(String::from).into();
+        SoftwareSeen { postgres: [(15, installation)].into(), locales, ..SoftwareSeen::default() }
+    }
+    fn lacks(used: &SoftwareUsed) -> Vec<String> {
+        host().lacks(15, used).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn the_first_are_named_and_the_rest_counted() {
+        let lacking: Vec<Lacking> = (1..8).map(|number| Lacking::Library { name: number.to_string() }).collect();
+        assert_eq!(named(&[]), None);
+        assert_eq!(named(&lacking[..2]).as_deref(), Some("library 1, library 2"));
+        assert!(named(&lacking).is_some_and(|all| all.ends_with("library 5 and 2 more")));
+    }
+
+    #[test]
+    fn a_host_lacks_what_is_used_and_not_there() {
+        let extension = |name: &str, version: &str| SoftwareUsed {
+            extensions: [(name.to_string(), version.to_string())].into(),
+            ..SoftwareUsed::default()
+        };
+        assert_eq!(lacks(&extension("hstore", "1.4")), Vec::<String>::new(), "older ones are served");
+        assert_eq!(lacks(&extension("postgis", "3.9.1")), Vec::<String>::new(), "numbers, not text");
+        assert_eq!(lacks(&extension("postgis", "3.11.0")), ["extension postgis 3.11.0 (it has 3.10.0)"]);
+        assert_eq!(lacks(&extension("vector", "0.8.0")), ["extension vector 0.8.0"]);
+        let used = SoftwareUsed {
+            libraries: ["$libdir/hstore", "pgaudit.so"].map(library_key).into(),
+            locales: ["de_DE.UTF-8", "fr_FR.UTF-8", "C"].map(locale_key).into(),
+            ..SoftwareUsed::default()
+        };
+        assert_eq!(lacks(&used), ["library pgaudit", "locale fr_FR.utf8"]);
+        // Nothing is concluded from what could not be listed.
+        assert_eq!(SoftwareSeen::default().lacks(15, &used), []);
+        assert_eq!(host().lacks(16, &used).len(), 1, "only the locale");
+    }
+
+    #[test]
+    fn a_new_cluster_uses_what_its_settings_load() {
+        let mut spec = ClusterSpec::named("app");
+        spec.settings
+            .insert("Shared_Preload_Libraries".into(), " pg_stat_statements, \"$libdir/auto_explain\",".into());
+        let used = SoftwareUsed::of_new(&spec);
+        assert_eq!(Vec::from_iter(&used.libraries), ["auto_explain", "pg_stat_statements"]);
+        assert_eq!(lacks(&used), ["library auto_explain", "library pg_stat_statements"]);
+        let more = used.and(&SoftwareUsed { locales: ["it_IT.utf8".to_string()].into(), ..SoftwareUsed::default() });
+        assert_eq!((more.libraries.len(), more.locales.len()), (2, 2));
+    }
+
+    #[test]
+    fn locales_of_one_meaning_have_one_name() {
+        for (name, key) in [
+            ("de_DE.UTF-8", "de_DE.utf8"),
+            ("de_DE.utf8", "de_DE.utf8"),
+            ("de_DE.ISO-8859-15@euro", "de_DE.iso885915@euro"),
+            ("C.UTF-8", "C.utf8"),
+            ("POSIX", "POSIX"),
+        ] {
+            assert_eq!(locale_key(name), key);
+        }
+    }
+}

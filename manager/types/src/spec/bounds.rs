@@ -1,0 +1,51 @@
+//! Bounds of the values that a spec writes as text. Reading one does not check them, since what was recorded once is read for ever; a spec
+//! that is asked for is checked, whether it came by an option, a file or the API.
+
+use crate::spec::{ClusterSpec, SpecError};
+use crate::spec_values::size::VolumeSize;
+use std::fmt::Display;
+use std::str::FromStr;
+
+/// Reads the value again, as if a person had typed it.
+fn check<T>(key: &'static str, value: &T) -> Result<(), SpecError>
+where
+    T: Display + FromStr,
+    T::Err: Display,
+{
+    let typed = value.to_string().parse::<T>();
+    typed.map(drop).map_err(|error| SpecError::OutOfBounds { key, why: error.to_string() })
+}
+
+impl ClusterSpec {
+    pub(crate) fn check_bounds(&self) -> Result<(), SpecError> {
+        let size = |key, size: &Option<VolumeSize>| size.iter().try_for_each(|size| check(key, size));
+        size("volume_size", &self.volume_size)?;
+        size("volume_limit", &self.volume_limit)?;
+        size("wal_volume_size", &self.wal_volume_size)?;
+        check("slot_wal_budget", &self.slot_wal_budget)?;
+        check("volume_growth", &self.volume_growth)?;
+        check("snapshots", &self.snapshots)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_an_option_refuses_is_refused_in_a_body_too() {
+        for (key, value) in [
+            ("volume_size", "1MB"),
+            ("volume_limit", "2000TB"),
+            ("wal_volume_size", "511MB"),
+            ("slot_wal_budget", "1MB"),
+            ("volume_growth", "below 95% add 25%"),
+            ("snapshots", "every 1m keep 7d"),
+        ] {
+            let body = serde_json::json!({ "name": "app", key: value });
+            let spec: ClusterSpec = serde_json::from_value(body).expect("what was recorded is read");
+            let refused = spec.check().unwrap_err().to_string();
+            assert!(refused.starts_with(&format!("{key}: ")), "{refused}");
+        }
+    }
+}

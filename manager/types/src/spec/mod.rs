@@ -1,0 +1,475 @@
+//! What a person asks for. Every field is checked here, before anything is recorded, with one sentence per mistake.
+
+mod bounds;
+mod choices;
+mod creation;
+mod error;
+mod limits;
+pub mod locale;
+mod names;
+pub mod objects;
+mod owned_settings;
+mod spread;
+
+use crate::backups::{BackupSchedule, DrillSchedule, REPOSITORIES_MAX, RecoveryWindow};
+use crate::position::Bytes;
+use crate::settings::{CONNECTIONS_DEFAULT, Settings};
+use crate::slots::WalBudget;
+use crate::spec_values::io_limits::IoLimits;
+use crate::spec_values::maintenance_window::{BadWindow, Window};
+use crate::spec_values::memory::MemorySize;
+use crate::spec_values::placement_weights::{PlacementWeights, REGIONS_MAX};
+use crate::spec_values::replace_after::ReplaceAfter;
+use crate::spec_values::size::VolumeSize;
+use crate::spec_values::snapshot_schedule::SnapshotSchedule;
+use crate::spec_values::volume_growth::VolumeGrowth;
+use crate::survival::Survive;
+use objects::{Databases, Roles, check_objects};
+use owned_settings::{FEEDBACK, check_setting};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use choices::{Cascade, Durability, OnLeaderCrash};
+pub use error::SpecError;
+pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS};
+pub use names::check_name;
+
+/// The role that consumers of logical slots log in as. No user can make one of that name: the prefix
+/// `pgstead_` is reserved.
+pub const CONSUMER_ROLE: &str = "pgstead_consumer";
+
+/// Postgres' own.
+const MAX_WAL_SIZE: Bytes = Bytes(1 << 30);
+
+/// A cluster as asked for. Unknown keys are refused.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ClusterSpec {
+    /// A label, unique in the deployment.
+    pub name: String,
+    /// Members in all, the leader counted: 1 to 7.
+    #[serde(default = "three")]
+    pub members: u8,
+    /// `k`: standbys that must have a commit on disk before it is acknowledged. Default 1, and 0 for one member.
+    #[serde(default)]
+    pub sync_replicas: Option<u8>,
+    /// What happens when so many standbys are not there.
+    #[serde(default)]
+    pub durability: Durability,
+    /// `zone` or `region`: only standbys outside of the leader's count. The default, `host`, is not written.
+    #[serde(default, skip_serializing_if = "Survive::is_host")]
+    pub survive: Survive,
+    /// The database made for the application. Default `app`.
+    #[serde(default = "app")]
+    pub database: String,
+    /// The role that owns it and logs in with a password. Default `app`.
+    #[serde(default = "app")]
+    pub owner: String,
+    /// The major version of Postgres. Without it, placement chooses the newest that enough nodes have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub postgres: Option<u16>,
+    /// For `initdb`, and so the default of all databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
+    /// What becomes of a leader whose Postgres ended while its node is well. The default is not written, so that voters of
+    /// the version before can read what does not ask for more.
+    #[serde(default, skip_serializing_if = "OnLeaderCrash::is_default")]
+    pub on_leader_crash: OnLeaderCrash,
+    /// Whether standbys may stream from other standbys. The default is not written, for the same reason.
+    #[serde(default, skip_serializing_if = "Cascade::is_none")]
+    pub cascade: Cascade,
+    /// Postgres settings, as in `postgresql.conf`, without those that the cluster's safety rests on.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
+    /// How much memory a member's Postgres is meant to use, such as `8GB`: settings follow from it, unless they are set by hand.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<MemorySize>,
+    /// The same where nobody has said how much: what pgstead has chosen for a new cluster, by its hosts. No limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_default: Option<MemorySize>,
+    /// When planned work may disturb clients, in UTC, such as `Sun 02:00-04:00`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance_window: Option<String>,
+    /// How much log a replication slot may keep: `auto`, or a size such as `8GB`.
+    #[serde(default, skip_serializing_if = "WalBudget::is_default")]
+    pub slot_wal_budget: WalBudget,
+    /// Whether there are consumers of logical slots: a role of their own, and a `wal_level` for it from the next restart on. From
+    /// Postgres 17 on slots that are made for it survive a failover.
+    #[serde(default, skip_serializing_if = "is_not")]
+    pub logical_replication: bool,
+    /// How large members' volumes are made, and grown to, such as `200GB`. Without it the pool decides. None gets smaller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_size: Option<VolumeSize>,
+    /// Up to where a volume that has become nearly full grows by itself; without it none does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_limit: Option<VolumeSize>,
+    /// When it does that, and by how much: `below 20% add 25%`, or a size such as `50GB`.
+    #[serde(default, skip_serializing_if = "VolumeGrowth::is_default")]
+    pub volume_growth: VolumeGrowth,
+    /// How large a volume of its own the log of each member gets, such as `20GB`: neither it nor the data fills the other's. Without it
+    /// both are on one. It is for volumes that are made from then on; one that is there grows with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wal_volume_size: Option<VolumeSize>,
+    /// When snapshots of the leader's volume are taken by themselves: `off`, or such as `every 6h keep 7d`.
+    #[serde(default, skip_serializing_if = "SnapshotSchedule::is_off")]
+    pub snapshots: SnapshotSchedule,
+    /// The repositories that get its WAL and its backups, by name. Without one it has no backups.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub repositories: BTreeSet<String>,
+    /// How often backups are taken and which are kept: `daily keep 14d`.
+    #[serde(default, skip_serializing_if = "BackupSchedule::is_default")]
+    pub backups: BackupSchedule,
+    /// How far back every moment can be restored: `7d`.
+    #[serde(default, skip_serializing_if = "RecoveryWindow::is_default")]
+    pub recovery_window: RecoveryWindow,
+    /// How often a restore is tried: `off`, or such as `weekly`.
+    #[serde(default, skip_serializing_if = "DrillSchedule::is_default")]
+    pub drills: DrillSchedule,
+    /// The repository that new standbys get their data from. Without one they copy the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build_from: Option<String>,
+    /// After how long a member whose node is lost is replaced by a new one on another node: `10m`, or `off`.
+    #[serde(default, skip_serializing_if = "ReplaceAfter::is_default")]
+    pub replace_after: ReplaceAfter,
+    /// Members are placed in these regions only; in any where there are none.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub regions: BTreeSet<String>,
+    /// Members are placed so that they are in so many zones at least.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zones_min: Option<u8>,
+    /// Members' volumes are made in pools of this class; in those of the class of each node's first pool where none is named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage_class: Option<String>,
+    /// How much each term of a node's score counts: some of `latency=10,free=30,health=20,idle=40`.
+    #[serde(default, skip_serializing_if = "PlacementWeights::is_default")]
+    pub placement_weights: PlacementWeights,
+    /// How much each member's Postgres may read and write; without limits as much as its device gives.
+    #[serde(default, skip_serializing_if = "IoLimits::is_none")]
+    pub io_limits: IoLimits,
+    /// Roles that are to be there, beside the owner. Others are left alone.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub roles: Roles,
+    /// Databases that are to be there, with their extensions. Others are left alone.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub databases: Databases,
+}
+
+fn is_not(asked: &bool) -> bool {
+    !asked
+}
+fn three() -> u8 {
+    3
+}
+fn app() -> String {
+    "app".to_string()
+}
+
+impl ClusterSpec {
+    /// A spec with every default.
+    pub fn named(name: &str) -> Self {
+        Self {
+            name: name.to_string(),
+            members: three(),
+            sync_replicas: None,
+            durability: Durability::Strict,
+            survive: Survive::Host,
+            database: app(),
+            owner: app(),
+            postgres: None,
+            locale: None,
+            encoding: None,
+            on_leader_crash: OnLeaderCrash::default(),
+            cascade: Cascade::default(),
+            settings: BTreeMap::new(),
+            memory: None,
+            memory_default: None,
+            maintenance_window: None,
+            slot_wal_budget: WalBudget::Auto,
+            logical_replication: false,
+            volume_size: None,
+            volume_limit: None,
+            volume_growth: VolumeGrowth::default(),
+            wal_volume_size: None,
+            snapshots: SnapshotSchedule::Off,
+            repositories: BTreeSet::new(),
+            backups: BackupSchedule::default(),
+            recovery_window: RecoveryWindow::default(),
+            drills: DrillSchedule::default(),
+            build_from: None,
+            replace_after: ReplaceAfter::default(),
+            regions: BTreeSet::new(),
+            zones_min: None,
+            storage_class: None,
+            placement_weights: PlacementWeights::default(),
+            io_limits: IoLimits::default(),
+            roles: Roles::new(),
+            databases: Databases::new(),
+        }
+    }
+
+    /// Whether it says anything of backups.
+    pub fn names_backups(&self) -> bool {
+        !(self.repositories.is_empty()
+            && self.backups.is_default()
+            && self.recovery_window.is_default()
+            && self.drills.is_default())
+    }
+
+    pub fn backups_in_words(&self) -> String {
+        self.describe_backups(&self.backups.in_words(), &self.recovery_window.in_words())
+    }
+
+    /// For the record's events, whose texts must be the same in every version.
+    pub(crate) fn backups_as_stored(&self) -> String {
+        self.describe_backups(&self.backups.to_string(), &self.recovery_window.to_string())
+    }
+
+    fn describe_backups(&self, schedule: &str, window: &str) -> String {
+        if self.repositories.is_empty() {
+            return "no backups (no repository)".to_string();
+        }
+        let names = self.repositories.iter().cloned().collect::<Vec<_>>().join(" and ");
+        let built = self.build_from.as_ref().map(|name| format!(", new standbys from {name}")).unwrap_or_default();
+        format!("backups to {names} ({schedule}), recovery window {window}, drills {}{built}", self.drills)
+    }
+
+    /// The maintenance window, if there is one.
+    pub fn window(&self) -> Result<Option<Window>, BadWindow> {
+        self.maintenance_window.as_deref().map(str::parse).transpose()
+    }
+
+    /// `k`, with the default filled in.
+    pub fn needed(&self) -> u8 {
+        match self.durability {
+            Durability::Asynchronous => 0,
+            Durability::Strict | Durability::Available => self.sync_replicas.unwrap_or(u8::from(self.members > 1)),
+        }
+    }
+
+    /// The settings that members run with: those of the spec, and those that follow from its memory.
+    pub fn effective_settings(&self) -> Settings {
+        let Some(memory) = self.memory.or(self.memory_default) else { return self.settings.clone() };
+        let connections =
+            self.setting("max_connections").and_then(crate::settings::count).unwrap_or(CONNECTIONS_DEFAULT);
+        let room = self.wal_volume_size.or(self.volume_size).map(|size| size.0);
+        let mut derived = memory.settings(connections, room);
+        if self.memory.is_none() {
+            // It takes room on a volume, of which nobody has said anything either.
+            derived.remove("max_wal_size");
+        }
+        let derived = derived.into_iter().filter(|(name, _)| self.setting(name).is_none());
+        derived.chain(self.settings.clone()).collect()
+    }
+
+    /// A Postgres setting, by its name in any case.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        let named = self.settings.iter().find(|(held, _)| held.eq_ignore_ascii_case(name));
+        named.map(|(_, value)| value.as_str())
+    }
+
+    /// How much log may stay: some between two checkpoints, and beyond; more where it is kept for others. What Postgres refuses is as good
+    /// as its own default.
+    fn log_size_max(&self) -> Bytes {
+        let bare = |text: &str| text.parse().ok().map(|mib: u64| Bytes(mib.saturating_mul(1 << 20)));
+        let size = |name| {
+            let asked = self.setting(name).map(str::trim);
+            asked.and_then(|text| crate::spec_values::size::parse(text).or_else(|| bare(text)))
+        };
+        let derived =
+            self.effective_settings().get("max_wal_size").and_then(|text| crate::spec_values::size::parse(text));
+        let between = size("max_wal_size").or(derived).unwrap_or(MAX_WAL_SIZE).0.saturating_mul(2);
+        let kept = size("wal_keep_size").unwrap_or_default().0;
+        let of_slots = match self.slot_wal_budget {
+            WalBudget::Fixed(budget) => budget.0,
+            WalBudget::Auto => 0,
+        };
+        Bytes(between.saturating_add(kept).saturating_add(of_slots))
+    }
+
+    /// A leader of several members that acknowledges alone. A cluster of one acknowledges alone too, and has nobody to
+    /// fail over to.
+    pub fn is_asynchronous(&self) -> bool {
+        self.durability == Durability::Asynchronous && self.members > 1
+    }
+
+    /// Everything that can be said without knowing the nodes.
+    pub fn check(&self) -> Result<(), SpecError> {
+        check_name("cluster name", &self.name)?;
+        if self.members == 0 || self.members > MEMBERS_MAX {
+            return Err(SpecError::BadMembers { asked: self.members });
+        }
+        let standbys = self.members - 1;
+        if self.needed() > standbys {
+            return Err(SpecError::TooManySyncReplicas { asked: self.needed(), standbys, members: self.members });
+        }
+        match (self.durability, self.sync_replicas) {
+            (Durability::Asynchronous, Some(asked)) if asked > 0 => {
+                return Err(SpecError::AsynchronousWithReplicas { asked });
+            }
+            (Durability::Strict | Durability::Available, _) if standbys > 0 && self.needed() == 0 => {
+                return Err(SpecError::NoSyncReplicas { members: self.members, durability: self.durability });
+            }
+            (Durability::Strict | Durability::Available | Durability::Asynchronous, _) => {}
+        }
+        self.check_survive()?;
+        self.check_creation()?;
+        self.window()?;
+        self.io_limits.check()?;
+        self.check_bounds()?;
+        self.check_placement()?;
+        if self.repositories.len() > REPOSITORIES_MAX {
+            let why = format!("there are too many; expected at most {REPOSITORIES_MAX}");
+            return Err(SpecError::OutOfBounds { key: "repositories", why });
+        }
+        if self.build_from.as_ref().is_some_and(|name| !self.repositories.contains(name)) {
+            let why = "the cluster does not back up there; name one of its repositories, or give --build-from none"
+                .to_string();
+            return Err(SpecError::OutOfBounds { key: "build_from", why });
+        }
+        self.repositories.iter().try_for_each(|name| check_name("repository name", name))?;
+        check_objects(&self.roles, &self.databases)?;
+        if self.slot_wal_budget != WalBudget::Auto && self.setting("max_slot_wal_keep_size").is_some() {
+            return Err(SpecError::TwoWalBudgets { budget: self.slot_wal_budget });
+        }
+        if let (Some(size), Some(limit)) = (self.volume_size, self.volume_limit)
+            && limit < size
+        {
+            return Err(SpecError::LimitBelowSize { size, limit });
+        }
+        if let Some(size) = self.wal_volume_size {
+            let needed = self.log_size_max();
+            if size.0 < needed {
+                return Err(SpecError::WalVolumeTooSmall { size, needed });
+            }
+        }
+        if self.logical_replication && self.setting(FEEDBACK).is_some() {
+            let why = "without it a leader removes rows that standbys' copies of logical slots need";
+            return Err(SpecError::OwnedSetting { name: FEEDBACK.to_string(), why });
+        }
+        self.settings.iter().try_for_each(|(name, value)| check_setting(name, value))
+    }
+}
+
+impl ClusterSpec {
+    pub(crate) fn check_placement(&self) -> Result<(), SpecError> {
+        if self.regions.len() > REGIONS_MAX {
+            return Err(SpecError::TooManyRegions { asked: self.regions.len() });
+        }
+        self.regions.iter().try_for_each(|region| check_name("region", region))?;
+        self.storage_class.iter().try_for_each(|class| check_name("storage class", class))?;
+        match self.zones_min {
+            Some(asked) if asked == 0 || asked > self.members => {
+                Err(SpecError::BadZonesMin { asked, members: self.members })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_spec_is_three_members_and_one_acknowledgement() {
+        let spec = ClusterSpec::named("app");
+        spec.check().unwrap();
+        assert_eq!((spec.members, spec.needed()), (3, 1));
+    }
+
+    #[test]
+    fn refuses_more_acknowledgements_than_standbys() {
+        let spec = ClusterSpec { sync_replicas: Some(3), ..ClusterSpec::named("app") };
+        assert!(matches!(spec.check(), Err(SpecError::TooManySyncReplicas { asked: 3, standbys: 2, .. })));
+    }
+
+    #[test]
+    fn rows_that_copies_of_slots_need_are_not_for_a_setting_to_decide() {
+        let mut spec = ClusterSpec::named("app");
+        spec.settings.insert("Hot_Standby_Feedback".to_string(), "off".to_string());
+        spec.check().unwrap();
+        spec.logical_replication = true;
+        assert!(matches!(spec.check(), Err(SpecError::OwnedSetting { .. })));
+    }
+
+    #[test]
+    fn refuses_settings_that_safety_rests_on_in_any_case() {
+        let mut spec = ClusterSpec::named("app");
+        spec.settings.insert("FSYNC".to_string(), "off".to_string());
+        assert!(matches!(spec.check(), Err(SpecError::OwnedSetting { .. })));
+    }
+
+    #[test]
+    fn refuses_names_that_would_surprise_a_path_or_a_shell() {
+        for name in ["", "App", "1app", "app-", "a/b", "a b", "ä", &"a".repeat(41)] {
+            assert!(check_name("cluster name", name).is_err(), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn durability_is_strict_unless_said_otherwise_and_named_in_snake_case() {
+        let spec: ClusterSpec = serde_json::from_str(r#"{"name":"app"}"#).unwrap();
+        assert_eq!(spec.durability, Durability::Strict);
+        let spec: ClusterSpec = serde_json::from_str(r#"{"name":"app","durability":"asynchronous"}"#).unwrap();
+        assert_eq!((spec.durability, spec.needed()), (Durability::Asynchronous, 0));
+        assert_eq!((spec.check(), spec.is_asynchronous()), (Ok(()), true));
+        let both = ClusterSpec { sync_replicas: Some(1), ..spec };
+        assert_eq!(both.check(), Err(SpecError::AsynchronousWithReplicas { asked: 1 }));
+    }
+
+    #[test]
+    fn no_sync_replica_under_a_synchronous_durability_is_refused() {
+        let spec = ClusterSpec { sync_replicas: Some(0), ..ClusterSpec::named("app") };
+        assert!(matches!(spec.check(), Err(SpecError::NoSyncReplicas { members: 3, .. })));
+    }
+
+    #[test]
+    fn a_wal_budget_is_said_once_and_written_only_where_it_was() {
+        let mut spec: ClusterSpec = serde_json::from_str(r#"{"name":"app","slot_wal_budget":"8GB"}"#).unwrap();
+        assert_eq!(spec.check(), Ok(()));
+        assert_eq!(serde_json::to_value(&spec).unwrap()["slot_wal_budget"], "8GB");
+        spec.settings.insert("Max_Slot_Wal_Keep_Size".into(), "4GB".into());
+        assert!(matches!(spec.check(), Err(SpecError::TwoWalBudgets { .. })));
+        // Voters of the version before read what does not ask for more.
+        assert!(!serde_json::to_string(&ClusterSpec::named("app")).unwrap().contains("slot_wal_budget"));
+        assert!(serde_json::from_str::<ClusterSpec>(r#"{"name":"app","slot_wal_budget":"8"}"#).is_err());
+    }
+
+    #[test]
+    fn a_volumes_limit_is_not_below_its_size() {
+        let text = r#"{"name":"app","volume_size":"200GB","volume_limit":"1TB"}"#;
+        let spec: ClusterSpec = serde_json::from_str(text).unwrap();
+        assert_eq!(spec.check(), Ok(()));
+        let less = ClusterSpec { volume_limit: "199GB".parse().ok(), ..spec };
+        assert!(matches!(less.check(), Err(SpecError::LimitBelowSize { .. })));
+        assert!(!serde_json::to_string(&ClusterSpec::named("app")).unwrap().contains("volume"));
+    }
+
+    #[test]
+    fn a_volume_for_the_log_has_room_for_two_checkpoints() {
+        let of = |size: &str, settings: &[(&str, &str)]| {
+            let mut spec = ClusterSpec { wal_volume_size: size.parse().ok(), ..ClusterSpec::named("app") };
+            spec.settings.extend(settings.iter().map(|(name, value)| (name.to_string(), value.to_string())));
+            spec.check()
+        };
+        assert_eq!(of("2GB", &[]), Ok(()));
+        assert!(matches!(of("1GB", &[]), Err(SpecError::WalVolumeTooSmall { .. })));
+        assert_eq!(of("1GB", &[("Max_WAL_size", "512MB")]), Ok(()));
+        assert_eq!(of("1GB", &[("max_wal_size", "256")]), Ok(()), "Postgres counts in MB");
+        for size in ["16GB", "16777216kB", "17179869184B", "16384"] {
+            assert!(
+                matches!(of("20GB", &[("max_wal_size", size)]), Err(SpecError::WalVolumeTooSmall { .. })),
+                "{size}"
+            );
+        }
+        assert!(matches!(of("4GB", &[("wal_keep_size", "10GB")]), Err(SpecError::WalVolumeTooSmall { .. })));
+        assert!(!serde_json::to_string(&ClusterSpec::named("app")).unwrap().contains("wal_volume"));
+    }
+
+    #[test]
+    fn unknown_keys_are_refused() {
+        assert!(serde_json::from_str::<ClusterSpec>(r#"{"name":"app","replicas":3}"#).is_err());
+    }
+}

@@ -1,0 +1,335 @@
+//! Roles, databases and extensions of a cluster: what a spec asks for, what a person asks the leader for, and what there is. The leader makes
+//! what is missing; what a spec does not name is left alone.
+
+use super::locale::LocaleChoice;
+use crate::secret::Secret;
+use crate::spec::error::SpecError;
+use crate::spec::limits::OBJECTS_MAX;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Names of Postgres are cut after so many bytes.
+const NAME_BYTES_MAX: usize = 63;
+
+/// Members of these roles run programs or use files as Postgres' OS user, and so reach every cluster on the host.
+pub const HOST_ACCESS_ROLES: [&str; 3] = ["pg_execute_server_program", "pg_read_server_files", "pg_write_server_files"];
+
+/// What a name is of.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    Role,
+    Database,
+    Extension,
+}
+
+impl Kind {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Kind::Role => "role",
+            Kind::Database => "database",
+            Kind::Extension => "extension",
+        }
+    }
+    /// Names that are not a person's to give, or to drop.
+    const fn reserved(self) -> &'static [&'static str] {
+        match self {
+            // `initdb` makes the first one, and the others mean something else where a role is named.
+            Kind::Role => &["postgres", "public", "none", "current_user", "current_role", "session_user"],
+            Kind::Database => &["postgres", "template0", "template1"],
+            Kind::Extension => &[],
+        }
+    }
+}
+
+/// Refuses a name that Postgres would cut, refuse or read as another one, and those of Postgres' and pgstead's own.
+pub fn check_object(kind: Kind, name: &str) -> Result<(), SpecError> {
+    let reserved = "that name is Postgres' own";
+    let own = "this prefix is reserved for Postgres' and pgstead's own names";
+    check_form(kind, name)?;
+    let why = match name {
+        _ if kind.reserved().contains(&name) => reserved,
+        _ if kind == Kind::Role && (name.starts_with("pg_") || name.starts_with("pgstead_")) => own,
+        _ => return Ok(()),
+    };
+    Err(SpecError::BadObject { what: kind.as_str(), text: name.to_string(), why })
+}
+
+/// Of one that may be there already, whosever it is.
+pub fn check_form(kind: Kind, name: &str) -> Result<(), SpecError> {
+    let why = if name.is_empty() {
+        "it is empty"
+    } else if name.len() > NAME_BYTES_MAX {
+        "it is longer than 63 bytes, so Postgres would truncate it"
+    } else if name.chars().any(char::is_control) {
+        "it has a line break or another control character in it"
+    } else {
+        return Ok(());
+    };
+    let text = name.chars().take(80).collect();
+    Err(SpecError::BadObject { what: kind.as_str(), text, why })
+}
+
+/// A role as asked for. What is not said stays as it is.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RoleSpec {
+    /// Whether one can log in as it, with a password that pgstead makes. Yes for a new one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<bool>,
+    /// Roles whose rights it has too, such as `pg_read_all_data`. None is taken away.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub member_of: BTreeSet<String>,
+    /// So many sessions at a time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connection_limit: Option<u16>,
+    /// Whether it may create databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub createdb: Option<bool>,
+}
+
+impl RoleSpec {
+    /// Says so if a membership gives the role access to the host.
+    pub fn host_access_warning(&self, role: &str) -> Option<String> {
+        let granted = HOST_ACCESS_ROLES.into_iter().find(|name| self.member_of.contains(*name))?;
+        Some(format!(
+            "as a member of {granted}, role {role} acts as Postgres' OS user, and can reach the data of all other clusters on \
+             the same hosts"
+        ))
+    }
+
+    pub fn logs_in(&self) -> bool {
+        self.login.unwrap_or(true)
+    }
+}
+
+/// A database as asked for. What is not said stays as it is.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DatabaseSpec {
+    /// The cluster's owner for a new one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// None is taken away.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub extensions: BTreeSet<String>,
+    /// For a new database. If both this and `encoding` are absent, it gets the cluster's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
+}
+
+impl DatabaseSpec {
+    pub fn locale_choice(&self) -> LocaleChoice<'_> {
+        LocaleChoice { locale: self.locale.as_deref(), encoding: self.encoding.as_deref() }
+    }
+}
+
+pub type Roles = BTreeMap<String, RoleSpec>;
+pub type Databases = BTreeMap<String, DatabaseSpec>;
+
+/// All that a spec says of them.
+pub fn check_objects(roles: &Roles, databases: &Databases) -> Result<(), SpecError> {
+    let extensions = databases.values().map(|database| database.extensions.len()).sum();
+    for (what, asked) in [("roles", roles.len()), ("databases", databases.len()), ("extensions", extensions)] {
+        if asked > OBJECTS_MAX {
+            return Err(SpecError::TooManyObjects { what, asked });
+        }
+    }
+    for (name, role) in roles {
+        check_object(Kind::Role, name)?;
+        role.member_of.iter().try_for_each(|of| check_right(of))?;
+    }
+    for (name, database) in databases {
+        check_object(Kind::Database, name)?;
+        database.locale_choice().check()?;
+        database.owner.iter().try_for_each(|owner| check_object(Kind::Role, owner))?;
+        database.extensions.iter().try_for_each(|one| check_object(Kind::Extension, one))?;
+    }
+    Ok(())
+}
+
+/// Postgres' own roles are there for this; pgstead's are not, and nobody becomes a superuser by being a member of one.
+fn check_right(role: &str) -> Result<(), SpecError> {
+    if role.starts_with("pg_") { check_form(Kind::Role, role) } else { check_object(Kind::Role, role) }
+}
+
+/// What the leader's node says of the roles and databases that the record names.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ObjectsSeen {
+    /// The revision of the cluster's record that was carried out.
+    pub revision: u64,
+    /// What Postgres refuses to make, in its own words.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<String>,
+    /// Roles with another password than the record has: somebody has changed it by SQL.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub other_passwords: BTreeSet<String>,
+    /// Roles that can log in over the network and are superusers or members of [`HOST_ACCESS_ROLES`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub host_access: BTreeSet<String>,
+    /// Objects of the spec that had vanished and were created again, such as `database shop`, until an event records them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub recreated: BTreeSet<String>,
+}
+
+/// What a person asks the leader for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ObjectsAsked {
+    ListRoles,
+    ListDatabases,
+    /// Of one database, or of all.
+    ListExtensions {
+        database: Option<String>,
+    },
+    CreateRole {
+        name: String,
+        role: RoleSpec,
+        password: Option<Secret>,
+    },
+    /// Gives an existing role the options that `role` names. Version 0.2.0 does not know it.
+    AlterRole {
+        name: String,
+        role: RoleSpec,
+    },
+    /// Version 0.2.0 does not know it.
+    SetDatabaseOwner {
+        name: String,
+        owner: String,
+    },
+    /// To the default version on the leader's host. Version 0.2.0 does not know it.
+    UpdateExtension {
+        name: String,
+        database: String,
+    },
+    DropRole {
+        name: String,
+    },
+    CreateDatabase {
+        name: String,
+        database: DatabaseSpec,
+    },
+    /// `force`: sessions in it are ended.
+    DropDatabase {
+        name: String,
+        force: bool,
+    },
+    CreateExtension {
+        name: String,
+        database: String,
+    },
+    /// `cascade`: with whatever uses it.
+    DropExtension {
+        name: String,
+        database: String,
+        cascade: bool,
+    },
+    /// Whether one can log in as it with that password.
+    CheckPassword {
+        role: String,
+        password: Secret,
+    },
+    /// Whatever it has now.
+    GivePassword {
+        role: String,
+        password: Secret,
+    },
+    /// Of all roles: what Postgres keeps of their passwords.
+    Verifiers,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ObjectsAnswer {
+    Roles(Vec<RoleSeen>),
+    Databases(Vec<DatabaseSeen>),
+    Extensions(Vec<ExtensionSeen>),
+    /// `changed`: it was not so before.
+    Done {
+        changed: bool,
+    },
+    /// The object existed, and has the requested options now.
+    Altered,
+    Password {
+        fits: bool,
+    },
+    Verifiers(BTreeMap<String, Secret>),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct RoleSeen {
+    pub name: String,
+    pub login: bool,
+    pub superuser: bool,
+    pub has_password: bool,
+    pub member_of: BTreeSet<String>,
+    #[serde(default)]
+    pub connection_limit: Option<u16>,
+    #[serde(default)]
+    pub createdb: bool,
+    /// Its password is stored as MD5, which `pg_hba.conf` does not accept.
+    #[serde(default)]
+    pub password_md5: bool,
+    /// Its `VALID UNTIL` has passed.
+    #[serde(default)]
+    pub expired: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct DatabaseSeen {
+    pub name: String,
+    pub owner: String,
+    pub bytes: u64,
+    pub locale: String,
+    pub sessions: u32,
+    /// `libc`, `icu` or `builtin`. `None` from version 0.2.0, as is the encoding.
+    #[serde(default)]
+    pub locale_provider: Option<String>,
+    #[serde(default)]
+    pub encoding: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ExtensionSeen {
+    pub database: String,
+    pub name: String,
+    pub version: String,
+    /// What `ALTER EXTENSION ... UPDATE` would lead to, where that is another one.
+    #[serde(default)]
+    pub newer: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_postgres_reads_as_others_are_refused_and_odd_ones_taken() {
+        for good in ["reporter", "My App", "shop-eu", "größe", "o'neil\"s"] {
+            check_object(Kind::Role, good).unwrap();
+            check_object(Kind::Database, good).unwrap();
+        }
+        for bad in ["", "postgres", "pg_monitor", "pgstead_replication", "a\nb", "public", &"x".repeat(64)] {
+            let refused = check_object(Kind::Role, bad).unwrap_err().to_string();
+            assert!(refused.contains("role"), "{refused}");
+        }
+        assert!(check_object(Kind::Database, "template1").is_err());
+    }
+
+    #[test]
+    fn rights_come_from_postgres_own_roles_and_not_from_pgsteads() {
+        let of = |role: &str| {
+            let reporter = RoleSpec { member_of: [role.to_string()].into(), ..RoleSpec::default() };
+            check_objects(&[("reporter".to_string(), reporter)].into(), &Databases::new())
+        };
+        of("pg_read_all_data").unwrap();
+        assert!(of("pgstead_rewind").is_err() && of("postgres").is_err());
+    }
+
+    #[test]
+    fn too_many_are_refused() {
+        let many = (0..=OBJECTS_MAX).map(|n| (format!("r{n}"), RoleSpec::default())).collect();
+        assert!(check_objects(&many, &Databases::new()).unwrap_err().to_string().contains("201 roles"));
+    }
+}

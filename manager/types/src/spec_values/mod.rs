@@ -1,0 +1,11 @@
+//! The values of a spec that are written as text, such as sizes and schedules. Each file parses, checks and prints one kind.
+
+pub(crate) mod from_text;
+pub mod io_limits;
+pub mod maintenance_window;
+pub mod memory;
+pub(crate) mod placement_weights;
+pub mod replace_after;
+pub mod size;
+pub mod snapshot_schedule;
+pub mod volume_growth;
