@@ -100,7 +100,7 @@ fn leave(scene: &Scene<'_>, released: bool) -> Next {
         }
         // Before an epoch is confirmed nobody knows that those who are left have it all, nor before the controller has seen that.
         let others_have_it = released && scene.cluster.is_confirmed();
-        if scene.cluster.holds_given_up(scene.seen) || (scene.seen.volume_present && !others_have_it) {
+        if scene.cluster.holds_abandoned_data(scene.seen) || (scene.seen.volume_present && !others_have_it) {
             return Next::wait();
         }
     }

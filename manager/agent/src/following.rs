@@ -94,7 +94,7 @@ fn rebuild(scene: &Scene<'_>, leader: MemberId, identity: &DataIdentity) -> Next
     let may_rewind = scene.cluster.is_confirmed()
         && !wants_all_pages(scene)
         // What it holds may be nowhere else, and a person may still want it: it is kept, and a copy takes its place.
-        && !scene.cluster.is_given_up(identity.incarnation);
+        && !scene.cluster.is_abandoned(identity.incarnation);
     if rewinds < REWINDS_MAX && may_rewind { rewind(scene, leader) } else { clone(scene, leader) }
 }
 

@@ -160,7 +160,7 @@ fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next 
         (true, ClientAccess::Holding)
             if !brimming
                 && scene.cluster.aside.is_none()
-                && config.acknowledges_alone()
+                && config.commits_without_standby()
                 && !scene.is_alone()
                 && !has_lease(scene) =>
         {

@@ -53,7 +53,7 @@ pub(crate) fn electable_but(
         let needed = promises_needed(&config.sync_set);
         if heard < needed {
             let mut absent: BTreeSet<Incarnation> = config.sync_set.members.difference(promised).copied().collect();
-            if config.acknowledges_alone() {
+            if config.commits_without_standby() {
                 // No standby's promise would help.
                 absent.clear();
             }

@@ -172,7 +172,7 @@ pub enum SlotKind {
 
 impl SlotSeen {
     /// The incarnation whose slot it is; `None` for everything that people have made.
-    pub fn member_life(&self) -> Option<Incarnation> {
+    pub fn member_incarnation(&self) -> Option<Incarnation> {
         self.name.parse().ok().filter(|_| self.kind == SlotKind::Physical)
     }
     /// On a standby: no copy of the leader's, but its own, from a time when it led, or made there.
@@ -241,8 +241,8 @@ mod tests {
             rows_age: None,
             ahead: false,
         };
-        assert_eq!(slot(SlotKind::Physical, &life.to_string()).member_life(), Some(life));
-        assert_eq!(slot(SlotKind::Logical, &life.to_string()).member_life(), None);
-        assert_eq!(slot(SlotKind::Physical, "barman").member_life(), None);
+        assert_eq!(slot(SlotKind::Physical, &life.to_string()).member_incarnation(), Some(life));
+        assert_eq!(slot(SlotKind::Logical, &life.to_string()).member_incarnation(), None);
+        assert_eq!(slot(SlotKind::Physical, "barman").member_incarnation(), None);
     }
 }

@@ -18,13 +18,13 @@ async fn a_slot_is_seen_with_what_it_keeps_until_it_is_lost() {
     let of = |slots: &[SlotSeen], name: &str| slots.iter().find(|slot| slot.name == name).cloned();
     let barman = of(&seen.slots, "barman").unwrap();
     assert_eq!(
-        (barman.kind, barman.active, barman.lost, barman.member_life()),
+        (barman.kind, barman.active, barman.lost, barman.member_incarnation()),
         (SlotKind::Physical, false, false, None)
     );
     assert!(barman.retained.is_some(), "{barman:?}");
     let life = standby.instance.config().incarnation;
     let streams = async || of(&leader.instance.slots().await.ok()?.slots, &life.to_string()).filter(|slot| slot.active);
-    assert_eq!(until("the standby's slot is in use", streams).await.member_life(), Some(life));
+    assert_eq!(until("the standby's slot is in use", streams).await.member_incarnation(), Some(life));
     assert_eq!(standby.instance.slots().await.unwrap().total, 0);
 
     leader.settings(&[("wal_keep_size", "0"), ("max_slot_wal_keep_size", "64MB"), ("min_wal_size", "32MB")]);

@@ -64,7 +64,7 @@ impl World {
             return Part::Failed("no space is left on the device".into());
         }
         if work.step == 0 {
-            let given_up = |life| self.cluster().is_some_and(|cluster| cluster.is_given_up(life));
+            let given_up = |life| self.cluster().is_some_and(|cluster| cluster.is_abandoned(life));
             let held = self.machines[n].data().map(|data| data.incarnation).filter(|life| given_up(*life));
             let disk = &mut self.machines[n].disk;
             disk.kept.extend(held.map(|life| life.number));

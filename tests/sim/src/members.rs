@@ -78,7 +78,7 @@ impl World {
 
     /// A member has left this machine, and data that was given up stays for a person.
     pub fn is_kept_for_a_person(&self, n: usize) -> bool {
-        let given_up = |life| self.cluster().is_some_and(|cluster| cluster.is_given_up(life));
+        let given_up = |life| self.cluster().is_some_and(|cluster| cluster.is_abandoned(life));
         let departed = self.cluster().is_some_and(|cluster| cluster.departed.contains_key(&member_id(n)));
         let machine = &self.machines[n];
         let kept = !machine.disk.kept.is_empty() || machine.data().is_some_and(|data| given_up(data.incarnation));

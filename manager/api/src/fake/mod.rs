@@ -240,7 +240,7 @@ impl Backend for Fake {
         let record = self.record();
         let none = || Rejected::Conflict { why: "no rollback is under way".into() };
         let (taker, operation) =
-            record.taker_of(cluster).map(|(taker, place)| (taker.id, place.operation)).ok_or_else(none)?;
+            record.pending_rollback_of(cluster).map(|(taker, place)| (taker.id, place.operation)).ok_or_else(none)?;
         let why = "it was cancelled".to_string();
         self.operation(taker, None, |_| ClusterChange::CancelPlace { operation, why })?;
         Ok(Accepted { operation, cluster })

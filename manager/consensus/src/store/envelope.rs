@@ -270,7 +270,7 @@ impl Serialize for SnapshotEnvelope {
                         WITH_SETTINGS_OR_SEVERAL_MOVES
                     }
                     () if record.has_deleted_kept() || record.has_seeds() => WITH_DELETED_OR_SEEDS,
-                    () if record.has_places_taken() => WITH_PLACES,
+                    () if record.has_rollback_state() => WITH_PLACES,
                     () if record.has_moves_or_forks() => WITH_MOVES,
                     () if record.has_members_moving() => WITH_MEMBERS_MOVING,
                     () => VERSION,

@@ -21,7 +21,7 @@ pub(crate) fn troubles<'a>(
 }
 
 pub(crate) fn unfit(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
-    let speaks_against = |id: &MemberId| troubles(cluster, observed, *id).any(Trouble::speaks_against_leading);
+    let speaks_against = |id: &MemberId| troubles(cluster, observed, *id).any(Trouble::disqualifies_as_leader);
     cluster.members.keys().copied().filter(speaks_against).collect()
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn unfit(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<Me
 pub(crate) fn is_well(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> bool {
     let current = cluster.members.get(&member).map(MemberRecord::current);
     observed.fresh(cluster, member, policy).is_some_and(|report| report.incarnation() == current)
-        && !troubles(cluster, observed, member).any(Trouble::speaks_against_leading)
+        && !troubles(cluster, observed, member).any(Trouble::disqualifies_as_leader)
 }
 
 pub(crate) fn is_corrupted(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> bool {
@@ -45,7 +45,7 @@ pub(crate) fn wants_other_data(cluster: &ClusterRecord, observed: &Observed, mem
         || report.and_then(|standby| standby.upstream).is_some_and(|upstream| upstream.relay.is_some());
     let is_answered = |trouble: &&Trouble| by_relay && matches!(trouble, Trouble::StreamRefused { .. });
     let mut troubles = troubles(cluster, observed, member).filter(|trouble| !is_answered(trouble));
-    troubles.find(|trouble| trouble.wants_other_data()).map(ToString::to_string)
+    troubles.find(|trouble| trouble.needs_rebuild()).map(ToString::to_string)
 }
 
 /// The leader has removed the log that a standby which is here would have to stream next.

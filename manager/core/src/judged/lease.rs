@@ -39,7 +39,7 @@ pub(crate) fn leases(cluster: &ClusterRecord, observed: &Observed, policy: &Poli
         // The last leader may be one that the record does not know, on a node that was given up.
         leases.until = Some(observed.lease_end(None, policy)).filter(|until| observed.now < *until);
     }
-    for config in cluster.configs.iter().filter(|config| config.acknowledges_alone()) {
+    for config in cluster.configs.iter().filter(|config| config.commits_without_standby()) {
         let is_last = cluster.configs.last().map(|last| last.epoch) == Some(config.epoch);
         // An earlier one's leader was out when the next was chosen, and an unconfirmed one has let no client in and never
         // will: this epoch is open.

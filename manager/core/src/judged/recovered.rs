@@ -51,7 +51,7 @@ pub(crate) fn waits_for(
 
 /// It was chosen to acknowledge alone. Whether that was ever confirmed may be among what is lost; then nobody else has it.
 fn led_alone(cluster: &ClusterRecord, member: &MemberRecord) -> bool {
-    cluster.configs.iter().any(|config| config.acknowledges_alone() && config.leader.member == member.id)
+    cluster.configs.iter().any(|config| config.commits_without_standby() && config.leader.member == member.id)
 }
 
 /// By its node's fresh word it holds nothing that was ever acknowledged in a configuration of its present life: whoever
@@ -258,7 +258,7 @@ mod tests {
         let mut world = answers(world, "a").later(std::time::Duration::from_secs(3));
         world.decide_and_apply().unwrap();
         assert_eq!(world.record.members[&member("c")].incarnation, 1001);
-        assert!(world.record.is_given_up(life("c", 3)) && !world.record.is_given_up(life("a", 1)));
+        assert!(world.record.is_abandoned(life("c", 3)) && !world.record.is_abandoned(life("a", 1)));
     }
 
     #[test]

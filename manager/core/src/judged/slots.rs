@@ -53,7 +53,8 @@ fn crowded(
     leader: MemberId,
 ) -> Vec<Finding> {
     let others = u32::try_from(cluster.members.len().saturating_sub(1)).unwrap_or(u32::MAX);
-    let members = u32::try_from(seen.slots.iter().filter(|slot| slot.member_life().is_some()).count()).unwrap_or(0);
+    let members =
+        u32::try_from(seen.slots.iter().filter(|slot| slot.member_incarnation().is_some()).count()).unwrap_or(0);
     let users = seen.total.saturating_sub(members);
     let mut findings = Vec::new();
     if let Some(max) = seen.slots_max.map(|max| max.saturating_sub(others)).filter(|max| users >= max / 4 * 3) {
@@ -136,7 +137,7 @@ fn of_member(
 fn holds_rows(cluster: &ClusterRecord, slot: &SlotSeen) -> Option<Finding> {
     // In steps: a text that changes at every look is read by nobody.
     let age = slot.rows_age.filter(|age| *age >= ROWS_AGE_LONG)? / ROWS_AGE_LONG * ROWS_AGE_LONG;
-    let whose = match slot.member_life().and_then(|life| cluster.members.get(&life.member)) {
+    let whose = match slot.member_incarnation().and_then(|life| cluster.members.get(&life.member)) {
         Some(member) => format!("the slot of {}", member.name),
         None => described(slot),
     };
@@ -336,7 +337,7 @@ fn near(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Option<Fi
     // In steps of ten: a text that changes at every look is read by nobody.
     let percent =
         percent(slot, budget).filter(|_| budget.0 > 0).filter(|percent| *percent >= NEAR_PERCENT)?.min(100) / 10 * 10;
-    let (whose, outcome) = match slot.member_life().and_then(|life| cluster.members.get(&life.member)) {
+    let (whose, outcome) = match slot.member_incarnation().and_then(|life| cluster.members.get(&life.member)) {
         Some(member) => {
             (format!("the slot of {}", member.name), format!("{0} is rebuilt; bring {0} back", member.name))
         }
@@ -363,7 +364,7 @@ fn near(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Option<Fi
 fn lost(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Finding {
     let budget =
         seen.budget.map_or_else(String::new, |budget| format!(" A slot may keep {budget} of WAL (slot_wal_budget)."));
-    let text = match slot.member_life().and_then(|life| cluster.members.get(&life.member)) {
+    let text = match slot.member_incarnation().and_then(|life| cluster.members.get(&life.member)) {
         Some(member) => format!(
             "the slot of {} has lost WAL that it needs: the slot is recreated, and {0} is rebuilt if it lacks that \
              WAL.{budget}",

@@ -85,7 +85,7 @@ pub(crate) fn leave_unwell(
     memory: &mut Memory,
     leader: MemberId,
 ) -> Option<Plan> {
-    let trouble = health::troubles(cluster, observed, leader).find(|trouble| trouble.speaks_against_leading())?;
+    let trouble = health::troubles(cluster, observed, leader).find(|trouble| trouble.disqualifies_as_leader())?;
     let reason = match trouble {
         pgstead_types::Trouble::Corrupted { .. } => EpochReason::DataCorruption,
         pgstead_types::Trouble::Unwritable { .. } => EpochReason::StorageFailed,

@@ -32,7 +32,7 @@ pub(crate) fn departed(cluster: &ClusterRecord, observed: &Observed, policy: &Po
         let left = observed.fresh(cluster, member, policy).filter(|report| leaves_volume(departed, report));
         // By an older record its node may start it once more.
         let rests = |report: &MemberReport| is_down(report) && report.revision >= departed.revision;
-        if left.is_some_and(|report| rests(report) && !cluster.holds_given_up(report))
+        if left.is_some_and(|report| rests(report) && !cluster.holds_abandoned_data(report))
             && !cluster.lifecycle.is_deleting()
         {
             return Plan::change(ClusterChange::LeaveVolume { member });
@@ -57,7 +57,7 @@ pub(crate) fn awaited_until(
     let goes_soon = |departed: &&Departed| {
         !departed.lost
             && observed.may_report_soon(departed.member.node, policy)
-            && !observed.last(cluster, departed.member.id).is_some_and(|report| cluster.holds_given_up(report))
+            && !observed.last(cluster, departed.member.id).is_some_and(|report| cluster.holds_abandoned_data(report))
     };
     let until = |departed: &Departed| {
         *memory.departed.entry(departed.member.id).or_insert(observed.now) + policy.removal_patience
@@ -89,7 +89,7 @@ fn removal(
         Some(report) if !report.volume_present && is_down(report) && report.revision >= since => {
             return Ok(ClusterChange::NoteRemoved { member: member.id });
         }
-        Some(report) if !cluster.lifecycle.is_deleting() && cluster.holds_given_up(report) => {
+        Some(report) if !cluster.lifecycle.is_deleting() && cluster.holds_abandoned_data(report) => {
             let text = format!("{} has left; its abandoned data stays on its node until you remove it", member.name);
             Finding::warning("removal_waits", text)
         }

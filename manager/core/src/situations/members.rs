@@ -150,7 +150,7 @@ pub(crate) fn release(
         // Only what can go at once. Whatever it would wait for may last longer than what is known now.
         let is_down = matches!(report.postgres, PostgresSeen::Down { .. });
         let is_known = !matches!(report.data, DataSeen::Foreign { .. });
-        if !is_down || !is_known || !report.volume_present || cluster.holds_given_up(report) {
+        if !is_down || !is_known || !report.volume_present || cluster.holds_abandoned_data(report) {
             return None;
         }
         let (member, session) = (departed.member.id, report.session);
@@ -267,8 +267,8 @@ impl<'a> Members<'a> {
 
     fn may_hold_given_up(&self, member: &MemberRecord) -> bool {
         match self.observed.last(self.cluster, member.id) {
-            Some(report) => self.cluster.holds_given_up(report),
-            None => self.cluster.has_given_up_data_of(member.id),
+            Some(report) => self.cluster.holds_abandoned_data(report),
+            None => self.cluster.has_abandoned_data_of(member.id),
         }
     }
 

@@ -85,7 +85,7 @@ impl Keeper {
                 return;
             }
         }
-        let alone = cluster.config().is_some_and(EpochConfig::acknowledges_alone);
+        let alone = cluster.config().is_some_and(EpochConfig::commits_without_standby);
         let counted = self.instance.lease_end();
         // A grant for a record that this node has not seen may be one in which it leads no more.
         if held.revision <= record.revision && held.end > Tick::now() && counted.is_none_or(|end| end < held.end) {
@@ -152,7 +152,7 @@ impl Keeper {
                          elections"
                     );
                 }
-                let alone = cluster.config().is_some_and(EpochConfig::acknowledges_alone);
+                let alone = cluster.config().is_some_and(EpochConfig::commits_without_standby);
                 self.count(cluster, until, alone, said).await;
             }
             None => tracing::warn!(

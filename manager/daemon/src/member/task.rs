@@ -279,7 +279,7 @@ impl MemberTask {
         let Next { action, findings } = decide(cluster, self.member, &seen);
         seen.findings.extend(findings);
         if let Some(member) = cluster.held(self.member) {
-            let own = leaves && seen.incarnation().is_some_and(|life| cluster.is_given_up(life));
+            let own = leaves && seen.incarnation().is_some_and(|life| cluster.is_abandoned(life));
             let kept = abandoned_data::finding(&self.data_dir(), &member.name, own);
             let doubtful = false_wal_sender::finding(&self.notes, cluster, &member.name);
             let said = kept.into_iter().chain(doubtful);

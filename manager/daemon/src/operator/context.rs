@@ -170,7 +170,7 @@ impl NodeBackend {
         let record = self.consensus.record();
         let left = |member: &MemberRecord| {
             let memory = view.observed.nodes.get(&member.node)?.report.software.as_ref()?.memory?;
-            Some(pgstead_types::Bytes(memory.0.saturating_sub(record.memory_meant_on(member.node).0)))
+            Some(pgstead_types::Bytes(memory.0.saturating_sub(record.memory_assigned_on(member.node).0)))
         };
         let left: Option<Vec<_>> = new.members.iter().map(left).collect();
         MemorySize::of_hosts(left?.into_iter().min()?)

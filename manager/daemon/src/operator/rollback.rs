@@ -70,7 +70,7 @@ impl NodeBackend {
 
     pub(crate) async fn take_back_rollback(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
         let (record, held) = (self.consensus.record(), self.cluster(cluster)?);
-        let Some((taker, place)) = record.taker_of(cluster) else {
+        let Some((taker, place)) = record.pending_rollback_of(cluster) else {
             let name = &held.spec.name;
             let undo = match record.kept_aside_by(cluster) {
                 Some(_) => format!("; the last one is done, and `pgstead cluster rollback {name} --undo` undoes it"),
@@ -90,7 +90,7 @@ impl NodeBackend {
             let wait = self.take_each_place().await;
             tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
-                changed = record.wait_until(|record| record.has_takers()), if wait.is_none() => if changed.is_err() { return },
+                changed = record.wait_until(|record| record.has_pending_rollbacks()), if wait.is_none() => if changed.is_err() { return },
                 () = tokio::time::sleep(wait.unwrap_or(LOOK)), if wait.is_some() => {}
             }
         }
@@ -100,7 +100,7 @@ impl NodeBackend {
     async fn take_each_place(&self) -> Option<Duration> {
         let record = self.consensus.record();
         let mut waits = BTreeMap::new();
-        if !record.has_takers() {
+        if !record.has_pending_rollbacks() {
             self.places.set(waits);
             return None;
         }

@@ -384,7 +384,7 @@ pub(super) fn due(record: &Record, node: NodeId, taken: &[SnapshotSeen], now: Wa
 
 /// A leader that counts, and that acknowledges with others.
 fn others_have_it(cluster: &ClusterRecord) -> bool {
-    let alone = |config: &EpochConfig| config.acknowledges_alone() && !config.asynchronous;
+    let alone = |config: &EpochConfig| config.commits_without_standby() && !config.asynchronous;
     cluster.is_confirmed() && cluster.config().is_some_and(|config| !alone(config))
 }
 

@@ -7,7 +7,9 @@ use super::snapshots::{due, expired, told};
 use super::{Copying, Seen, Storage, trouble_before_a_look};
 use pgstead_types::record::Record;
 use pgstead_types::report::PostgresSeen;
-use pgstead_types::storage::{ORPHANS_MAX, Orphan, PoolSeen, PoolState, SNAPSHOTS_TOLD_MAX, SnapshotSeen, StorageSeen};
+use pgstead_types::storage::{
+    ORPHANS_MAX, Orphan, PoolSeen, PoolState, SNAPSHOTS_REPORTED_MAX, SnapshotSeen, StorageSeen,
+};
 use pgstead_types::{Bytes, Finding, SnapshotId, Tick, Trouble, VolumeId, WallTime};
 use pgstead_volumes::{Capability, Look, Support, VolumeError};
 use std::collections::BTreeSet;
@@ -193,7 +195,7 @@ impl Storage {
         orphans.truncate(ORPHANS_MAX);
         let mut snapshots: Vec<SnapshotSeen> = snapshots.into_iter().map(told).collect();
         let contents = Contents::new(usage.total, &inventory, &snapshots);
-        snapshots.drain(..snapshots.len().saturating_sub(SNAPSHOTS_TOLD_MAX));
+        snapshots.drain(..snapshots.len().saturating_sub(SNAPSHOTS_REPORTED_MAX));
         let pool = PoolSeen {
             name: self.pool.clone(),
             driver: self.volumes.name().to_string(),

@@ -26,7 +26,7 @@ pub enum Trouble {
 
 impl Trouble {
     /// Whether only other data helps.
-    pub fn wants_other_data(&self) -> bool {
+    pub fn needs_rebuild(&self) -> bool {
         match self {
             Trouble::StreamRefused { .. } | Trouble::RecoveryStuck { .. } | Trouble::Corrupted { .. } => true,
             // A setting or the host may be the cause as well, and then a copy ends in the same way.
@@ -37,7 +37,7 @@ impl Trouble {
         }
     }
     /// Whether another member should lead rather than this one.
-    pub fn speaks_against_leading(&self) -> bool {
+    pub fn disqualifies_as_leader(&self) -> bool {
         match self {
             Trouble::RecoveryStuck { .. }
             | Trouble::CrashLoop { .. }

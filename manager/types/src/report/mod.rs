@@ -351,8 +351,8 @@ pub struct Working {
 
 impl ClusterRecord {
     /// Whether there is data on the member's volume that was given up: the only copy, maybe, of what was acknowledged.
-    pub fn holds_given_up(&self, seen: &MemberReport) -> bool {
-        !seen.kept.is_empty() || seen.incarnation().is_some_and(|life| self.is_given_up(life))
+    pub fn holds_abandoned_data(&self, seen: &MemberReport) -> bool {
+        !seen.kept.is_empty() || seen.incarnation().is_some_and(|life| self.is_abandoned(life))
     }
 }
 

@@ -11,7 +11,7 @@ use std::str::FromStr;
 pub const ORPHANS_MAX: usize = 100;
 
 /// So many snapshots are told of, the newest.
-pub const SNAPSHOTS_TOLD_MAX: usize = 1000;
+pub const SNAPSHOTS_REPORTED_MAX: usize = 1000;
 
 /// The class of pools that are configured with none.
 pub const CLASS_DEFAULT: &str = "default";
@@ -27,7 +27,7 @@ pub struct StorageSeen {
     /// In the order of their ids, at most [`ORPHANS_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub orphans: Vec<Orphan>,
-    /// In the order in which they were taken, at most [`SNAPSHOTS_TOLD_MAX`].
+    /// In the order in which they were taken, at most [`SNAPSHOTS_REPORTED_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<SnapshotSeen>,
 }
@@ -64,7 +64,7 @@ impl StorageSeen {
         whole.orphans.sort_by(|a, b| (a.id, &a.path).cmp(&(b.id, &b.path)));
         whole.orphans.truncate(ORPHANS_MAX);
         whole.snapshots.sort_by_key(|snapshot| (snapshot.created, snapshot.id));
-        whole.snapshots.drain(..whole.snapshots.len().saturating_sub(SNAPSHOTS_TOLD_MAX));
+        whole.snapshots.drain(..whole.snapshots.len().saturating_sub(SNAPSHOTS_REPORTED_MAX));
         Some(whole)
     }
 }

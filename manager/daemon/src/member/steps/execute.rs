@@ -414,7 +414,7 @@ impl Executor<'_> {
         let kept = abandoned_data::lives(&data_dir)
             .map_err(|source| ExecuteError::Unreadable { path: volume.path.clone(), source })?;
         let own = match self.instance.data_seen(self.cluster.system_identifier.as_deref()).await {
-            DataSeen::Present(identity) => self.cluster.is_given_up(identity.incarnation),
+            DataSeen::Present(identity) => self.cluster.is_abandoned(identity.incarnation),
             DataSeen::Foreign { .. } => true,
             DataSeen::Absent | DataSeen::Partial | DataSeen::Lost { .. } => false,
         };
@@ -431,7 +431,7 @@ impl Executor<'_> {
         let set_aside = |source| ExecuteError::SetAside { path: data_dir.clone(), source };
         // Complete data of an older incarnation is kept until the copy is complete.
         let old = self.notes.get().complete.filter(|life| *life != self.instance.config().incarnation);
-        if let Some(old) = old.filter(|old| self.cluster.is_given_up(*old) && pgstead_nofollow::exists(&data_dir)) {
+        if let Some(old) = old.filter(|old| self.cluster.is_abandoned(*old) && pgstead_nofollow::exists(&data_dir)) {
             tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
             abandoned_data::keep(&data_dir, old).map_err(set_aside)?;
         } else if old.is_some() && pgstead_nofollow::exists(&data_dir) {
@@ -520,7 +520,7 @@ impl Executor<'_> {
 
     /// What was acknowledged before its epoch it may hold alone: it was confirmed with nobody else.
     fn leader_is_alone(&self) -> bool {
-        self.cluster.config().is_some_and(|config| config.acknowledges_alone() && !config.asynchronous)
+        self.cluster.config().is_some_and(|config| config.commits_without_standby() && !config.asynchronous)
     }
 
     /// Where the leader's history leaves this member's, by the last position that this member answered with.

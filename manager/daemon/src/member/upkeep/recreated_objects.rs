@@ -38,7 +38,7 @@ impl Recreated {
         self.next_event = record.next_event;
         self.unrecorded.retain(|object, since| {
             let mut newer = record.events.iter().rev().take_while(|event| event.sequence >= *since);
-            !newer.any(|event| event.cluster == Some(cluster) && event.tells_of_recreated(object))
+            !newer.any(|event| event.cluster == Some(cluster) && event.records_recreation_of(object))
         });
     }
 

@@ -24,7 +24,7 @@ impl Places {
         let kept = record.clusters.values().filter_map(|cluster| {
             let to = record.clusters.get(&cluster.aside?.to)?;
             let (name, by) = (&cluster.spec.name, &to.spec.name);
-            let text = match record.taker_of(cluster.id) {
+            let text = match record.pending_rollback_of(cluster.id) {
                 Some(_) => format!("{name} accepts no clients: {by} is replacing it"),
                 None if to.aside.is_some() => format!(
                     "{name} is kept aside and accepts no clients: {by} has taken its place, and is now kept aside \

@@ -117,7 +117,7 @@ impl EpochConfig {
 impl EpochConfig {
     /// What its leader writes is acknowledged whether or not anybody else has it: an asynchronous leader, one to whom a person
     /// has left too few copies, the only member.
-    pub fn acknowledges_alone(&self) -> bool {
+    pub fn commits_without_standby(&self) -> bool {
         self.sync_set.needed == 0
     }
 }

@@ -120,7 +120,7 @@ impl Record {
     ) -> Result<(), Refusal> {
         let cluster = self.clusters.get(&id).cloned().ok_or_else(|| not_found("cluster", id))?;
         let restored = cluster.restoring().ok_or_else(|| conflict("the cluster is not being restored"))?;
-        if self.taker_of(id).is_some() {
+        if self.pending_rollback_of(id).is_some() {
             return Err(conflict("another cluster is about to take its place"));
         }
         // Before the deletion, which would end them with a reason of its own.

@@ -111,7 +111,7 @@ impl ClusterRecord {
     }
 
     /// Whether data of this life was declared lost, by a forced failover or with its node. What it holds nobody else may have.
-    pub fn is_given_up(&self, life: Incarnation) -> bool {
+    pub fn is_abandoned(&self, life: Incarnation) -> bool {
         // A life that the record never knew is given up with the last one that it did know.
         let unknown = if self.recovered.is_some() { NUMBERS_SKIPPED } else { 1 };
         let covers = |given_up: &Incarnation| {
@@ -122,7 +122,7 @@ impl ClusterRecord {
     }
 
     /// Whether any life of data of this member was given up.
-    pub fn has_given_up_data_of(&self, member: MemberId) -> bool {
+    pub fn has_abandoned_data_of(&self, member: MemberId) -> bool {
         let of_recovery = self.recovered.iter().flat_map(|recovered| &recovered.retired);
         self.forced.iter().flat_map(|forced| &forced.retired).chain(of_recovery).any(|life| life.member == member)
     }

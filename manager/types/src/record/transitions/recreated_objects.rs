@@ -22,7 +22,7 @@ impl ClusterRecord {
 
 impl EventRecord {
     /// Whether this event records that the object, such as `database shop`, was created again.
-    pub fn tells_of_recreated(&self, object: &str) -> bool {
+    pub fn records_recreation_of(&self, object: &str) -> bool {
         self.kind == KIND && self.message.strip_prefix(object).is_some_and(|rest| rest.starts_with(WAS_MISSING))
     }
 }

@@ -18,18 +18,18 @@ use crate::time::WallTime;
 
 impl Record {
     /// Some cluster is to take another one's place, or is kept aside by one that has.
-    pub fn has_places_taken(&self) -> bool {
+    pub fn has_rollback_state(&self) -> bool {
         self.clusters.values().any(|cluster| cluster.takes_place.is_some() || cluster.aside.is_some())
             || self.operations.values().any(|operation| operation.kind == OperationKind::RollBackCluster)
     }
 
     /// Some cluster is to take another one's place.
-    pub fn has_takers(&self) -> bool {
+    pub fn has_pending_rollbacks(&self) -> bool {
         self.clusters.values().any(|cluster| cluster.takes_place.is_some())
     }
 
     /// The cluster that is to take this one's place.
-    pub fn taker_of(&self, cluster: ClusterId) -> Option<(&ClusterRecord, &TakesPlace)> {
+    pub fn pending_rollback_of(&self, cluster: ClusterId) -> Option<(&ClusterRecord, &TakesPlace)> {
         let takes = |held: &TakesPlace| held.of == cluster;
         self.clusters.values().find_map(|held| Some((held, held.takes_place.as_ref().filter(|place| takes(place))?)))
     }
@@ -91,7 +91,7 @@ impl Record {
     pub(crate) fn check_places(&self, cluster: &ClusterRecord, change: &ClusterChange) -> Result<(), Refusal> {
         let name = &cluster.spec.name;
         match change {
-            ClusterChange::SetAside { to } => match self.taker_of(cluster.id) {
+            ClusterChange::SetAside { to } => match self.pending_rollback_of(cluster.id) {
                 Some((taker, _)) if taker.id == *to => Ok(()),
                 _ => Err(conflict(format!("cluster {to} does not take the place of {name}"))),
             },
@@ -110,7 +110,7 @@ impl Record {
             | ClusterChange::ChangeSettings { .. }
             | ClusterChange::ChangePassword { .. }
             | ClusterChange::RequestDelete { .. }
-            | ClusterChange::DeleteForNow { .. } => match self.taker_of(cluster.id) {
+            | ClusterChange::DeleteForNow { .. } => match self.pending_rollback_of(cluster.id) {
                 Some((taker, _)) => Err(conflict(format!(
                     "cluster {} is about to take the place of {name}; wait for that, or cancel it (`pgstead cluster \
                      rollback {name} --cancel`)",
@@ -125,7 +125,7 @@ impl Record {
     fn check_place_is_free(&self, of: &ClusterRecord) -> Result<(), Refusal> {
         of.check_active()?;
         let name = &of.spec.name;
-        if let Some((taker, _)) = self.taker_of(of.id) {
+        if let Some((taker, _)) = self.pending_rollback_of(of.id) {
             return Err(conflict(format!("cluster {} is already about to take the place of {name}", taker.spec.name)));
         }
         if of.aside.is_some() {

@@ -214,7 +214,7 @@ impl ClusterRecord {
 
 impl Record {
     /// What the clusters that have a member there are meant to use of it.
-    pub fn memory_meant_on(&self, node: NodeId) -> Bytes {
+    pub fn memory_assigned_on(&self, node: NodeId) -> Bytes {
         let there = |cluster: &&ClusterRecord| cluster.members.values().any(|member| member.node == node);
         let meant = |cluster: &ClusterRecord| cluster.spec.memory.or(cluster.spec.memory_default);
         let all = self.clusters.values().filter(there).filter_map(meant);

@@ -289,7 +289,7 @@ fn a_recovered_record_keeps_what_departed_members_have() {
     counted(&mut record, &[2]);
     remove(&mut record, 3).unwrap();
     change(&mut record, ClusterChange::ReleaseData { member: member(3), session: 5, snapshots: Vec::new() }).unwrap();
-    assert!(!record.clusters[&APP].is_given_up(first_life(3)));
+    assert!(!record.clusters[&APP].is_abandoned(first_life(3)));
     // The others may never have agreed on any of this, and have gone on with it, also in its next life.
     let (at, recovery, by) = (WallTime(0), crate::ids::RecoveryId::from_u128(1), "ann".to_string());
     let lost = [1, 2].map(NodeId::from_u128).into();
@@ -298,7 +298,7 @@ fn a_recovered_record_keeps_what_departed_members_have() {
         .unwrap();
     let cluster = &record.clusters[&APP];
     let next = Incarnation { number: 2, ..first_life(3) };
-    assert!(cluster.is_given_up(first_life(3)) && cluster.is_given_up(next));
+    assert!(cluster.is_abandoned(first_life(3)) && cluster.is_abandoned(next));
 }
 
 fn move_to(record: &mut Record, from: u128, to: u128) -> Result<Applied, Refusal> {

@@ -65,7 +65,7 @@ fn state(record: &Record) -> &OperationState {
 #[test]
 fn the_one_that_takes_the_place_gets_what_clients_know() {
     let mut record = begun();
-    assert!(record.has_takers() && record.has_places_taken());
+    assert!(record.has_pending_rollbacks() && record.has_rollback_state());
     assert!(take(&mut record, NEW, APP).unwrap_err().to_string().contains("not set aside"));
     change(&mut record, ClusterChange::SetAside { to: NEW }).unwrap();
     let aside = record.clusters[&APP].aside.unwrap();
@@ -80,7 +80,7 @@ fn the_one_that_takes_the_place_gets_what_clients_know() {
         ("every 1h keep 2h".into(), SnapshotSchedule::Off)
     );
     assert!(matches!(state(&record), OperationState::Succeeded { .. }));
-    assert!(record.has_places_taken() && !record.has_takers());
+    assert!(record.has_rollback_state() && !record.has_pending_rollbacks());
     assert_eq!(record.kept_aside_by(NEW).map(|kept| kept.id), Some(APP));
 }
 
@@ -145,13 +145,13 @@ fn what_is_given_up_lets_clients_in_again() {
     assert!(change_of(&mut record, NEW, cancel(OperationId::from_u128(5))).is_err());
     change_of(&mut record, NEW, cancel(OPERATION)).unwrap();
     assert!(matches!(state(&record), OperationState::Failed { .. }));
-    assert!(record.clusters[&APP].aside.is_none() && !record.has_takers());
+    assert!(record.clusters[&APP].aside.is_none() && !record.has_pending_rollbacks());
     assert!(change(&mut record, ClusterChange::SetAside { to: NEW }).is_err(), "too late");
 
     let operation = OperationId::from_u128(62);
     change_of(&mut deleted, NEW, ClusterChange::RequestDelete { operation }).unwrap();
     assert!(matches!(state(&deleted), OperationState::Failed { .. }));
-    assert!(deleted.clusters[&APP].aside.is_none() && !deleted.has_takers());
+    assert!(deleted.clusters[&APP].aside.is_none() && !deleted.has_pending_rollbacks());
 }
 
 #[test]
