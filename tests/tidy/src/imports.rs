@@ -44,6 +44,26 @@ pub fn of_crate(read: &dyn Fn(&str) -> Option<String>) -> Imports {
     modules.iter().map(used).collect()
 }
 
+/// The imports between the siblings of each directory. A folder is one node, such as `judged/`, and stands for all files in it.
+/// Inside a folder, its `mod.rs` is a sibling of the other files, and has the folder's name without the slash.
+pub fn between_siblings(imports: &Imports) -> Imports {
+    let node = |path: &[&str], depth: usize| {
+        let name = path[..path.len().min(depth + 1)].join("/");
+        let folder = format!("{name}/");
+        if depth < path.len() && imports.keys().any(|module| module.starts_with(&folder)) { folder } else { name }
+    };
+    let mut siblings = Imports::new();
+    for (module, used) in imports {
+        for other in used {
+            let [from, to] = [module, other].map(|path| path.split_terminator('/').collect::<Vec<_>>());
+            let depth = from.iter().zip(&to).take_while(|(from, to)| from == to).count();
+            siblings.entry(node(&from, depth)).or_default().insert(node(&to, depth));
+            siblings.entry(node(&to, depth)).or_default();
+        }
+    }
+    siblings
+}
+
 /// The shortest circle through a module, if there is one.
 pub fn circle<'a>(imports: &'a Imports, module: &'a str) -> Option<Vec<&'a str>> {
     let (mut ways, mut seen) = (VecDeque::from([vec![module]]), BTreeSet::new());
@@ -70,6 +90,13 @@ fn parse(text: &str) -> (Module, Vec<String>) {
             // Its file belongs to the tests of another crate.
             Item::Mod(child) if child.attrs.iter().any(|attribute| attribute.path().is_ident("path")) => {}
             Item::Mod(child) if child.content.is_none() => children.push(child.ident.to_string()),
+            // An inline module counts as part of its file, so its `super` is the file itself.
+            Item::Mod(_) => {
+                let mut found = BTreeSet::new();
+                paths(tokens, &mut found);
+                let from_file = |path: &Segments| path.strip_prefix(&["super".to_string()]).unwrap_or(path).to_vec();
+                module.named.extend(found.iter().map(from_file));
+            }
             Item::Use(import) => {
                 let leaves = leaves(&import.tree, &[]);
                 if matches!(import.vis, Visibility::Inherited) {

@@ -1,6 +1,6 @@
-//! Within a crate, imports go one way. Two files that need each other hide a third one.
+//! Within a crate, imports go one way. Two files or folders that need each other hide a third one.
 
-use pgstead_tidy::imports::{Imports, circle, of_crate};
+use pgstead_tidy::imports::{Imports, between_siblings, circle, of_crate};
 use pgstead_tidy::{assert_none, files_ending, read};
 use std::path::Path;
 
@@ -51,19 +51,64 @@ fn no_import_goes_up_in_the_controller_or_the_daemon() {
     }
 }
 
+fn circles(imports: &Imports) -> Vec<String> {
+    imports.keys().filter_map(|module| circle(imports, module)).map(|way| way.join(" -> ")).collect()
+}
+
+fn of_files(files: &[(&str, &str)]) -> Imports {
+    of_crate(&|name| files.iter().find(|(file, _)| *file == name).map(|(_, text)| text.to_string()))
+}
+
+/// Every circle of files is also a circle among the siblings of some directory.
 #[test]
-fn no_files_of_a_crate_use_each_other_in_a_circle() {
+fn no_files_or_folders_of_a_crate_use_each_other_in_a_circle() {
     let mut faults = Vec::new();
     for manifest in files_ending("/Cargo.toml") {
         let folder = manifest.parent().expect("a manifest is in a folder");
         // The simulation is one world whose parts all act on it, and whose events name each part.
         if folder != Path::new("tests/sim") {
-            let imports = imports_of(folder);
-            let circles = imports.keys().filter_map(|module| circle(&imports, module));
-            faults.extend(circles.map(|way| format!("{}: {}", folder.display(), way.join(" -> "))));
+            let found = circles(&between_siblings(&imports_of(folder)));
+            faults.extend(found.iter().map(|way| format!("{}: {way}", folder.display())));
         }
     }
-    assert_none("move what these files share into a file of its own", &faults);
+    assert_none("move what these files or folders share into a file below both", &faults);
+}
+
+#[test]
+fn a_circle_of_folders_is_found_although_no_files_form_one() {
+    let with = |pool: &str| {
+        of_files(&[
+            ("lib.rs", "mod network; mod storage;"),
+            ("network/mod.rs", "mod peers; mod routes;"),
+            ("network/peers.rs", "pub struct Peers;"),
+            ("network/routes.rs", "use super::peers::Peers; use crate::storage::volume::Volume;"),
+            ("storage/mod.rs", "mod pool; mod volume;"),
+            ("storage/volume.rs", "pub struct Volume;"),
+            ("storage/pool.rs", pool),
+        ])
+    };
+    let imports = with("use crate::network::peers::Peers;");
+    assert!(circles(&imports).is_empty());
+    assert_eq!(
+        circles(&between_siblings(&imports)),
+        ["network/ -> storage/ -> network/", "storage/ -> network/ -> storage/"]
+    );
+    assert!(circles(&between_siblings(&with("use super::volume::Volume;"))).is_empty());
+}
+
+#[test]
+fn a_circle_between_a_nested_folder_and_the_file_above_it_is_found() {
+    let with = |apply: &str| {
+        between_siblings(&of_files(&[
+            ("lib.rs", "mod record;"),
+            ("record/mod.rs", "mod state; pub struct Record(state::member::Member);"),
+            ("record/state/mod.rs", "mod apply; mod member;"),
+            ("record/state/member.rs", "pub struct Member; mod inline { use super::{Member}; }"),
+            ("record/state/apply.rs", apply),
+        ]))
+    };
+    assert_eq!(circle(&with("use crate::record::Record;"), "record"), Some(vec!["record", "record/state/", "record"]));
+    assert!(circles(&with("use super::member::Member;")).is_empty());
 }
 
 #[test]
@@ -74,7 +119,7 @@ fn an_import_is_found_however_it_is_written() {
             ("top/mod.rs", "pub struct Top(crate::low::Low);"),
             ("low.rs", low),
         ];
-        of_crate(&|name| files.iter().find(|(file, _)| *file == name).map(|(_, text)| text.to_string()))
+        of_files(&files)
     };
     for low in [
         "use crate::{top::{Top as Other}};",
@@ -83,8 +128,10 @@ fn an_import_is_found_however_it_is_written() {
         "use crate::top::{self}; struct Low { top: top::Top }",
         "fn low() { vec![crate::top::Top::new()]; }",
         "fn low() { use crate::top::{Top}; }",
+        "mod inline { use super::super::top::Top; }",
     ] {
         assert_eq!(circle(&with(low), "low"), Some(vec!["low", "top", "low"]), "{low}");
+        assert_eq!(circle(&between_siblings(&with(low)), "low"), Some(vec!["low", "top", "low"]), "{low}");
         assert_eq!(upward(&with(low), &[&["low"], &["top"]]), ["low uses top"], "{low}");
     }
     for low in ["#[cfg(test)] mod tests { use crate::Top; }", "/// crate::Top\nfn low(top: other::top::Top) {}"] {
