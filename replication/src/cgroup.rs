@@ -20,7 +20,7 @@ pub fn enter(group: &Path, pid: i32) -> io::Result<bool> {
 }
 
 /// Puts a guard with all of its processes into the group. The guard goes last: while it is outside, something else may be.
-pub fn bring_in(group: &Path, guard: ProcessId) -> io::Result<()> {
+pub fn move_guard_into(group: &Path, guard: ProcessId) -> io::Result<()> {
     for _ in 0..PASSES_MAX {
         let inside = processes(group)?;
         if inside.contains(&guard.pid) || !guard.is_alive() {

@@ -12,6 +12,6 @@ mod sys;
 mod user;
 
 pub use guard::{GuardClient, GuardEvent, GuardLaunch, GuardOptions, GuardStatus, guard_main};
-pub use instance::{Instance, InstanceConfig, InstanceError, copy_folder};
+pub use instance::{Instance, InstanceConfig, InstanceError, copy_directory};
 pub use run::RunError;
 pub use user::RunAs;

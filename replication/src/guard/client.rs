@@ -209,7 +209,7 @@ impl GuardClient {
     }
     /// Has the guard end every process at `end` (`None`: not any more), and a jump of the wall clock too where it is
     /// `strict`.
-    pub async fn count_lease(&self, end: Option<Tick>, strict: bool) -> Result<(), GuardError> {
+    pub async fn set_lease(&self, end: Option<Tick>, strict: bool) -> Result<(), GuardError> {
         let request = Request::Lease { end_boottime_ns: end.map(Tick::as_nanos), strict };
         match self.ask("count a lease", request, ANSWER_TIME_MAX).await? {
             Reply::LeaseCounted => Ok(()),

@@ -29,7 +29,7 @@ impl Instance {
         self.must_be_down().await?;
         self.end_strays().await?;
         // Before anything is made: a leader that does not let it in yet, or is not there, costs nothing.
-        self.ask_admission(source).await?;
+        self.check_admission(source).await?;
         self.mark_partial("copy").await?;
         self.empty_data_folder().await?;
         self.write_upstream_certificates(source)?;

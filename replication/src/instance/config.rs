@@ -348,7 +348,7 @@ impl Instance {
 
     /// Whether a running Postgres is known to have the settings and certificates of the [`InstanceConfig`]. Survives the
     /// daemon: one that was killed between taking a change and loading it finds it not loaded.
-    pub fn presents_config(&self) -> bool {
+    pub fn has_loaded_config(&self) -> bool {
         self.applied().presented.as_ref() == Some(&Presented::of(&self.config()))
     }
 

@@ -53,7 +53,7 @@ impl Instance {
     }
 
     /// Holds places for members' slots, as long as there are any: whoever leads must have one for each.
-    pub async fn hold_places(&self) -> Result<(), InstanceError> {
+    pub async fn ensure_placeholder_slots(&self) -> Result<(), InstanceError> {
         let text = format!(
             "SELECT pg_create_physical_replication_slot(place) FROM (SELECT 'pgstead_place_' || number AS place \
              FROM generate_series(1, {PLACES}) AS number \
@@ -65,7 +65,7 @@ impl Instance {
 
     /// Lets consumers log in, or locks them out. Only on the primary. What a person has taken from the role since is not given back,
     /// until there is another password.
-    pub async fn tend_consumers(&self, consumer: Option<&Consumer>) -> Result<(), InstanceError> {
+    pub async fn ensure_consumer_role(&self, consumer: Option<&Consumer>) -> Result<(), InstanceError> {
         let role = hba::CONSUMER_ROLE;
         let doing = "maintain the consumers' role";
         let state = format!(

@@ -79,7 +79,7 @@ pub enum InstanceError {
     )]
     Elsewhere { link: PathBuf },
     #[error("the copy needs WAL that was removed while it was made (segment {segment}); take the copy again")]
-    LogGone { segment: u64 },
+    WalRemoved { segment: u64 },
     #[error("there is a data directory at {data_dir} already; it is left alone")]
     DataExists { data_dir: PathBuf },
     #[error("the data is incarnation {found}, expected {expected}")]
@@ -115,20 +115,20 @@ pub enum InstanceError {
     #[error("the upstream is on timeline {found} after a checkpoint, expected {expected}")]
     SourceElsewhere { found: Timeline, expected: Timeline },
     #[error("pg_rewind reports that no rewind is needed, but the data is past {fork}, where the timelines diverged")]
-    RewindDisbelieved { fork: Lsn },
+    RewindSkipped { fork: Lsn },
     #[error(
         "the leader no longer has its WAL from {from}, the last common point of the timelines ({segment} is gone); \
          the member must be rebuilt from a copy"
     )]
     RewindLacksWal { from: Lsn, segment: String },
     #[error("segment {segment} of the WAL is refused: {why}")]
-    OtherLog { segment: String, why: String },
+    SegmentRefused { segment: String, why: String },
     #[error(
         "replay of the backup ended at {found}, expected {expected}; restore to an earlier time, or from another repository"
     )]
     RestoredElsewhere { found: Lsn, expected: Lsn },
     #[error("Postgres cannot {doing}: {why}")]
-    Alone { doing: String, why: String },
+    SingleUserMode { doing: String, why: String },
     #[error("a certificate or key is not usable: {why}")]
     BadCertificate { why: String },
 }

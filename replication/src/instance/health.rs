@@ -14,7 +14,7 @@ const FREE_MIN: Bytes = Bytes(48 << 20);
 
 /// How recovery goes; the same value after a long time means that it does not.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RecoveryMark {
+pub struct RecoveryProgress {
     /// The startup process' title, which names the segment that it is at.
     pub title: String,
     /// MiB that it has read.
@@ -23,20 +23,20 @@ pub struct RecoveryMark {
 
 impl Instance {
     /// Where the oldest segment in `pg_wal` begins, on whatever timeline.
-    pub async fn oldest_log(&self) -> Option<Lsn> {
+    pub async fn oldest_wal(&self) -> Option<Lsn> {
         let segment_bytes = self.control_data().await.ok()?.segment_bytes;
         timelines::oldest_segment(&self.config().pg_wal(), segment_bytes).ok().flatten()
     }
 
     /// Where recovery is, for a Postgres that does not accept connections yet. `None` when there is no such process.
-    pub async fn recovery_mark(&self) -> Option<RecoveryMark> {
+    pub async fn recovery_progress(&self) -> Option<RecoveryProgress> {
         let postmaster = self.guard_status().await.ok()??.postmaster?;
         let children = proc::children_of(postmaster.pid).ok()?;
         let title = |pid: i32| proc::command_line(pid).into_iter().next().filter(|title| title.contains(": startup"));
         let (pid, title) = children.into_iter().find_map(|stat| title(stat.pid).map(|title| (stat.pid, title)))?;
         let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
         let read = io.lines().find_map(|line| line.strip_prefix("rchar: ")?.trim().parse::<u64>().ok());
-        Some(RecoveryMark { title, read_mib: read.unwrap_or(0) >> 20 })
+        Some(RecoveryProgress { title, read_mib: read.unwrap_or(0) >> 20 })
     }
 
     /// Reads that found a wrong checksum since Postgres counts, in all databases.

@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 
 /// Whether a guard counts the lease that it was given.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LeaseCount {
-    Counts,
+pub enum LeaseEnforcement {
+    Enforced,
     /// There is nothing to count it for, or the guard is of an older version and does not know leases.
-    DoesNot {
+    NotEnforced {
         why: String,
     },
 }
@@ -18,13 +18,13 @@ pub enum LeaseCount {
 impl Instance {
     /// Has the guard end Postgres at `end`, unless a later end is given before. `strict` for a leader that acknowledges
     /// alone: a jump of the wall clock ends it too.
-    pub async fn count_lease(&self, end: Tick, strict: bool) -> Result<LeaseCount, InstanceError> {
-        let none = |why: &str| Ok(LeaseCount::DoesNot { why: why.to_string() });
+    pub async fn set_lease(&self, end: Tick, strict: bool) -> Result<LeaseEnforcement, InstanceError> {
+        let none = |why: &str| Ok(LeaseEnforcement::NotEnforced { why: why.to_string() });
         let Some(guard) = self.guard_if_any().await else { return none("no guard runs") };
-        match guard.count_lease(Some(end), strict).await {
+        match guard.set_lease(Some(end), strict).await {
             Ok(()) => {
                 self.lease.store(end.as_nanos(), Ordering::Relaxed);
-                Ok(LeaseCount::Counts)
+                Ok(LeaseEnforcement::Enforced)
             }
             Err(GuardError::Refused { why, .. }) => none(&why),
             Err(GuardError::TooOld { .. }) => none("its guard runs an older version; restart the member once"),
@@ -38,7 +38,7 @@ impl Instance {
             return Ok(());
         }
         match self.guard_if_any().await {
-            Some(guard) => match guard.count_lease(None, false).await {
+            Some(guard) => match guard.set_lease(None, false).await {
                 Err(GuardError::Refused { .. } | GuardError::TooOld { .. }) => Ok(()),
                 done => Ok(done?),
             },

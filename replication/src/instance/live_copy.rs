@@ -22,7 +22,7 @@ pub(super) const BEGIN_TIME_MAX: Duration = Duration::from_secs(600);
 static COPIES: AtomicU64 = AtomicU64::new(1);
 
 /// A copy of a folder that does not change meanwhile, into one that is there.
-pub async fn copy_folder(
+pub async fn copy_directory(
     from: &Path,
     into: &Path,
     pool_free: Bytes,
@@ -160,7 +160,7 @@ impl Instance {
         })
         .await
         .and_then(|missing| match missing.first() {
-            Some(segment) => Err(InstanceError::LogGone { segment: *segment }),
+            Some(segment) => Err(InstanceError::WalRemoved { segment: *segment }),
             None => Ok(()),
         })?;
         // The slot was there to the end, and so was the data.

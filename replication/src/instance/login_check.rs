@@ -22,7 +22,7 @@ const SESSION_CONTEXTS: [&str; 4] = ["user", "superuser", "backend", "superuser-
 
 /// The result of one login.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LoginTried {
+pub enum LoginResult {
     Works,
     /// The role or its password was not accepted. Other roles may still log in.
     RoleRefused,
@@ -34,7 +34,7 @@ pub enum LoginTried {
 
 async fn log_in<S, T>(
     connect: impl Future<Output = Result<(Client, Connection<S, T>), tokio_postgres::Error>>,
-) -> LoginTried
+) -> LoginResult
 where
     S: AsyncRead + AsyncWrite + Unpin,
     T: AsyncRead + AsyncWrite + Unpin,
@@ -44,18 +44,18 @@ where
             // Without a client the connection sends Terminate and ends, so the server logs no broken connection.
             drop(client);
             let _ = tokio::time::timeout(STATEMENT_TIME_MAX, connection).await;
-            return LoginTried::Works;
+            return LoginResult::Works;
         }
         Ok(Err(error)) => error,
-        Err(_) => return LoginTried::Unknown,
+        Err(_) => return LoginResult::Unknown,
     };
-    let Some(error) = error.as_db_error() else { return LoginTried::Unknown };
+    let Some(error) = error.as_db_error() else { return LoginResult::Unknown };
     match error.code().code().get(..2) {
         // Invalid authorization.
-        Some("28") => LoginTried::RoleRefused,
+        Some("28") => LoginResult::RoleRefused,
         // Connection exception, insufficient resources, operator intervention.
-        Some("08" | "53" | "57") => LoginTried::Unknown,
-        _ => LoginTried::Fails(
+        Some("08" | "53" | "57") => LoginResult::Unknown,
+        _ => LoginResult::Fails(
             error.detail().map_or_else(|| error.message().into(), |detail| format!("{}; {detail}", error.message())),
         ),
     }
@@ -63,14 +63,14 @@ where
 
 impl Instance {
     /// Logs in on the members' port, with TLS and a password. `host` is the node's name in the certificate.
-    pub async fn try_login(&self, host: &str, database: &str, role: &str, password: &Secret) -> LoginTried {
+    pub async fn try_login(&self, host: &str, database: &str, role: &str, password: &Secret) -> LoginResult {
         let config = self.config();
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(config.tls.ca_pem.as_bytes()).flatten());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let Ok(builder) = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()
         else {
-            return LoginTried::Unknown;
+            return LoginResult::Unknown;
         };
         let tls = builder.with_root_certificates(roots).with_no_client_auth();
         let mut options = Config::new();
@@ -84,24 +84,24 @@ impl Instance {
     }
 
     /// Logs in as the superuser through the socket. The settings of the cluster and of the database apply.
-    pub async fn try_local_login(&self, database: &str) -> LoginTried {
+    pub async fn try_local_login(&self, database: &str) -> LoginResult {
         self.log_in_locally(database, "").await
     }
 
-    async fn log_in_locally(&self, database: &str, startup_options: &str) -> LoginTried {
+    async fn log_in_locally(&self, database: &str, startup_options: &str) -> LoginResult {
         let config = self.config();
         let mut options = Config::new();
         options.ssl_mode(SslMode::Disable).application_name(APPLICATION_NAME);
         options.dbname(database).options(startup_options);
         for role in [hba::OWN_SUPERUSER, hba::SUPERUSER] {
-            let Ok(stream) = dial(&config.socket()).await else { return LoginTried::Unknown };
+            let Ok(stream) = dial(&config.socket()).await else { return LoginResult::Unknown };
             options.user(role);
             match log_in(options.connect_raw(stream, NoTls)).await {
-                LoginTried::RoleRefused => {}
+                LoginResult::RoleRefused => {}
                 tried => return tried,
             }
         }
-        LoginTried::RoleRefused
+        LoginResult::RoleRefused
     }
 
     /// The context of each setting that the running Postgres knows, including those of its libraries. Names are in lower case.
@@ -133,9 +133,9 @@ impl Instance {
         }
         // pgstead's own options come first, so that a present value which breaks logins does not block its correction.
         let own = own_sessions::options(config.major, Who::Superuser);
-        let LoginTried::Fails(why) = self.log_in_locally(database, &format!("{own} {}", tried.join(" "))).await else {
+        let LoginResult::Fails(why) = self.log_in_locally(database, &format!("{own} {}", tried.join(" "))).await else {
             return None;
         };
-        (self.log_in_locally(database, &own).await == LoginTried::Works).then_some(why)
+        (self.log_in_locally(database, &own).await == LoginResult::Works).then_some(why)
     }
 }

@@ -13,13 +13,13 @@ fn lower(settings: &BTreeMap<String, String>, are: &BTreeMap<String, u64>) -> BT
 
 impl Instance {
     /// Settings that the running Postgres has higher than they are asked for: since its start, whatever its files say by now.
-    pub async fn runs_higher(&self) -> Result<BTreeSet<String>, InstanceError> {
+    pub async fn settings_above_spec(&self) -> Result<BTreeSet<String>, InstanceError> {
         let runs = self.runs_with().await?;
         Ok(lower(&self.config().settings, &runs).into_keys().map(str::to_string).collect())
     }
 
     /// Whether a running standby has them lower than its primary has by now: then it has stopped replaying, and only a start goes on.
-    pub async fn lacks_places(&self) -> Result<bool, InstanceError> {
+    pub async fn is_below_primary_settings(&self) -> Result<bool, InstanceError> {
         let (floors, runs) = (self.control_data().await?.floors, self.runs_with().await?);
         Ok(floors.iter().any(|(name, floor)| runs.get(name).is_some_and(|runs| runs < floor)))
     }

@@ -6,7 +6,7 @@ use super::{Instance, InstanceError, hba, places};
 
 impl Instance {
     /// Sees to it on a primary. Clusters of earlier versions lack some of it, and a person may have taken it away.
-    pub async fn tend_own_roles(&self) -> Result<(), InstanceError> {
+    pub async fn ensure_internal_roles(&self) -> Result<(), InstanceError> {
         let doing = "maintain the members' roles";
         let major = self.config().major;
         let lacking = [lacking(major), places::lacking(major)].join("; ");

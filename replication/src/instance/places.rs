@@ -44,7 +44,7 @@ pub fn settings(config: &InstanceConfig, floors: &BTreeMap<String, u64>) -> Vec<
 
 /// How many clients there are, and how many there can be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
-pub struct ClientPlaces {
+pub struct ClientConnections {
     pub taken: u32,
     pub most: u32,
 }
@@ -86,7 +86,7 @@ pub(super) fn lacking(major: u16) -> String {
 
 impl Instance {
     /// Clients of a running Postgres, those that are logging in among them.
-    pub async fn client_places(&self) -> Result<ClientPlaces, InstanceError> {
+    pub async fn client_connections(&self) -> Result<ClientConnections, InstanceError> {
         let doing = "count the clients";
         let own = [hba::SUPERUSER, hba::OWN_SUPERUSER, hba::REPLICATION_ROLE, hba::REWIND_ROLE]
             .map(|role| format!("'{role}'"))
@@ -100,12 +100,12 @@ impl Instance {
             most(self.config().major),
         );
         let answer = self.ask_soon(doing, &text).await?.into_iter().next().flatten().unwrap_or_default();
-        let seen: ClientPlaces = serde_json::from_str(&answer)
+        let seen: ClientConnections = serde_json::from_str(&answer)
             .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{answer}: {error}") })?;
         let config = self.config();
         let logins =
             super::logins::under_way(&config).map_err(InstanceError::file("look for logins in", &config.data_dir))?;
-        Ok(ClientPlaces { taken: seen.taken + u32::try_from(logins.len()).unwrap_or(u32::MAX), ..seen })
+        Ok(ClientConnections { taken: seen.taken + u32::try_from(logins.len()).unwrap_or(u32::MAX), ..seen })
     }
 }
 

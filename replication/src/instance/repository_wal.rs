@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 pub struct WalOnDisk {
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub segment_size: Bytes,
     /// Where the oldest segment begins.
     pub oldest: Lsn,
@@ -22,11 +22,11 @@ fn slot_name(repository: RepositoryId) -> String {
 
 impl Instance {
     pub async fn wal_on_disk(&self) -> Result<WalOnDisk, InstanceError> {
-        let (control, folder) = (self.control_data().await?, self.config().pg_wal());
-        on_disk("read", &folder.clone(), move || {
+        let (control, directory) = (self.control_data().await?, self.config().pg_wal());
+        on_disk("read", &directory.clone(), move || {
             let oldest =
-                timelines::oldest_segment(&folder, control.segment_bytes)?.ok_or(std::io::ErrorKind::NotFound)?;
-            Ok(WalOnDisk { folder, segment_size: Bytes(control.segment_bytes), oldest })
+                timelines::oldest_segment(&directory, control.segment_bytes)?.ok_or(std::io::ErrorKind::NotFound)?;
+            Ok(WalOnDisk { directory, segment_size: Bytes(control.segment_bytes), oldest })
         })
         .await
     }
@@ -63,9 +63,10 @@ impl Instance {
 
     /// Drops the slots of all other repositories. Postgres is asked only if there is one.
     pub async fn drop_repository_slots(&self, kept: &BTreeSet<RepositoryId>) -> Result<(), InstanceError> {
-        let folder = self.config().data_dir.join("pg_replslot");
+        let directory = self.config().data_dir.join("pg_replslot");
         let found =
-            on_disk("read", &folder.clone(), move || fs::read_dir(folder)?.collect::<Result<Vec<_>, _>>()).await?;
+            on_disk("read", &directory.clone(), move || fs::read_dir(directory)?.collect::<Result<Vec<_>, _>>())
+                .await?;
         let found: BTreeSet<RepositoryId> = found
             .iter()
             .filter_map(|slot| slot.file_name().to_str()?.strip_prefix(SLOT_PREFIX)?.parse().ok())

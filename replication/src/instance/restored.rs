@@ -3,7 +3,7 @@
 
 use super::applied::Shape;
 use super::control::ControlData;
-use super::{Instance, InstanceError, on_disk, own_words, timelines};
+use super::{Instance, InstanceError, extract_error_text, on_disk, timelines};
 use crate::files::{self, Survives};
 use crate::run::{Output, Run, RunError};
 use pgstead_nofollow as fs;
@@ -131,7 +131,7 @@ impl Instance {
         let run = Run::new(&config.program("postgres"), args).run_as(config.owner()).stdin(statements.into());
         match run.deadline(ALONE_TIME_MAX).output().await {
             Err(RunError::Failed { stderr, .. }) => {
-                Err(InstanceError::Alone { doing: doing.to_string(), why: own_words(&stderr) })
+                Err(InstanceError::SingleUserMode { doing: doing.to_string(), why: extract_error_text(&stderr) })
             }
             ended => Ok(ended?),
         }

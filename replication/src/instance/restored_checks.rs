@@ -1,6 +1,6 @@
 //! What is checked in restored data before anybody uses it: the sort order of its indexes, and in a drill all its tables.
 
-use super::{Instance, InstanceError, own_words};
+use super::{Instance, InstanceError, extract_error_text};
 
 /// Only a prepared transaction can hold a lock here, and nobody would end it.
 const NO_WAITING: &str = "lock_timeout=10s";
@@ -101,7 +101,7 @@ impl Instance {
     }
 
     /// Runs a user's query as `owner`. It must return rows, and every value must be true.
-    pub async fn ask_restored(&self, database: &str, owner: &str, query: &str) -> Result<(), InstanceError> {
+    pub async fn run_drill_query(&self, database: &str, owner: &str, query: &str) -> Result<(), InstanceError> {
         let (owner, query) = (text_of(owner), text_of(query));
         let path = self.search_path_of(&format!("(SELECT oid FROM pg_roles WHERE rolname = {owner})"));
         let statements = format!(
@@ -126,7 +126,7 @@ impl Instance {
         }
         // Later errors only say that the transaction has failed.
         let first = said.stderr.lines().find(|line| line.contains("ERROR:")).unwrap_or(&said.stderr);
-        Err(InstanceError::Alone { doing: doing.to_string(), why: own_words(first) })
+        Err(InstanceError::SingleUserMode { doing: doing.to_string(), why: extract_error_text(first) })
     }
 
     /// The values of a query with one column.

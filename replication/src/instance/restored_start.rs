@@ -1,7 +1,7 @@
 //! A drill starts a real postmaster once. Single-user mode sets up no TLS, no sockets and no access rules, so it runs with settings
 //! that keep a restored cluster from starting.
 
-use super::{Instance, InstanceError, on_disk, own_words};
+use super::{Instance, InstanceError, extract_error_text, on_disk};
 use crate::files::{self, Survives};
 use crate::proc;
 use crate::run::{Run, RunError};
@@ -33,9 +33,9 @@ impl Instance {
                 Ok(Err(RunError::Failed { stderr, .. })) => stderr,
                 Ok(Err(error)) => return Err(error.into()),
             };
-            return Err(InstanceError::Alone {
+            return Err(InstanceError::SingleUserMode {
                 doing: "start with the cluster's settings".into(),
-                why: own_words(&log),
+                why: extract_error_text(&log),
             });
         }
         // Unlike SIGKILL, an immediate shutdown removes the shared memory.

@@ -106,7 +106,7 @@ impl Instance {
         let output = rewound?;
         let none = said_none.into_inner() || output.stdout.contains("no rewind required");
         if let Some(fork) = divergence.fork.filter(|_| none) {
-            return Err(InstanceError::RewindDisbelieved { fork });
+            return Err(InstanceError::RewindSkipped { fork });
         }
         if !none {
             self.fetch_needed_wal(&leader, copied_from).await?;

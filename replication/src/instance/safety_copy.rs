@@ -30,7 +30,11 @@ impl Instance {
     /// Copies the complete data of an earlier incarnation to [`Self::kept_data`], unless that is there already. Postgres must be
     /// down. A copy that was cut short is not there, and is begun anew. `pool_free`: what the storage below can still take, which
     /// may be less than its file system says.
-    pub async fn copy_aside(&self, pool_free: Bytes, progress: CloneProgress<'_>) -> Result<SafetyCopy, InstanceError> {
+    pub async fn make_safety_copy(
+        &self,
+        pool_free: Bytes,
+        progress: CloneProgress<'_>,
+    ) -> Result<SafetyCopy, InstanceError> {
         let config = self.config();
         let identity = self.present_data().await?;
         if identity.incarnation == config.incarnation {

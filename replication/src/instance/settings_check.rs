@@ -38,13 +38,13 @@ pub enum SettingsRefused {
 
 /// An installation, and who runs it.
 #[derive(Clone, Debug)]
-pub struct PostgresAt {
+pub struct PostgresPrograms {
     pub bin_dir: PathBuf,
     pub major: u16,
     pub run_as: Option<RunAs>,
 }
 
-impl PostgresAt {
+impl PostgresPrograms {
     fn program(&self, name: &str) -> PathBuf {
         self.bin_dir.join(name)
     }
@@ -120,7 +120,7 @@ impl PostgresAt {
         let run = Run::new(&self.program("postgres"), args).run_as(owner).deadline(CHECK_TIME_MAX);
         let mebibytes = match run.output().await {
             Ok(output) => output.stdout.trim().parse::<u64>().unwrap_or_default(),
-            Err(RunError::Failed { stderr, .. }) => return Err(SettingsRefused::Refused(own_words(&stderr))),
+            Err(RunError::Failed { stderr, .. }) => return Err(SettingsRefused::Refused(extract_error_text(&stderr))),
             Err(error) => return Err(InstanceError::from(error).into()),
         };
         let run = Run::new(&self.program("postgres"), ["--describe-config".to_string()]).run_as(owner);
@@ -144,7 +144,7 @@ fn render(settings: &Settings) -> String {
 }
 
 /// What Postgres says of why it does not start, without what only its log needs: times, processes, files that are gone by then.
-pub fn own_words(log: &str) -> String {
+pub fn extract_error_text(log: &str) -> String {
     const SAID_MAX: usize = 1000;
     let mut said: Vec<String> = Vec::new();
     for line in log.lines() {
@@ -182,9 +182,12 @@ mod tests {
                    2026-12-20 10:07:50.253 GMTFATAL:  configuration file \"/x/postgresql.conf\" contains errors\n";
         let said = "invalid value for parameter \"search_path\": \"x, \"\"; List syntax is invalid.; unrecognized configuration \
                     parameter \"max_connection\"";
-        assert_eq!(own_words(log), said);
+        assert_eq!(extract_error_text(log), said);
         let stderr = "postgres: superuser_reserved_connections (300) must be less than max_connections (100)";
-        assert_eq!(own_words(stderr), "superuser_reserved_connections (300) must be less than max_connections (100)");
-        assert_eq!(own_words("Killed\n"), "Killed");
+        assert_eq!(
+            extract_error_text(stderr),
+            "superuser_reserved_connections (300) must be less than max_connections (100)"
+        );
+        assert_eq!(extract_error_text("Killed\n"), "Killed");
     }
 }

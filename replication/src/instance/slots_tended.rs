@@ -45,7 +45,7 @@ struct Said {
 impl Instance {
     /// Moves the copies on this standby to where the leader's slots are, drops those that the leader has no more, and notes which of
     /// them a consumer could go on with. It may take long; nobody is to wait for it.
-    pub async fn tend_copies(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
+    pub async fn sync_slot_copies(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
         let Some(mut note) = self.copies_under(source.of).await? else { return Ok(()) };
         if note.copies.is_empty() {
             return Ok(());

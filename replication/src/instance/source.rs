@@ -144,7 +144,7 @@ impl Instance {
     }
 
     /// Whether the leader lets this member in, for a copy or a rewind.
-    pub async fn ask_admission(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
+    pub async fn check_admission(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
         self.connect_to_source(source).await.map(drop)
     }
 

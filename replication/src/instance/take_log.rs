@@ -55,7 +55,7 @@ impl Instance {
     pub async fn read_segment(&self, name: &str) -> Result<Vec<u8>, InstanceError> {
         if !timelines::is_segment_name(name) {
             let why = "that is not a WAL segment name; expected 24 hexadecimal digits".to_string();
-            return Err(InstanceError::OtherLog { segment: format!("{name:?}"), why });
+            return Err(InstanceError::SegmentRefused { segment: format!("{name:?}"), why });
         }
         let path = self.config().pg_wal().join(name);
         on_disk("read", &path.clone(), move || {
@@ -81,7 +81,7 @@ impl Instance {
 
     /// Puts a fetched segment in its place, durably. What is there of it up to `own`, the end of this member's log, must be the
     /// same. Postgres is stopped.
-    pub async fn take_segment(&self, segment: &Segment, bytes: Vec<u8>, own: Lsn) -> Result<(), InstanceError> {
+    pub async fn install_segment(&self, segment: &Segment, bytes: Vec<u8>, own: Lsn) -> Result<(), InstanceError> {
         if self.guard_status().await?.is_some_and(|status| !status.tree_empty) || !self.processes_there()?.is_empty() {
             return Err(InstanceError::StillRunning);
         }
@@ -95,7 +95,7 @@ impl Instance {
         };
         if bytes.len() as u64 != segment.bytes || first != Some(expected) {
             let why = format!("{} bytes, {first:?}; expected {} bytes, {expected:?}", bytes.len(), segment.bytes);
-            return Err(InstanceError::OtherLog { segment: segment.name.clone(), why });
+            return Err(InstanceError::SegmentRefused { segment: segment.name.clone(), why });
         }
         let path = config.pg_wal().join(&segment.name);
         let held = own.0.saturating_sub(segment.begin.0).min(segment.bytes) as usize;
@@ -111,7 +111,7 @@ impl Instance {
             return Ok(());
         }
         let why = format!("it does not match the local WAL up to {own}");
-        Err(InstanceError::OtherLog { segment: segment.name.clone(), why })
+        Err(InstanceError::SegmentRefused { segment: segment.name.clone(), why })
     }
 }
 

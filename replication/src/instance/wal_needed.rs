@@ -37,7 +37,7 @@ impl Instance {
     }
 
     /// Asked after the log was copied: what is there now was there then, for log is removed and never comes back.
-    pub async fn has_still(&self, needed: &WalNeeded) -> Result<bool, InstanceError> {
+    pub async fn still_has_wal(&self, needed: &WalNeeded) -> Result<bool, InstanceError> {
         let config = self.config();
         let pg_wal = config.pg_wal();
         let list =

@@ -9,13 +9,13 @@ const LISTEN_LINE: usize = 5;
 
 impl Instance {
     /// The host that Postgres was started to listen on, as it stood in its configuration; `None` where none runs that says so.
-    pub fn listens_on(&self) -> Option<String> {
+    pub fn listen_address(&self) -> Option<String> {
         let text = fs::read_to_string(self.config().data_dir.join("postmaster.pid")).ok()?;
         text.lines().nth(LISTEN_LINE).map(|host| host.trim().to_string()).filter(|host| !host.is_empty())
     }
 
     /// Whom the standby is to stream from, and at which address.
-    pub fn dials(&self) -> Option<(Upstream, String, u16)> {
+    pub fn upstream_address(&self) -> Option<(Upstream, String, u16)> {
         self.wanted().upstream.map(|follow| (follow.of, follow.host, follow.port))
     }
 }

@@ -31,7 +31,7 @@ async fn take_all(from: &Member, to: &Member, own: Position, upto: Position) -> 
     to.instance.has_room_for(&segments).await?;
     for segment in &segments {
         let bytes = from.instance.read_segment(&segment.name).await?;
-        to.instance.take_segment(segment, bytes, own.lsn).await?;
+        to.instance.install_segment(segment, bytes, own.lsn).await?;
     }
     Ok(segments.len())
 }
@@ -72,8 +72,8 @@ async fn log_that_is_not_the_same_so_far_is_not_taken() {
     let short = good[..good.len() / 2].to_vec();
     let next = ahead.instance.read_segment(&segments[1].name).await.unwrap();
     for bytes in [other, short, next] {
-        let refused = behind.instance.take_segment(&segments[0], bytes, own.lsn).await.unwrap_err();
-        assert!(matches!(refused, InstanceError::OtherLog { .. }), "{refused}");
+        let refused = behind.instance.install_segment(&segments[0], bytes, own.lsn).await.unwrap_err();
+        assert!(matches!(refused, InstanceError::SegmentRefused { .. }), "{refused}");
     }
     for name in ["../../pgdata.identity", "00000002.history", "000000010000000000000001.partial"] {
         assert!(ahead.instance.read_segment(name).await.is_err(), "{name}");

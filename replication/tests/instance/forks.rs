@@ -1,7 +1,7 @@
 //! Data of one cluster that becomes another's: copied while it is written to, adopted, and cut off from what its source is connected to.
 
 use crate::support::*;
-use pgstead_replication::instance::{Isolation, copy_folder};
+use pgstead_replication::instance::{Isolation, copy_directory};
 use pgstead_replication::proc::postgres_in;
 use pgstead_types::report::{DataSeen, Upstream};
 use pgstead_types::{Bytes, ClusterId, Secret, Timeline};
@@ -156,7 +156,7 @@ async fn a_fork_of_a_standby_with_an_identifier_of_its_own_has_the_log_of_all_ti
     other.until_replayed(lsn(&new.admin().await, "pg_current_wal_flush_lsn()").await).await;
     other.instance.fence().await.unwrap();
     let (from, into) = (other.instance.config(), fork.instance.config());
-    copy_folder(from.data_dir.parent().unwrap(), into.data_dir.parent().unwrap(), PLENTY, &|_| ()).await.unwrap();
+    copy_directory(from.data_dir.parent().unwrap(), into.data_dir.parent().unwrap(), PLENTY, &|_| ()).await.unwrap();
     let of = other.incarnation().member;
     // Cut short while it recovers, and begun anew.
     tokio::select! {
@@ -201,7 +201,7 @@ async fn a_copy_that_does_not_fit_or_is_not_wanted_any_more_leaves_the_source_as
     let third = tempfile::tempdir().unwrap();
     leader.instance.copy_running(third.path(), PLENTY, &|_| ()).await.unwrap();
     let copy = tempfile::tempdir().unwrap();
-    copy_folder(third.path(), copy.path(), PLENTY, &|_| ()).await.unwrap();
+    copy_directory(third.path(), copy.path(), PLENTY, &|_| ()).await.unwrap();
     assert!(Path::new(&copy.path().join("data/backup_label")).is_file());
     assert!(copy.path().join("data.identity").is_file());
 }

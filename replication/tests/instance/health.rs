@@ -10,8 +10,8 @@ async fn a_standby_whose_log_is_gone_is_refused_and_its_slot_no_longer_counts() 
     let leader = cluster.leader(1, &[&standby], 1).await;
     cluster.join(&leader, &standby, 1).await;
     standby.stop().await;
-    let ends = standby.instance.oldest_log().await.unwrap();
-    assert!(leader.instance.oldest_log().await.unwrap() <= ends);
+    let ends = standby.instance.oldest_wal().await.unwrap();
+    assert!(leader.instance.oldest_wal().await.unwrap() <= ends);
 
     leader.settings(&[("wal_keep_size", "0"), ("max_slot_wal_keep_size", "16MB"), ("min_wal_size", "32MB")]);
     leader.instance.reload().await.unwrap();
@@ -32,7 +32,7 @@ async fn a_standby_whose_log_is_gone_is_refused_and_its_slot_no_longer_counts() 
     standby.start().await;
     let position = standby.until_position().await;
     let source = cluster.source(&leader, &standby, 1);
-    let gone = async || (leader.instance.oldest_log().await.unwrap() > position.lsn).then_some(());
+    let gone = async || (leader.instance.oldest_wal().await.unwrap() > position.lsn).then_some(());
     until("the log beyond the standby's is gone", gone).await;
     // The slot is made anew, and what is refused then is the log itself.
     let set = set_of(&[&standby], 1);

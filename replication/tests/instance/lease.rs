@@ -2,7 +2,7 @@
 
 use crate::support::*;
 use pgstead_replication::guard::{GuardEvent, GuardPaths};
-use pgstead_replication::instance::LeaseCount;
+use pgstead_replication::instance::LeaseEnforcement;
 use pgstead_types::Tick;
 use pgstead_types::report::PostgresSeen;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const LONG: Duration = Duration::from_secs(3600);
 async fn short_lease(member: &Member, length: Duration) -> Tick {
     let counts = async || {
         let end = Tick::now() + length;
-        (member.instance.count_lease(end, true).await.unwrap() == LeaseCount::Counts).then_some(end)
+        (member.instance.set_lease(end, true).await.unwrap() == LeaseEnforcement::Enforced).then_some(end)
     };
     until("the guard counts a short lease", counts).await
 }
@@ -44,9 +44,9 @@ async fn a_lease_that_is_renewed_ends_nothing_and_is_found_again() {
     let postmaster = member.postmaster().await;
     // Short enough to wait for, and long enough to be renewed in time on a busy machine.
     let short = Tick::now() + Duration::from_secs(6);
-    assert_eq!(member.instance.count_lease(short, false).await.unwrap(), LeaseCount::Counts);
+    assert_eq!(member.instance.set_lease(short, false).await.unwrap(), LeaseEnforcement::Enforced);
     let long = Tick::now() + LONG;
-    assert_eq!(member.instance.count_lease(long, false).await.unwrap(), LeaseCount::Counts);
+    assert_eq!(member.instance.set_lease(long, false).await.unwrap(), LeaseEnforcement::Enforced);
     until("the first end is over", async || (Tick::now() > short).then_some(())).await;
     // The guard has been asked after that end, so it has looked at its timer.
     assert!(member.instance.guard_status().await.unwrap().unwrap().postmaster.is_some());
@@ -62,8 +62,8 @@ async fn a_lease_that_is_renewed_ends_nothing_and_is_found_again() {
 async fn the_end_of_a_lease_is_told_and_a_dead_or_past_one_is_refused() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
-    let past = member.instance.count_lease(Tick::from_millis(1), true).await.unwrap();
-    assert!(matches!(past, LeaseCount::DoesNot { .. }), "{past:?}");
+    let past = member.instance.set_lease(Tick::from_millis(1), true).await.unwrap();
+    assert!(matches!(past, LeaseEnforcement::NotEnforced { .. }), "{past:?}");
     assert!(member.instance.guard_status().await.unwrap().unwrap().postmaster.is_some());
     let mut events = member.instance.guard_events();
     short_lease(&member, Duration::from_millis(50)).await;
@@ -75,8 +75,8 @@ async fn the_end_of_a_lease_is_told_and_a_dead_or_past_one_is_refused() {
     assert!(why.contains("lease"), "{why}");
     until("it is down", async || matches!(member.instance.probe().await, PostgresSeen::Down { .. }).then_some(()))
         .await;
-    let dead = member.instance.count_lease(Tick::now() + LONG, true).await.unwrap();
-    assert!(matches!(dead, LeaseCount::DoesNot { .. }), "{dead:?}");
+    let dead = member.instance.set_lease(Tick::now() + LONG, true).await.unwrap();
+    assert!(matches!(dead, LeaseEnforcement::NotEnforced { .. }), "{dead:?}");
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn an_older_client_is_still_answered_in_its_own_version() {
     use std::io::{BufRead, BufReader, Write};
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
-    member.instance.count_lease(Tick::now() + LONG, false).await.unwrap();
+    member.instance.set_lease(Tick::now() + LONG, false).await.unwrap();
     let socket = GuardPaths::under(&member.instance.config().run_dir).socket;
     let answers = tokio::task::spawn_blocking(move || {
         let mut stream = std::os::unix::net::UnixStream::connect(socket).unwrap();

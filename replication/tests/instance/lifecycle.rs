@@ -183,11 +183,11 @@ async fn a_certificate_that_postgres_refuses_does_not_count_as_loaded() {
     member.instance.set_config(config.clone());
     let error = member.instance.reload().await.unwrap_err().to_string();
     assert!(error.contains("still shown the old certificate"), "{error}");
-    assert!(!member.instance.presents_config(), "nobody would try again");
+    assert!(!member.instance.has_loaded_config(), "nobody would try again");
     config.tls.key_pem = Secret::new(key.serialize_pem());
     member.instance.set_config(config);
     member.instance.reload().await.unwrap();
-    assert!(member.instance.presents_config());
+    assert!(member.instance.has_loaded_config());
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ async fn leader(cluster: &Cluster, standbys: &[&Member]) -> Member {
     leader.lead(1, 2, standbys, 1).await;
     leader.instance.open_clients().await.unwrap();
     let consumer = Consumer { password: Secret::new("consumers"), mark: "first".to_string() };
-    leader.instance.tend_consumers(Some(&consumer)).await.unwrap();
+    leader.instance.ensure_consumer_role(Some(&consumer)).await.unwrap();
     leader
 }
 
@@ -100,7 +100,7 @@ async fn until_ready(
     let ready = async || {
         insert(&app, next).await;
         consume(&reader, got).await.unwrap();
-        standby.instance.tend_copies(&source).await.unwrap();
+        standby.instance.sync_slot_copies(&source).await.unwrap();
         slots(standby).await.iter().any(SlotSeen::is_ready_copy).then_some(())
     };
     until("the copy is ready", ready).await;
@@ -212,7 +212,7 @@ async fn a_leader_vouches_for_no_copy_before_its_own_that_may_lack_something_are
     one.instance.follow(&source).await.unwrap();
     one.until_streaming().await;
     for _ in 0..3 {
-        one.instance.tend_copies(&source).await.unwrap();
+        one.instance.sync_slot_copies(&source).await.unwrap();
         let seen = slots(&one).await;
         assert!(seen.len() == 1 && !seen.iter().any(SlotSeen::is_ready_copy), "{seen:?}");
     }
@@ -220,7 +220,7 @@ async fn a_leader_vouches_for_no_copy_before_its_own_that_may_lack_something_are
     assert_eq!(slots(&two).await, vec![]);
     // Nobody else could have made it on a standby, and nobody could go on with it.
     let gone = async || {
-        one.instance.tend_copies(&source).await.unwrap();
+        one.instance.sync_slot_copies(&source).await.unwrap();
         slots(&one).await.is_empty().then_some(())
     };
     until("the former leader's slot is dropped", gone).await;
@@ -239,7 +239,7 @@ async fn copies_go_with_their_slots_and_a_leader_that_is_away_holds_no_start_up(
     reader.batch_execute("SELECT pg_drop_replication_slot('other')").await.unwrap();
     let source = cluster.source(&one, &two, 1);
     let gone = async || {
-        two.instance.tend_copies(&source).await.unwrap();
+        two.instance.sync_slot_copies(&source).await.unwrap();
         let seen = slots(&two).await;
         matches!(&seen[..], [copy] if copy.name == "warehouse").then_some(())
     };
@@ -295,7 +295,7 @@ async fn a_copy_is_judged_anew_once_what_kept_its_rows_was_gone_for_a_while() {
     // It cannot be moved to where the leader's is.
     two.admin().await.batch_execute("SELECT pg_wal_replay_pause()").await.unwrap();
     goes_on().await;
-    two.instance.tend_copies(&cluster.source(&one, &two, 1)).await.unwrap();
+    two.instance.sync_slot_copies(&cluster.source(&one, &two, 1)).await.unwrap();
     let seen = slots(&two).await;
     assert!(seen.len() == 1 && !seen.iter().any(SlotSeen::is_ready_copy), "{seen:?}");
 

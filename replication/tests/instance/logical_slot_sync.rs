@@ -38,7 +38,7 @@ async fn lead_anew(leader: &Member, standbys: &[&Member]) {
 async fn leader(cluster: &Cluster, standbys: &[&Member]) -> Member {
     let leader = member(cluster, 1).await;
     lead_anew(&leader, standbys).await;
-    leader.instance.tend_consumers(Some(&consumer("consumers"))).await.unwrap();
+    leader.instance.ensure_consumer_role(Some(&consumer("consumers"))).await.unwrap();
     leader
 }
 
@@ -246,7 +246,7 @@ async fn what_copies_slots_is_loaded_only_by_a_postgres_that_was_started_for_it(
     let receiver = two.instance.receiver_pid().await;
     for member in [&one, &two] {
         ask(member, true);
-        assert!(!member.instance.presents_config());
+        assert!(!member.instance.has_loaded_config());
         member.instance.reload().await.unwrap();
         for (setting, expected) in [
             ("wal_level", "replica"),
@@ -338,7 +338,7 @@ async fn consumers_have_a_role_that_can_be_taken_away_and_the_owner_never_replic
     };
     let tend = async |instance: &Instance, password: Option<&str>| {
         let consumer = password.map(consumer);
-        instance.tend_consumers(consumer.as_ref()).await.unwrap();
+        instance.ensure_consumer_role(consumer.as_ref()).await.unwrap();
     };
     tend(&one.instance, Some("first")).await;
     assert!(replicates(ROLE).await && !replicates("app").await);
@@ -418,8 +418,8 @@ async fn slots_of_people_leave_members_their_places_and_where_none_is_left_someb
     let (three, four) = (cluster.member(3).await, cluster.member(4).await);
     one.settings(&[("max_replication_slots", "4")]);
     lead_anew(&one, &[]).await;
-    in_time(async || one.instance.hold_places().await).await;
-    in_time(async || one.instance.hold_places().await).await;
+    in_time(async || one.instance.ensure_placeholder_slots().await).await;
+    in_time(async || one.instance.ensure_placeholder_slots().await).await;
     let seen = one.instance.slots().await.unwrap();
     assert_eq!((seen.total, seen.slots_max), (0, Some(0)), "places are nobody's slots: {seen:?}");
     let admin = one.admin().await;

@@ -30,7 +30,7 @@ async fn disturbed(
     if !seen.receiver.is_some_and(|receiver| receiver.streaming) || seen.position.is_none() {
         return Some(format!("the standby is {seen:?}"));
     }
-    let admitted = standby.instance.ask_admission(source).await;
+    let admitted = standby.instance.check_admission(source).await;
     admitted.err().map(|error| format!("a member is not let in: {error}: {:?}", std::error::Error::source(&error)))
 }
 
@@ -43,7 +43,7 @@ async fn is_undisturbed(newer: bool) {
     }
     cluster.begin(&leader, &[&standby], 1).await;
     cluster.join(&leader, &standby, 1).await;
-    in_time(async || leader.instance.tend_own_roles().await).await;
+    in_time(async || leader.instance.ensure_internal_roles().await).await;
     let source = cluster.source(&leader, &standby, 1);
     let admin = leader.admin().await;
     let mut taken = 0;
@@ -86,7 +86,7 @@ async fn a_trigger_that_refuses_every_login_does_not_refuse_pgsteads() {
     standby.take_newer_postgres();
     cluster.begin(&leader, &[&standby], 1).await;
     cluster.join(&leader, &standby, 1).await;
-    in_time(async || leader.instance.tend_own_roles().await).await;
+    in_time(async || leader.instance.ensure_internal_roles().await).await;
     let refuse = "CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'nobody'; END $$; \
                   CREATE EVENT TRIGGER refuses ON login EXECUTE FUNCTION refuse(); ALTER EVENT TRIGGER refuses ENABLE ALWAYS";
     let admin = leader.admin().await;
@@ -108,8 +108,8 @@ async fn rights_that_members_need_are_given_back() {
                   REVOKE EXECUTE ON FUNCTION pg_read_binary_file(text, bigint, bigint, boolean) FROM pgstead_rewind";
     leader.admin().await.batch_execute(revoke).await.unwrap();
     let source = cluster.source(&leader, &standby, 1);
-    assert!(standby.instance.ask_admission(&source).await.is_err());
-    in_time(async || leader.instance.tend_own_roles().await).await;
+    assert!(standby.instance.check_admission(&source).await.is_err());
+    in_time(async || leader.instance.ensure_internal_roles().await).await;
     cluster.join(&leader, &standby, 1).await;
     let position = standby.until_position().await;
     assert_eq!(standby.instance.stream_refusal(&source, position).await.unwrap(), None);
@@ -122,7 +122,7 @@ async fn a_superuser_that_is_locked_renamed_or_none_any_more_locks_nobody_out() 
     let (leader, standby) = (cluster.member(1).await, cluster.member(2).await);
     cluster.begin(&leader, &[&standby], 1).await;
     cluster.join(&leader, &standby, 1).await;
-    in_time(async || leader.instance.tend_own_roles().await).await;
+    in_time(async || leader.instance.ensure_internal_roles().await).await;
     let admin = leader.admin().await;
     admin.batch_execute("CREATE ROLE other LOGIN SUPERUSER; SET SESSION AUTHORIZATION other").await.unwrap();
     for change in [

@@ -20,7 +20,7 @@ async fn a_dump_of_the_roles_restores_also_after_an_earlier_version_has_tended_t
     let earlier = "SELECT set_config('session_preload_libraries', '', false); \
                    ALTER ROLE pgstead_rewind SET session_preload_libraries FROM CURRENT";
     leader.admin().await.batch_execute(earlier).await.unwrap();
-    in_time(async || leader.instance.tend_own_roles().await).await;
+    in_time(async || leader.instance.ensure_internal_roles().await).await;
     let dump = cluster.folder.join("roles.sql").to_string_lossy().into_owned();
     run(&leader, "pg_dumpall", &["--roles-only", "--file", &dump]).await;
     assert!(std::fs::read_to_string(&dump).unwrap().contains("SET session_preload_libraries TO"));

@@ -102,7 +102,7 @@ async fn an_application_that_takes_every_connection_costs_no_rewind() {
     old.instance.fence().await.unwrap();
     let divergence = take_over(&old, &new).await;
     new.instance.open_clients().await.unwrap();
-    in_time(async || new.instance.tend_own_roles().await).await;
+    in_time(async || new.instance.ensure_internal_roles().await).await;
     let clients = new.take_every_connection().await;
     let source = cluster.source(&new, &old, 2);
     assert_eq!(old.instance.rewind_from(&source, divergence, &|_| ()).await.unwrap().incarnation.number, 2);
@@ -184,9 +184,9 @@ async fn a_rewind_from_a_leader_that_has_recycled_the_common_log_is_unfinished_a
         }
     }
     let source = cluster.source(&new, &old, 2);
-    let made = old.instance.copy_aside(EMPTY_POOL, &|_| ()).await.unwrap();
+    let made = old.instance.make_safety_copy(EMPTY_POOL, &|_| ()).await.unwrap();
     assert!(matches!(made, SafetyCopy::Made { .. }), "{made:?}");
-    assert_eq!(old.instance.copy_aside(EMPTY_POOL, &|_| ()).await.unwrap(), SafetyCopy::AlreadyThere);
+    assert_eq!(old.instance.make_safety_copy(EMPTY_POOL, &|_| ()).await.unwrap(), SafetyCopy::AlreadyThere);
     let before = std::fs::read(old.instance.config().data_dir.join("global/pg_control")).unwrap();
     let error = old.instance.rewind_from(&source, divergence, &|_| ()).await.unwrap_err();
     assert!(matches!(error, InstanceError::RewindLacksWal { .. }), "{error}");
@@ -219,7 +219,7 @@ async fn no_rewind_required_is_not_believed_of_data_beyond_the_fork() {
     assert!(matches!(member.instance.data_seen(None).await, DataSeen::Present(_)), "nothing was touched");
     let divergence = Divergence { timeline: Timeline(2), fork: Some(pgstead_types::Lsn(0)) };
     let error = member.instance.rewind_from(&source, divergence, &|_| ()).await.unwrap_err();
-    assert!(matches!(error, InstanceError::RewindDisbelieved { .. }), "{error}");
+    assert!(matches!(error, InstanceError::RewindSkipped { .. }), "{error}");
     assert_eq!(member.instance.data_seen(None).await, DataSeen::Partial);
     // What remains is a copy.
     assert!(member.instance.discard_partial().await.unwrap());

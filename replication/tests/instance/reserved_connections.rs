@@ -6,12 +6,12 @@ use std::net::TcpStream;
 
 async fn members_get_in(leader: Member, cluster: &Cluster, standby: &Member, clients_max: usize) {
     cluster.begin(&leader, &[standby], 1).await;
-    in_time(async || leader.instance.tend_own_roles().await).await;
+    in_time(async || leader.instance.ensure_internal_roles().await).await;
     // A session that is just ending has its place for a moment longer, and so has one that was refused.
     let mut clients = Vec::new();
     let all_taken = async || {
         clients.extend(leader.take_every_connection().await);
-        let places = leader.instance.client_places().await.unwrap();
+        let places = leader.instance.client_connections().await.unwrap();
         (clients.len() >= clients_max && (places.taken, places.most) == (23, 23)).then_some(())
     };
     until("every place is taken", all_taken).await;
@@ -46,14 +46,14 @@ async fn a_limit_that_a_person_set_stays_and_pgsteads_own_goes_with_the_connecti
     superuser.batch_execute("CREATE DATABASE small CONNECTION LIMIT 5").await.unwrap();
     let limits = "SELECT string_agg(datname || ' ' || datconnlimit, ', ' ORDER BY datname) FROM pg_database";
     for _ in 0..2 {
-        in_time(async || leader.instance.tend_own_roles().await).await;
+        in_time(async || leader.instance.ensure_internal_roles().await).await;
         assert_eq!(value(&superuser, limits).await, "app 23, postgres -1, small 5, template0 -1, template1 -1");
     }
     leader.stop().await;
     leader.settings(&[("max_connections", "50")]);
     leader.start().await;
     leader.lead(2, 3, &[], 0).await;
-    in_time(async || leader.instance.tend_own_roles().await).await;
+    in_time(async || leader.instance.ensure_internal_roles().await).await;
     let superuser = leader.admin().await;
     assert_eq!(value(&superuser, limits).await, "app 43, postgres -1, small 5, template0 -1, template1 -1");
 }

@@ -21,7 +21,7 @@ async fn ensure(leader: &Member, wanted: &ObjectsWanted) -> ObjectsSeen {
 }
 
 async fn ask(leader: &Member, asked: ObjectsAsked) -> ObjectsAnswer {
-    leader.instance.do_asked(&asked).await.unwrap()
+    leader.instance.run_object_request(&asked).await.unwrap()
 }
 
 async fn changed(leader: &Member, asked: ObjectsAsked) -> bool {
@@ -159,7 +159,8 @@ async fn what_a_person_asks_for_is_done_listed_and_undone() {
     };
     assert!(extensions.iter().any(|one| one.database == ODD && one.name == "plpgsql"), "{extensions:?}");
 
-    let refused = leader.instance.do_asked(&ObjectsAsked::DropRole { name: "reporter".into() }).await.unwrap_err();
+    let refused =
+        leader.instance.run_object_request(&ObjectsAsked::DropRole { name: "reporter".into() }).await.unwrap_err();
     assert!(refused.refusal().unwrap().contains("owner of database"), "{refused:?}");
     let drop = ObjectsAsked::DropDatabase { name: ODD.into(), force: false };
     assert!(changed(&leader, drop.clone()).await && !changed(&leader, drop).await);

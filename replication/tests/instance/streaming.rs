@@ -355,18 +355,18 @@ async fn a_standby_with_fewer_connections_than_its_leader_had_leads_after_anothe
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
     cluster.join(&leader, &standby, 1).await;
-    assert!(!standby.instance.lacks_places().await.unwrap());
+    assert!(!standby.instance.is_below_primary_settings().await.unwrap());
     leader.stop().await;
     leader.settings(&[("max_connections", "150")]);
     leader.start().await;
     leader.lead(2, 3, &[&standby], 1).await;
     // It began with more than its control file had, and that counts when they are to be fewer again.
-    assert!(leader.instance.runs_higher().await.unwrap().is_empty());
+    assert!(leader.instance.settings_above_spec().await.unwrap().is_empty());
     leader.settings(&[("max_connections", "100")]);
-    assert_eq!(leader.instance.runs_higher().await.unwrap(), ["max_connections".to_string()].into());
+    assert_eq!(leader.instance.settings_above_spec().await.unwrap(), ["max_connections".to_string()].into());
     leader.settings(&[("max_connections", "150")]);
     standby.instance.follow(&cluster.source(&leader, &standby, 2)).await.unwrap();
-    let stands = async || standby.instance.lacks_places().await.unwrap().then_some(());
+    let stands = async || standby.instance.is_below_primary_settings().await.unwrap().then_some(());
     until("it has stopped replaying", stands).await;
 
     standby.instance.cut_upstream().await.unwrap();
@@ -376,6 +376,6 @@ async fn a_standby_with_fewer_connections_than_its_leader_had_leads_after_anothe
     standby.instance.promote(epoch, timeline).await.unwrap_err();
     standby.stop().await;
     standby.start().await;
-    assert!(!standby.instance.lacks_places().await.unwrap());
+    assert!(!standby.instance.is_below_primary_settings().await.unwrap());
     standby.lead(3, 4, &[], 0).await;
 }

@@ -61,7 +61,7 @@ async fn root_follows_no_link_in_a_members_directories() {
     for link in [run.join("tls"), data.clone(), data.join("global"), data.join("pg_wal")] {
         start_is_refused(&link, directory).await;
     }
-    with_link(&data.join("postmaster.pid"), &file, async || assert_eq!(member.instance.listens_on(), None)).await;
+    with_link(&data.join("postmaster.pid"), &file, async || assert_eq!(member.instance.listen_address(), None)).await;
     with_link(data, directory, async || {
         assert!(matches!(member.instance.data_seen(None).await, DataSeen::Foreign { .. }));
     })

@@ -66,7 +66,7 @@ async fn each_life_of_the_data_has_a_log_of_its_own_and_none_is_left_over() {
     let set = set_of(&[&old], 1);
     new.instance.prepare_promotion(Epoch(2), Timeline(3), &set, &set.members).await.unwrap();
     let fork = Some(new.instance.promote(Epoch(2), Timeline(3)).await.unwrap().fork_lsn);
-    let made = old.instance.copy_aside(PLENTY, &|_| ()).await.unwrap();
+    let made = old.instance.make_safety_copy(PLENTY, &|_| ()).await.unwrap();
     assert!(matches!(made, SafetyCopy::Made { .. }), "{made:?}");
     // A rewind changes the log in place: the copy has its own.
     let kept = old.instance.kept_data().join("pg_wal");
@@ -160,17 +160,17 @@ async fn a_checkpoint_between_two_snapshots_counts_only_where_it_has_removed_log
     leader.instance.reload().await.unwrap();
     let admin = leader.admin().await;
     let needed = leader.instance.wal_needed().await.unwrap().unwrap();
-    assert!(leader.instance.has_still(&needed).await.unwrap());
+    assert!(leader.instance.still_has_wal(&needed).await.unwrap());
     admin.batch_execute("CHECKPOINT").await.unwrap();
-    assert!(leader.instance.has_still(&needed).await.unwrap(), "all that it needs is there");
+    assert!(leader.instance.still_has_wal(&needed).await.unwrap(), "all that it needs is there");
     for _ in 0..4 {
         admin.batch_execute("SELECT pg_switch_wal(); CHECKPOINT").await.unwrap();
     }
-    assert!(!leader.instance.has_still(&needed).await.unwrap());
+    assert!(!leader.instance.still_has_wal(&needed).await.unwrap());
     // Of one that is down nothing changes; where there is no data nothing is needed.
     leader.stop().await;
     let needed = leader.instance.wal_needed().await.unwrap().unwrap();
-    assert!(leader.instance.has_still(&needed).await.unwrap());
+    assert!(leader.instance.still_has_wal(&needed).await.unwrap());
     let nobody = apart(&cluster, 2).await;
     assert_eq!(nobody.instance.wal_needed().await.unwrap(), None);
     assert!(matches!(nobody.instance.data_seen(None).await, DataSeen::Absent));

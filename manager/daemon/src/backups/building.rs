@@ -49,7 +49,7 @@ impl Builds {
         if was_tried || instance.data_seen(None).await != DataSeen::Absent {
             return Ok(());
         }
-        instance.ask_admission(leader).await?;
+        instance.check_admission(leader).await?;
         let progress = Arc::default();
         let mut work = Box::pin(fetch(nodes, instance, cluster, repository, &progress));
         let telling = async {

@@ -67,7 +67,7 @@ pub async fn fill(instances: Instances, asked: FillAsked, progress: Arc<Progress
     let archive = blocking(move || Repository::open(&repository)).await?.archive(cluster);
     // The history file of the leader's timeline keeps a former leader from sending its abandoned WAL.
     stoppable(&progress, move |progress| {
-        let sender = Sender::open(archive, &wal.folder, timeline, wal.segment_size, wal.oldest)?;
+        let sender = Sender::open(archive, &wal.directory, timeline, wal.segment_size, wal.oldest)?;
         sender.fill_gap(leader_oldest, flushed, progress)
     })
     .await

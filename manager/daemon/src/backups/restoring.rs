@@ -117,7 +117,7 @@ impl Restores {
             took_ms = Tick::now().since(begun).as_millis() as u64;
             if let Some(query) = &from.sql {
                 shown.set(Stage::Doing("running the drill's query".into()));
-                instance.ask_restored(&cluster.spec.database, &cluster.spec.owner, query).await?;
+                instance.run_drill_query(&cluster.spec.database, &cluster.spec.owner, query).await?;
             }
             for database in databases.iter().filter(|_| from.drill) {
                 shown.set(Stage::Doing(format!("checking the tables and indexes of {database:?}")));

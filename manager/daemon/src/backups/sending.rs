@@ -94,7 +94,7 @@ async fn open(keeper: &Keeper, cluster_name: String) -> anyhow::Result<Open> {
     blocking(move || {
         archive.note_name(&cluster_name)?;
         Ok(Open {
-            sender: Sender::open(archive, &wal.folder, timeline, wal.segment_size, wal.oldest)?,
+            sender: Sender::open(archive, &wal.directory, timeline, wal.segment_size, wal.oldest)?,
             since: Tick::now(),
             cluster_name,
             spec: SpecCopy::default(),

@@ -132,7 +132,7 @@ fn apply(groups: &Groups, member: MemberId, wanted: &Wanted) -> Result<(), Apply
     }
     // After the limits: nothing is written without them that could be written with them.
     if let Some(guard) = wanted.guard {
-        let entered = cgroup::bring_in(group.path(), guard);
+        let entered = cgroup::move_guard_into(group.path(), guard);
         entered.map_err(|error| ApplyError::Enter { group: group.path().to_path_buf(), error })?;
     }
     Ok(())

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use pgstead_agent::lease::{Refusals, leads_under_lease, may_forget_lease, refusals_needed, renews_lease};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::Instance;
-use pgstead_replication::instance::LeaseCount;
+use pgstead_replication::instance::LeaseEnforcement;
 use pgstead_types::lease::{LeaseTimes, RefusalAnswer};
 use pgstead_types::record::{ClusterRecord, EpochConfig, Record};
 use pgstead_types::report::MemberReport;
@@ -108,14 +108,14 @@ impl Keeper {
     }
 
     async fn count(&self, cluster: &ClusterRecord, end: Tick, alone: bool, said: &mut Said) {
-        match self.instance.count_lease(end, alone).await {
-            Ok(LeaseCount::Counts) => {
+        match self.instance.set_lease(end, alone).await {
+            Ok(LeaseEnforcement::Enforced) => {
                 if said.not_counted.take().is_some() {
                     tracing::info!(cluster = %cluster.spec.name, member = %self.member, "the guard is enforcing its lease");
                 }
                 self.reports.look_again(self.member);
             }
-            Ok(LeaseCount::DoesNot { why }) => {
+            Ok(LeaseEnforcement::NotEnforced { why }) => {
                 if said.not_counted.as_ref() != Some(&why) {
                     tracing::debug!(cluster = %cluster.spec.name, member = %self.member, %why, "the guard is not enforcing a lease");
                     said.not_counted = Some(why);

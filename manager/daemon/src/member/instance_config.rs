@@ -91,7 +91,7 @@ pub fn refresh(
 /// Brings changed settings and certificates to a Postgres that runs. Whether it did anything.
 pub async fn ensure_loaded(context: &NodeContext, instance: &Instance) -> Result<bool, SetupError> {
     let runs = async || Ok::<_, InstanceError>(instance.guard_status().await?.is_some_and(|s| s.postmaster.is_some()));
-    if instance.presents_config() || !runs().await? {
+    if instance.has_loaded_config() || !runs().await? {
         return Ok(false);
     }
     killpoint::pass(When::Before, Step::Reload, &context.layout.members());

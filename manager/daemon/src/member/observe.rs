@@ -46,7 +46,7 @@ impl Observer {
             (false, _) => None,
         };
         let oldest_log = match &data {
-            DataSeen::Present(_) => instance.oldest_log().await,
+            DataSeen::Present(_) => instance.oldest_wal().await,
             _ => None,
         };
         let noted = notes.get();

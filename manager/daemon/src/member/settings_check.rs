@@ -3,7 +3,7 @@
 use crate::member_state::instances::Instances;
 use crate::pki;
 use pgstead_replication::RunAs;
-use pgstead_replication::instance::{PostgresAt, ServerTls, SettingsRefused};
+use pgstead_replication::instance::{PostgresPrograms, ServerTls, SettingsRefused};
 use pgstead_types::settings::Settings;
 use pgstead_types::{Bytes, MemberId};
 use serde::{Deserialize, Serialize};
@@ -68,7 +68,7 @@ impl SettingsCheck {
             Some(member) => self.instances.control_file(member).await,
             None => None,
         };
-        let postgres = PostgresAt { bin_dir, major, run_as: self.run_as };
+        let postgres = PostgresPrograms { bin_dir, major, run_as: self.run_as };
         let tls = throwaway_certificate().map_err(|error| format!("the settings could not be checked: {error}"))?;
         let checked = postgres.check_settings(&asked.settings, &self.scratch, control, tls).await;
         let checked = checked.map_err(|why| match why {

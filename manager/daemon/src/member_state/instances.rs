@@ -62,8 +62,8 @@ impl Instances {
         self.get(member)?.wal_needed().await.map_err(|error| crate::error_chain::chain(&error))
     }
     /// Whether all of that is there still.
-    pub async fn has_still(&self, member: MemberId, needed: &WalNeeded) -> Result<bool, String> {
-        self.get(member)?.has_still(needed).await.map_err(|error| crate::error_chain::chain(&error))
+    pub async fn still_has_wal(&self, member: MemberId, needed: &WalNeeded) -> Result<bool, String> {
+        self.get(member)?.still_has_wal(needed).await.map_err(|error| crate::error_chain::chain(&error))
     }
     /// What a member's Postgres notes of itself; `None` where it has no data yet.
     pub async fn control_file(&self, member: MemberId) -> Option<Vec<u8>> {

@@ -369,7 +369,7 @@ fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> 
 impl crate::member_state::instances::Instances {
     /// The error is for whoever asked.
     pub async fn objects(&self, member: MemberId, asked: &ObjectsAsked) -> Result<ObjectsAnswer, String> {
-        let done = self.get(member)?.do_asked(asked).await;
+        let done = self.get(member)?.run_object_request(asked).await;
         done.map_err(|error| error.refusal().unwrap_or_else(|| crate::error_chain::chain(&error)))
     }
 }

@@ -189,7 +189,7 @@ impl Storage {
                 let free = self.volumes.usage().await?.free;
                 let _told = ToldOf(self);
                 let progress = |percent| self.tell_of_copy(whose.cluster, whose.member, percent);
-                if let Err(error) = pgstead_replication::copy_folder(&from, &into, free, &progress).await {
+                if let Err(error) = pgstead_replication::copy_directory(&from, &into, free, &progress).await {
                     self.volumes.remove_snapshot(id).await?;
                     return Err(SnapshotError::Refused(format!(
                         "it cannot be copied: {}",
@@ -241,7 +241,7 @@ impl Storage {
             let fits = match needed {
                 // There was no data to be recovered.
                 None => Ok(true),
-                Some(needed) => self.instances.has_still(member, &needed).await,
+                Some(needed) => self.instances.still_has_wal(member, &needed).await,
             };
             if matches!(fits, Ok(true)) {
                 return Ok(Snapshotted::Made(self.volumes.finish_snapshot(taken.id).await?));

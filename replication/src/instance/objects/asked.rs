@@ -46,7 +46,7 @@ async fn bring_about(sql: &Sql, needed: bool, statement: &str) -> Result<Objects
 
 impl Instance {
     /// On the primary. Doing it again changes nothing.
-    pub async fn do_asked(&self, asked: &ObjectsAsked) -> Result<ObjectsAnswer, InstanceError> {
+    pub async fn run_object_request(&self, asked: &ObjectsAsked) -> Result<ObjectsAnswer, InstanceError> {
         let sql = session(self, None).await?;
         match asked {
             ObjectsAsked::ListRoles => Ok(ObjectsAnswer::Roles(ask(&sql, ROLES).await?)),

@@ -1,7 +1,7 @@
 //! A leader's connections: some are kept for members, and where clients have taken all the others somebody should know.
 
 use pgstead_replication::Instance;
-use pgstead_replication::instance::ClientPlaces;
+use pgstead_replication::instance::ClientConnections;
 use pgstead_types::Finding;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
@@ -9,7 +9,7 @@ use pgstead_types::report::MemberReport;
 /// As of the last look.
 #[derive(Default)]
 pub struct PlaceWatch {
-    seen: Option<ClientPlaces>,
+    seen: Option<ClientConnections>,
 }
 
 impl PlaceWatch {
@@ -19,17 +19,17 @@ impl PlaceWatch {
         if seen.as_primary().is_none() {
             return;
         }
-        if let Err(error) = instance.tend_own_roles().await {
+        if let Err(error) = instance.ensure_internal_roles().await {
             tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot maintain the roles that members log in as");
         }
-        match instance.client_places().await {
+        match instance.client_connections().await {
             Ok(places) => self.seen = Some(places),
             Err(error) => tracing::debug!(%error, member = %seen.member, "cannot count its clients now"),
         }
     }
 
     pub fn finding(&self, cluster: &str, member: &str) -> Option<Finding> {
-        let ClientPlaces { most, .. } = self.seen.filter(|places| places.taken >= places.most)?;
+        let ClientConnections { most, .. } = self.seen.filter(|places| places.taken >= places.most)?;
         let text = format!(
             "all {most} connections that {member} allows for clients are in use, so new clients are refused (the \
              rest are reserved for pgstead and members). Close idle sessions, use a connection pool, or raise the \
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn only_a_leader_that_refuses_clients_is_told_of() {
-        let of = |taken| PlaceWatch { seen: Some(ClientPlaces { taken, most: 93 }) }.finding("app", "app-1");
+        let of = |taken| PlaceWatch { seen: Some(ClientConnections { taken, most: 93 }) }.finding("app", "app-1");
         assert_eq!(of(92), None);
         let said = of(93).unwrap();
         assert!(

@@ -2,7 +2,7 @@
 //! starts that all end soon, pages with wrong checksums, storage that takes no writes.
 
 use crate::member_state::notes::Notes;
-use pgstead_replication::instance::{RecoveryMark, UpstreamSource};
+use pgstead_replication::instance::{RecoveryProgress, UpstreamSource};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};
 use pgstead_types::{Bytes, Incarnation, Position, Tick, Trouble};
@@ -37,7 +37,7 @@ pub struct Watch {
     unstreamed_since: Option<Tick>,
     refusal: Refusal,
     unanswered_since: Option<Tick>,
-    recovery: Option<(RecoveryMark, Tick)>,
+    recovery: Option<(RecoveryProgress, Tick)>,
     /// Recovery of this data was stuck. That Postgres was ended since has not changed it.
     stuck: Option<(Incarnation, String)>,
     starts: VecDeque<Tick>,
@@ -164,7 +164,7 @@ impl Watch {
             self.stuck = self.stuck.take().filter(|(of, _)| down && seen.incarnation() == Some(*of));
             return self.stuck.clone().map(|(_, why)| Trouble::RecoveryStuck { why });
         }
-        let mark = instance.recovery_mark().await?;
+        let mark = instance.recovery_progress().await?;
         match &self.recovery {
             Some((before, since)) if *before == mark => {
                 let stuck = now.since(*since) >= STUCK;

@@ -2,7 +2,7 @@
 //! that can break a login, so the probe would not notice.
 
 use pgstead_replication::Instance;
-use pgstead_replication::instance::LoginTried;
+use pgstead_replication::instance::LoginResult;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{ClientAccess, MemberReport};
 use pgstead_types::{Finding, Tick};
@@ -20,7 +20,7 @@ const REFUSED_OWNER_EVERY: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub struct LoginWatch {
     /// Gives the result, and whether the owner's role was refused.
-    attempt: Option<JoinHandle<(LoginTried, bool)>>,
+    attempt: Option<JoinHandle<(LoginResult, bool)>>,
     /// When the last attempt began, and the generation of the configuration then.
     last: Option<(Tick, u64)>,
     owner_refused_at: Option<Tick>,
@@ -47,9 +47,9 @@ impl LoginWatch {
         {
             self.owner_refused_at = owner_refused.then_some(now).or(self.owner_refused_at);
             match tried {
-                LoginTried::Works => self.failure = None,
-                LoginTried::Fails(why) => self.failure = Some(why),
-                LoginTried::RoleRefused | LoginTried::Unknown => {}
+                LoginResult::Works => self.failure = None,
+                LoginResult::Fails(why) => self.failure = Some(why),
+                LoginResult::RoleRefused | LoginResult::Unknown => {}
             }
         }
         let every = if self.failure.is_some() { FAILED_LOGIN_EVERY } else { LOGIN_EVERY };
@@ -73,7 +73,7 @@ impl LoginWatch {
         host: String,
         cluster: &ClusterRecord,
         now: Tick,
-    ) -> JoinHandle<(LoginTried, bool)> {
+    ) -> JoinHandle<(LoginResult, bool)> {
         let (instance, database) = (Arc::clone(instance), cluster.spec.database.clone());
         let (owner, password) = (cluster.spec.owner.clone(), cluster.secrets.owner_password.clone());
         let tries_owner = self.owner_refused_at.is_none_or(|at| now.since(at) >= REFUSED_OWNER_EVERY);
@@ -81,8 +81,8 @@ impl LoginWatch {
             let as_owner =
                 if tries_owner { Some(instance.try_login(&host, &database, &owner, &password).await) } else { None };
             match as_owner {
-                Some(tried @ (LoginTried::Works | LoginTried::Fails(_))) => (tried, false),
-                other => (instance.try_local_login(&database).await, other == Some(LoginTried::RoleRefused)),
+                Some(tried @ (LoginResult::Works | LoginResult::Fails(_))) => (tried, false),
+                other => (instance.try_local_login(&database).await, other == Some(LoginResult::RoleRefused)),
             }
         })
     }

@@ -35,7 +35,7 @@ impl ReplayWatch {
                 if now.since(since) < STANDS {
                     return false;
                 }
-                let needs_start = instance.lacks_places().await.unwrap_or(false);
+                let needs_start = instance.is_below_primary_settings().await.unwrap_or(false);
                 self.paused = !needs_start && instance.is_replay_paused().await.unwrap_or(false);
                 needs_start
             }

@@ -15,7 +15,7 @@ const STOP_TIME: Duration = Duration::from_secs(8);
 /// Ends a Postgres that listens at an address which this node had before. The record then has it started anew, and one that led is
 /// followed by another leader, since nobody reaches it at the new address.
 pub async fn end_at_old_address(instance: &Instance, host: &str) -> Result<(), InstanceError> {
-    let Some(old) = instance.listens_on().filter(|old| old != host) else { return Ok(()) };
+    let Some(old) = instance.listen_address().filter(|old| old != host) else { return Ok(()) };
     if instance.guard_status().await?.is_none_or(|status| status.postmaster.is_none()) {
         // The file of one that was killed.
         return Ok(());
@@ -39,7 +39,9 @@ pub async fn follow_to_new_address(
     cluster: &ClusterRecord,
     member: MemberId,
 ) -> Result<(), instance_config::SetupError> {
-    let Some((of, host, port)) = instance.dials().filter(|(of, ..)| of.epoch == cluster.epoch) else { return Ok(()) };
+    let Some((of, host, port)) = instance.upstream_address().filter(|(of, ..)| of.epoch == cluster.epoch) else {
+        return Ok(());
+    };
     let record = context.consensus.record();
     let source = cluster.members.get(&of.source()).and_then(|source| record.nodes.get(&source.node));
     if !cluster.is_confirmed() || source.is_none_or(|node| node.host == host && cluster.ports.postgres == port) {

@@ -308,7 +308,7 @@ impl Executor<'_> {
                 let _turn = pool.copy_turn().await;
                 let free = volumes.usage().await?.free;
                 let progress = |percent: u8| self.reports.progress(self.member, percent);
-                if let Err(error) = pgstead_replication::copy_folder(&from, &into, free, &progress).await {
+                if let Err(error) = pgstead_replication::copy_directory(&from, &into, free, &progress).await {
                     // A part of a copy is of no use, and takes room from others.
                     volumes.remove(id, &tags, Removal::Hard).await?;
                     return Err(error.into());
@@ -502,7 +502,7 @@ impl Executor<'_> {
             Some(pool) => pool.volumes.usage().await.map_or(Bytes(0), |pool| pool.spare),
             None => Bytes(0),
         };
-        match self.instance.copy_aside(free, progress).await? {
+        match self.instance.make_safety_copy(free, progress).await? {
             SafetyCopy::Made { bytes, shared } => {
                 tracing::info!(%cluster, %member, bytes, shared, "a safety copy is made before the rewind");
             }

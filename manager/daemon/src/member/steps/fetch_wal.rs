@@ -79,7 +79,7 @@ impl Executor<'_> {
                 bytes = (|| self.fetch_segment(epoch, from, segment)).retry(pauses) => bytes?,
                 _ = record.wait_until(|next| is_over(next)) => return Err("the election has ended".to_string()),
             };
-            self.instance.take_segment(segment, bytes, own.lsn).await.map_err(text)?;
+            self.instance.install_segment(segment, bytes, own.lsn).await.map_err(text)?;
             self.reports.progress(self.member, ((done + 1) * 100 / segments.len()) as u8);
         }
         Ok(segments.len())

@@ -5,7 +5,7 @@ use super::execute::{ExecuteError, Executor};
 use crate::member::at_rest;
 use crate::member::checks::postgres_versions::VersionWatch;
 use crate::member_state::notes::{Notes, RefusedSettings};
-use pgstead_replication::instance::{InstanceConfig, StartAs, own_words};
+use pgstead_replication::instance::{InstanceConfig, StartAs, extract_error_text};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::Tick;
 use pgstead_types::record::ClusterRecord;
@@ -36,7 +36,7 @@ impl Executor<'_> {
         let why = match (&before, known) {
             (Some(_), Some(refused)) => refused.why,
             _ => match self.instance.start_standby(start).await {
-                Err(InstanceError::EndedAtStart { log }) if before.is_some() => own_words(&log),
+                Err(InstanceError::EndedAtStart { log }) if before.is_some() => extract_error_text(&log),
                 started => {
                     started?;
                     return self.note(|noted| {
@@ -94,14 +94,14 @@ impl SettingsWatch {
         if refused.is_some() {
             return Some(SettingsSeen { refused, versions, ..SettingsSeen::default() });
         }
-        let loaded = instance.presents_config();
+        let loaded = instance.has_loaded_config();
         let generation = instance.generation();
         let is_known = self.waiting.as_ref().is_some_and(|(known, ..)| *known == generation);
         let now = Tick::now();
         if !is_known && self.asked.is_none_or(|asked| now.since(asked) >= ASK_AGAIN) {
             self.asked = Some(now);
             let ask = async {
-                Ok::<_, InstanceError>((instance.waiting_for_restart().await?, instance.runs_higher().await?))
+                Ok::<_, InstanceError>((instance.waiting_for_restart().await?, instance.settings_above_spec().await?))
             };
             match ask.await {
                 Ok((mut waiting, higher)) => {

@@ -190,11 +190,11 @@ impl SlotWatch {
             return;
         }
         let tend = async {
-            instance.hold_places().await?;
+            instance.ensure_placeholder_slots().await?;
             match seen.as_primary() {
                 Some(_) => {
                     instance.settle_waiting_consumers().await?;
-                    Ok(instance.tend_consumers(consumer(cluster).as_ref()).await?)
+                    Ok(instance.ensure_consumer_role(consumer(cluster).as_ref()).await?)
                 }
                 None if cluster.postgres_major < 17 => self.move_copies(context, instance, cluster, seen.member),
                 None => make_room_for_copies(context, instance, cluster, seen.member).await,
@@ -224,7 +224,7 @@ impl SlotWatch {
         let source = instance_config::upstream(&context.consensus.record(), cluster, own, of)?;
         let (instance, name) = (Arc::clone(instance), cluster.spec.name.clone());
         self.moving = Some(tokio::spawn(async move {
-            if let Err(error) = instance.tend_copies(&source).await {
+            if let Err(error) = instance.sync_slot_copies(&source).await {
                 tracing::warn!(cluster = %name, %member, %error, "cannot maintain its copies of logical slots");
             }
         }));
