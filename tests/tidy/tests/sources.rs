@@ -21,6 +21,29 @@ fn every_rust_file_says_what_it_is_responsible_for() {
 }
 
 #[test]
+fn no_debug_assertion_stands_in_a_crate_that_is_built_without_them() {
+    let workspace = read_toml("Cargo.toml");
+    let profiles = workspace["profile"]["dev"]["package"].as_table().expect("a table of packages");
+    let (mut crates, mut faults) = (0, Vec::new());
+    for manifest in files_ending("/Cargo.toml") {
+        let package = read_toml(&manifest);
+        let profile = package["package"]["name"].as_str().and_then(|name| profiles.get(name));
+        if profile.and_then(|profile| profile.get("debug-assertions")) != Some(&Value::Boolean(false)) {
+            continue;
+        }
+        crates += 1;
+        let sources = manifest.with_file_name("src");
+        for file in files_ending(".rs").iter().filter(|file| file.starts_with(&sources)) {
+            let text = read(file).unwrap_or_default();
+            let found = code_lines(&text).filter(|(_, line)| line.contains("debug_assert"));
+            faults.extend(found.map(|(number, _)| format!("{}:{number}", file.display())));
+        }
+    }
+    assert!(crates > 0, "Cargo.toml turns debug assertions off for some crates");
+    assert_none("this assertion never runs; turn debug-assertions on for its crate in Cargo.toml", &faults);
+}
+
+#[test]
 fn nothing_waits_by_sleeping_a_thread() {
     let sleep = ["thread", "::sleep"].concat(); // Not in one piece, or this line would be found.
     let mut faults = Vec::new();
