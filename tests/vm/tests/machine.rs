@@ -22,15 +22,20 @@ fn run(programs: &[(&str, &Path)], run: &str, processors: u8) {
 mod slow {
     use super::*;
 
+    /// The suite runs one body after the other, on one processor. Its two halves take about the same time and run side by side.
+    fn run_suite(bodies: &str) {
+        let guest = Path::new(env!("CARGO_BIN_EXE_vm-guest"));
+        run(&[("vm-guest", guest)], &format!("PGSTEAD_TEST_OWNER=105:105 exec /payload/vm-guest {bodies}"), 1);
+    }
+
     #[test]
     fn every_promise_of_a_volume_driver_is_kept_on_real_lvm() {
-        let guest = Path::new(env!("CARGO_BIN_EXE_vm-guest"));
-        run(
-            &[("vm-guest", guest)],
-            "PGSTEAD_TEST_OWNER=105:105 exec /payload/vm-guest ext4:: lvm::a luks::what_is_encrypted luks::a_new_key",
-            // One body after the other.
-            1,
-        );
+        run_suite("ext4:: luks::what_is_encrypted luks::a_new_key");
+    }
+
+    #[test]
+    fn pools_and_volumes_on_real_lvm_survive_faults() {
+        run_suite("lvm::a");
     }
 
     /// The product's binary is built beside this test's own by `scripts/test.sh`.
