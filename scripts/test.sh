@@ -48,7 +48,12 @@ if ! cargo nextest --version >/dev/null 2>&1; then
 fi
 
 docs=0
-[ "$tier" != quick ] || cargo test --workspace --doc --quiet "$@" || docs=$?
+# Looking for examples costs rustdoc seconds for each crate, so it runs only if a comment has a code block that is not marked as text.
+has_examples() {
+    find . -name target -prune -o -name '*.rs' -exec awk '/^ *\/\/[\/!] *```/ { if (!open && $0 !~ /```text$/) print FILENAME; open = !open }' {} + |
+        grep . >/dev/null
+}
+[ "$tier" != quick ] || ! has_examples || cargo test --workspace --doc --quiet "$@" || docs=$?
 [ "$docs" -eq 0 ] || echo "test: documentation tests failed, see above; going on with the others" >&2
 shown=fail
 [ ! -t 1 ] || shown=pass
