@@ -11,6 +11,7 @@ use pgstead_api::client::{Client, ClientError, Profile};
 use pgstead_api::view::{ClusterView, ConnectionView, Health, MemberView, OperationStateView};
 use pgstead_drills::load::Target;
 use pgstead_drills::until;
+use pgstead_types::Tick;
 use pgstead_types::spec::{ClusterSpec, Durability};
 use rustix::process::Signal;
 use std::fs;
@@ -24,6 +25,10 @@ use std::time::Duration;
 const START_TIME: Duration = Duration::from_secs(120);
 /// Creating a cluster with three members there.
 const CREATE_TIME: Duration = Duration::from_secs(240);
+/// The extra pause between two polls, as a multiple of the time that the last poll took.
+const PAUSE_PER_POLL_TIME: u32 = 8;
+/// A longer pause would miss states that last half a second, such as an election.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Lines of each log in a complaint.
 const LOG_TAIL: usize = 25;
 
@@ -474,9 +479,19 @@ impl Testbed {
         &self,
         what: &str,
         deadline: Duration,
-        condition: impl AsyncFnMut() -> Result<T, String>,
+        mut condition: impl AsyncFnMut() -> Result<T, String>,
     ) -> anyhow::Result<T> {
-        match until(deadline, condition).await {
+        // Polling costs the test and the node processor time, which the awaited work lacks on a busy machine. So a slow poll is
+        // followed by a longer pause.
+        let mut pause = Duration::ZERO;
+        let paced = async || {
+            tokio::time::sleep(pause).await;
+            let begun = Tick::now();
+            let seen = condition().await;
+            pause = (Tick::now().since(begun) * PAUSE_PER_POLL_TIME).min(PAUSE_MAX);
+            seen
+        };
+        match until(deadline, paced).await {
             Ok(value) => Ok(value),
             Err((passed, seen)) => {
                 bail!("waited {passed:?} in vain until {what}; last seen: {seen}\n{}", self.describe().await)
