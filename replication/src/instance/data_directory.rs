@@ -1,28 +1,21 @@
 //! The data directory, its marker and its identity. The folder alone never says that it is complete.
 
-use super::{Instance, InstanceConfig, InstanceError, on_disk};
+use super::disk::blocking_io::on_disk;
+use super::disk::control_data::ControlData;
+use super::handle::processes::end_strays;
+use super::{Instance, InstanceConfig, InstanceError};
 use crate::files::{self, Survives};
-use crate::proc;
-use crate::run::Run;
 use pgstead_nofollow as fs;
+use pgstead_types::Incarnation;
 use pgstead_types::report::{DataIdentity, DataSeen};
-use pgstead_types::{Incarnation, Tick};
-use rustix::process::Signal;
 use std::io::ErrorKind;
-use std::path::Path;
-use std::time::Duration;
-
-/// The programs that an instance needs.
-const PROGRAMS: [&str; 5] = ["postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_controldata"];
-/// For strays to end after SIGKILL.
-const STRAYS_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl InstanceConfig {
-    pub(super) fn marker(&self) -> std::path::PathBuf {
+    pub(crate) fn marker(&self) -> std::path::PathBuf {
         self.beside_data("partial")
     }
     /// Names the incarnation whose restore has written the unfinished data. Without it that data is good for nothing.
-    pub(super) fn restore_note(&self) -> std::path::PathBuf {
+    pub(crate) fn restore_note(&self) -> std::path::PathBuf {
         self.beside_data("restore")
     }
     fn identity_file(&self) -> std::path::PathBuf {
@@ -35,32 +28,6 @@ impl InstanceConfig {
 }
 
 impl Instance {
-    /// Every program is there and of the right major version.
-    pub async fn check_binaries(&self) -> Result<(), InstanceError> {
-        let config = self.config();
-        for program in PROGRAMS {
-            let path = config.program(program);
-            if !path.is_file() {
-                return Err(InstanceError::NoProgram { program, bin_dir: config.bin_dir.clone(), major: config.major });
-            }
-            let output = Run::new(&path, ["--version".to_string()]).deadline(Duration::from_secs(10)).output().await?;
-            // `postgres (PostgreSQL) 15.20 (Debian ...)`
-            let found = output.stdout.trim().to_string();
-            let major = found.split(") ").nth(1).and_then(|version| version.split(['.', ' ']).next());
-            if major.and_then(|text| text.parse().ok()) != Some(config.major) {
-                return Err(InstanceError::WrongMajor { program: path, found, major: config.major });
-            }
-        }
-        Ok(())
-    }
-
-    /// `server_version_num` of the Postgres that would be started; `None` where it does not say.
-    pub(super) async fn version(&self) -> Result<Option<u32>, InstanceError> {
-        let path = self.config().program("postgres");
-        let output = Run::new(&path, ["--version".to_string()]).deadline(Duration::from_secs(10)).output().await?;
-        Ok(version_in(&output.stdout))
-    }
-
     /// What is in the data directory. `expected` is the cluster's system identifier, where the record knows it.
     pub async fn data_seen(&self, expected: Option<&str>) -> DataSeen {
         let config = self.config();
@@ -69,9 +36,9 @@ impl Instance {
         }
         let foreign = |why: String| DataSeen::Foreign { why };
         match fs::read_dir(&config.data_dir).map(|mut entries| entries.next().is_none()) {
-            Ok(true) => return self.absent_or_lost(),
+            Ok(true) => return absent_or_lost(&self.config()),
             Ok(false) => {}
-            Err(error) if error.kind() == ErrorKind::NotFound => return self.absent_or_lost(),
+            Err(error) if error.kind() == ErrorKind::NotFound => return absent_or_lost(&self.config()),
             Err(error) => return foreign(format!("{} cannot be read: {error}", config.data_dir.display())),
         }
         let identity: DataIdentity = match files::read_json(&config.identity_file()) {
@@ -104,20 +71,6 @@ impl Instance {
         DataSeen::Present(identity)
     }
 
-    /// By the node's own note, which is not on the volume.
-    fn absent_or_lost(&self) -> DataSeen {
-        let config = self.config();
-        match files::read_json::<Incarnation>(&config.completed_note()) {
-            Ok(None) => DataSeen::Absent,
-            Ok(Some(incarnation)) if incarnation == config.incarnation => DataSeen::Lost { incarnation },
-            // An earlier life of this member: the next one begins with nothing.
-            Ok(Some(_)) => DataSeen::Absent,
-            Err(error) => DataSeen::Foreign {
-                why: format!("{} cannot be understood: {error}", config.completed_note().display()),
-            },
-        }
-    }
-
     /// Whether a copy of the volume is a copy of the data: it is complete, and nothing of it lies elsewhere, where two would share it.
     pub async fn check_self_contained(&self) -> Result<(), InstanceError> {
         self.present_data().await?;
@@ -129,7 +82,7 @@ impl Instance {
     }
 
     /// The identity of complete data, or why there is none.
-    pub(super) async fn present_data(&self) -> Result<DataIdentity, InstanceError> {
+    pub(crate) async fn present_data(&self) -> Result<DataIdentity, InstanceError> {
         let config = self.config();
         match self.data_seen(None).await {
             DataSeen::Present(identity) => Ok(identity),
@@ -143,40 +96,6 @@ impl Instance {
         }
     }
 
-    /// Marks the data as unfinished, on disk, before the first byte of it changes.
-    pub(super) async fn mark_partial(&self, what: &'static str) -> Result<(), InstanceError> {
-        let config = self.config();
-        let marker = config.marker();
-        on_disk("write", &marker.clone(), move || {
-            files::replace_json(&marker, &what, config.owner(), Survives::PowerLoss)
-        })
-        .await
-    }
-
-    /// The data is complete: writes whose it is, then takes the mark away.
-    pub(super) async fn mark_complete(&self) -> Result<DataIdentity, InstanceError> {
-        let config = self.config();
-        let control = super::control::ControlData::read(&config).await?;
-        let identity = DataIdentity {
-            incarnation: config.incarnation,
-            system_identifier: control.system_identifier,
-            postgres_major: config.major,
-        };
-        let written = identity.clone();
-        on_disk("complete", &config.data_dir.clone(), move || {
-            // Configuration that came with the data is not ours, and would be used by whoever starts it by hand.
-            let stub = b"# pgstead keeps the configuration in the member's run folder.\nlisten_addresses = ''\n";
-            files::replace(&config.data_dir.join("postgresql.conf"), stub, config.owner(), Survives::PowerLoss)?;
-            files::replace_json(&config.identity_file(), &written, config.owner(), Survives::PowerLoss)?;
-            let incarnation = written.incarnation;
-            files::replace_json(&config.completed_note(), &incarnation, config.owner(), Survives::PowerLoss)?;
-            files::remove(&config.marker())?;
-            files::sync_parent(&config.data_dir)
-        })
-        .await?;
-        Ok(identity)
-    }
-
     /// Removes unfinished data; never touches data without the mark. False when there was nothing to remove.
     pub async fn discard_partial(&self) -> Result<bool, InstanceError> {
         let config = self.config();
@@ -184,7 +103,7 @@ impl Instance {
             return Ok(false);
         }
         self.must_be_down().await?;
-        self.end_strays().await?;
+        end_strays(&self.config()).await?;
         on_disk("discard", &config.data_dir.clone(), move || {
             // First: no restore may go on in a folder that is half removed.
             if files::remove(&config.restore_note())? {
@@ -216,71 +135,58 @@ impl Instance {
             DataSeen::Foreign { why } => return Err(InstanceError::ForeignData { why }),
         }
         self.must_be_down().await?;
-        self.mark_partial("removal").await?;
+        mark_partial(&self.config(), "removal").await?;
         self.discard_partial().await
     }
+}
 
-    /// No process of Postgres is left on this data: by the guard's word, or by looking where there is no guard.
-    pub(super) async fn must_be_down(&self) -> Result<(), InstanceError> {
-        if let Some(status) = self.guard_status().await?
-            && !status.tree_empty
-        {
-            return Err(InstanceError::StillRunning);
-        }
-        if self.processes_there()?.is_empty() { Ok(()) } else { Err(InstanceError::StillRunning) }
-    }
-
-    pub(super) fn processes_there(&self) -> Result<Vec<proc::Stat>, InstanceError> {
-        let config = self.config();
-        proc::postgres_in(&config.data_dir).map_err(InstanceError::file("look for processes in", &config.data_dir))
-    }
-
-    /// Kills copies, rewinds and the like that a dead daemon has left at work on the data directory.
-    pub(super) async fn end_strays(&self) -> Result<(), InstanceError> {
-        let config = self.config();
-        let begun = Tick::now();
-        loop {
-            let found = proc::programs_on(&config.data_dir).map_err(looking(&config.data_dir))?;
-            if found.is_empty() {
-                return Ok(());
-            }
-            for stray in &found {
-                stray.id().signal(Signal::KILL).map_err(looking(&config.data_dir))?;
-            }
-            let waited = Tick::now().since(begun);
-            if waited > STRAYS_TIME_MAX {
-                return Err(InstanceError::DidNotStop { waited });
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+/// By the node's own note, which is not on the volume.
+fn absent_or_lost(config: &InstanceConfig) -> DataSeen {
+    match files::read_json::<Incarnation>(&config.completed_note()) {
+        Ok(None) => DataSeen::Absent,
+        Ok(Some(incarnation)) if incarnation == config.incarnation => DataSeen::Lost { incarnation },
+        // An earlier life of this member: the next one begins with nothing.
+        Ok(Some(_)) => DataSeen::Absent,
+        Err(error) => {
+            DataSeen::Foreign { why: format!("{} cannot be understood: {error}", config.completed_note().display()) }
         }
     }
-
-    /// An empty data directory for a program to fill, belonging to the user that it runs as.
-    pub(super) async fn empty_data_folder(&self) -> Result<(), InstanceError> {
-        let config = self.config();
-        on_disk("make", &config.data_dir.clone(), move || files::ensure_folder(&config.data_dir, config.owner())).await
-    }
 }
 
-fn looking(data_dir: &Path) -> impl FnOnce(std::io::Error) -> InstanceError + use<> {
-    InstanceError::file("look for programs that are using", data_dir)
+/// Marks the data as unfinished, on disk, before the first byte of it changes.
+pub(crate) async fn mark_partial(config: &InstanceConfig, what: &'static str) -> Result<(), InstanceError> {
+    let config = config.clone();
+    let marker = config.marker();
+    on_disk("write", &marker.clone(), move || files::replace_json(&marker, &what, config.owner(), Survives::PowerLoss))
+        .await
 }
 
-/// `postgres (PostgreSQL) 15.20 (Debian ...)`
-fn version_in(said: &str) -> Option<u32> {
-    let mut numbers = said.split(") ").nth(1)?.split_whitespace().next()?.split('.');
-    let (major, minor): (u32, u32) = (numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);
-    Some(major * 10_000 + minor)
+/// The data is complete: writes whose it is, then takes the mark away.
+pub(crate) async fn mark_complete(config: &InstanceConfig) -> Result<DataIdentity, InstanceError> {
+    let config = config.clone();
+    let control = ControlData::read(&config).await?;
+    let identity = DataIdentity {
+        incarnation: config.incarnation,
+        system_identifier: control.system_identifier,
+        postgres_major: config.major,
+    };
+    let written = identity.clone();
+    on_disk("complete", &config.data_dir.clone(), move || {
+        // Configuration that came with the data is not ours, and would be used by whoever starts it by hand.
+        let stub = b"# pgstead keeps the configuration in the member's run folder.\nlisten_addresses = ''\n";
+        files::replace(&config.data_dir.join("postgresql.conf"), stub, config.owner(), Survives::PowerLoss)?;
+        files::replace_json(&config.identity_file(), &written, config.owner(), Survives::PowerLoss)?;
+        let incarnation = written.incarnation;
+        files::replace_json(&config.completed_note(), &incarnation, config.owner(), Survives::PowerLoss)?;
+        files::remove(&config.marker())?;
+        files::sync_parent(&config.data_dir)
+    })
+    .await?;
+    Ok(identity)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_program_says_its_version() {
-        assert_eq!(version_in("postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)\n"), Some(150_018));
-        assert_eq!(version_in("postgres (PostgreSQL) 16.9"), Some(160_009));
-        assert_eq!(version_in("postgres (PostgreSQL) 18beta1"), None);
-    }
+/// An empty data directory for a program to fill, belonging to the user that it runs as.
+pub(crate) async fn empty_data_folder(config: &InstanceConfig) -> Result<(), InstanceError> {
+    let config = config.clone();
+    on_disk("make", &config.data_dir.clone(), move || files::ensure_folder(&config.data_dir, config.owner())).await
 }

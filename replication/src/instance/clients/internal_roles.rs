@@ -2,14 +2,16 @@
 //! connections that clients leave to them (`places`); and settings that only a superuser's session could bring along itself. Those are the
 //! roles' own, and so come before the database's and the configuration's.
 
-use super::{Instance, InstanceError, hba, places};
+use crate::instance::config::reserved_connections;
+use crate::instance::connection::role_names;
+use crate::instance::{Instance, InstanceError};
 
 impl Instance {
     /// Sees to it on a primary. Clusters of earlier versions lack some of it, and a person may have taken it away.
     pub async fn ensure_internal_roles(&self) -> Result<(), InstanceError> {
         let doing = "maintain the members' roles";
         let major = self.config().major;
-        let lacking = [lacking(major), places::lacking(major)].join("; ");
+        let lacking = [lacking(major), reserved_connections::lacking(major)].join("; ");
         for statement in self.ask_soon(doing, &lacking).await?.into_iter().flatten() {
             self.ask_soon(doing, &statement).await?;
         }
@@ -38,7 +40,7 @@ fn lacking(major: u16) -> String {
     let known = SETTINGS.iter().filter(|(since, ..)| major >= *since);
     let settings: Vec<String> = known.map(|(_, name, value)| format!("('{name}', '{value}')")).collect();
     let (settings, reads) = (settings.join(", "), READS.map(|function| format!("('{function}')")).join(", "));
-    let (replication, rewind, own) = (hba::REPLICATION_ROLE, hba::REWIND_ROLE, hba::OWN_SUPERUSER);
+    let (replication, rewind, own) = (role_names::REPLICATION_ROLE, role_names::REWIND_ROLE, role_names::OWN_SUPERUSER);
     format!(
         "WITH roles AS (SELECT * FROM pg_roles WHERE rolname IN ('{replication}', '{rewind}') AND NOT pg_is_in_recovery()) \
          SELECT 'CREATE ROLE {own} LOGIN SUPERUSER' WHERE NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '{own}') \

@@ -1,9 +1,10 @@
 //! Logs in without the options that protect pgstead's own sessions: as an application does, and with settings that are about
 //! to be recorded. `postgres -C` checks neither a session's libraries nor names in the catalog.
 
-use super::own_sessions::{self, Who};
-use super::sql::{STATEMENT_TIME_MAX, Sql, dial};
-use super::{Instance, InstanceError, hba};
+use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, Sql, dial};
+use crate::instance::connection::role_names;
+use crate::instance::connection::session_options::{self, Who};
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::Secret;
 use pgstead_types::settings::Settings;
 use rustls::pki_types::CertificateDer;
@@ -93,7 +94,7 @@ impl Instance {
         let mut options = Config::new();
         options.ssl_mode(SslMode::Disable).application_name(APPLICATION_NAME);
         options.dbname(database).options(startup_options);
-        for role in [hba::OWN_SUPERUSER, hba::SUPERUSER] {
+        for role in [role_names::OWN_SUPERUSER, role_names::SUPERUSER] {
             let Ok(stream) = dial(&config.socket()).await else { return LoginResult::Unknown };
             options.user(role);
             match log_in(options.connect_raw(stream, NoTls)).await {
@@ -126,13 +127,13 @@ impl Instance {
         let tried: Vec<String> = settings
             .iter()
             .filter(|(name, value)| config.settings.get(*name) != Some(*value) && is_for_sessions(name))
-            .map(|(name, value)| own_sessions::option(name, &value.replace('\t', " ")))
+            .map(|(name, value)| session_options::option(name, &value.replace('\t', " ")))
             .collect();
         if tried.is_empty() {
             return None;
         }
         // pgstead's own options come first, so that a present value which breaks logins does not block its correction.
-        let own = own_sessions::options(config.major, Who::Superuser);
+        let own = session_options::options(config.major, Who::Superuser);
         let LoginResult::Fails(why) = self.log_in_locally(database, &format!("{own} {}", tried.join(" "))).await else {
             return None;
         };

@@ -1,7 +1,7 @@
 //! SCRAM verifiers (RFC 5802), which Postgres stores instead of passwords. pgstead makes them itself, so that no statement holds a
 //! password. `postgres-protocol` makes them only with 4,096 iterations, and checks none with more than 100,000.
 
-use super::{InstanceConfig, InstanceError};
+use crate::instance::{InstanceConfig, InstanceError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pgstead_types::Secret;

@@ -1,7 +1,9 @@
 //! Limits the private memory of each Postgres process with `RLIMIT_DATA`, so that an oversized query fails with "out of memory".
 //! The limit does not count shared memory. It changes while Postgres runs, and needs no SQL.
 
-use super::{Instance, InstanceError, logins};
+use crate::instance::connection::process_titles;
+use crate::instance::handle::processes::takes_connections;
+use crate::instance::{Instance, InstanceError};
 use crate::proc;
 use crate::run::Run;
 use pgstead_types::Bytes;
@@ -31,7 +33,7 @@ impl Instance {
         if present == wanted {
             return Ok(true);
         }
-        if !self.takes_connections().await {
+        if !takes_connections(&self.config()).await {
             return Ok(false);
         }
         // The postmaster's limit marks the work as done, so it comes second. The last pass finds sessions that began meanwhile.
@@ -43,7 +45,7 @@ impl Instance {
 
     async fn limit_children(&self, postmaster: i32, limit: u64) -> Result<(), InstanceError> {
         for child in proc::children_of(postmaster).map_err(InstanceError::file("list", Path::new("/proc")))? {
-            let title = logins::title_of(child.pid);
+            let title = process_titles::title_of(child.pid);
             if !is_critical(&title) && data_limit(child.pid).is_some_and(|present| present != limit) {
                 match self.set_data_limit(child.pid, limit).await {
                     Err(_) if !child.id().is_alive() => {}
@@ -65,8 +67,9 @@ impl Instance {
 }
 
 fn is_critical(title: &str) -> bool {
-    !logins::is_client(title)
-        && logins::doing(title).is_some_and(|doing| CRITICAL.iter().any(|name| doing.trim_start().starts_with(name)))
+    !process_titles::is_client(title)
+        && process_titles::doing(title)
+            .is_some_and(|doing| CRITICAL.iter().any(|name| doing.trim_start().starts_with(name)))
 }
 
 /// The soft limit of a process in bytes, `u64::MAX` if it has none. `None` if the process is gone.

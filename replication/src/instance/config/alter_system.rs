@@ -1,17 +1,19 @@
 //! Finds and removes settings that were changed outside the spec. Postgres 15 and 16 cannot refuse `ALTER SYSTEM`, and its
 //! file wins over `postgresql.conf`. The daemon reports what was found; the controller decides what follows.
 
-use super::applied::{Applied, SyncNames};
-use super::sql::Sql;
-use super::{Instance, InstanceError, on_disk, sync_names};
+use super::sync_standby_names;
 use crate::files::{self, Survives};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::handle::applied_config::{Applied, SyncNames};
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::settings::Overrides;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::PoisonError;
 
 /// The file that `ALTER SYSTEM` writes, in the data directory.
-pub(super) const AUTO_CONF: &str = "postgresql.auto.conf";
+pub(crate) const AUTO_CONF: &str = "postgresql.auto.conf";
 
 const SYNC_NAMES: &str = "synchronous_standby_names";
 
@@ -29,7 +31,7 @@ pub enum Server {
     Stopped,
 }
 
-pub(super) fn pinned_arguments() -> impl Iterator<Item = String> {
+pub(crate) fn pinned_arguments() -> impl Iterator<Item = String> {
     PINNED.into_iter().flat_map(|(name, value)| ["-c".to_string(), format!("{name}={value}")])
 }
 
@@ -96,14 +98,14 @@ impl Instance {
     }
 
     /// True if a session has the `synchronous_standby_names` that pgstead wrote last.
-    pub(super) async fn runs_wanted_set(&self, sql: &Sql) -> Result<bool, InstanceError> {
+    pub(crate) async fn runs_wanted_set(&self, sql: &Sql) -> Result<bool, InstanceError> {
         let running = sql.value("read the sync set", "SHOW synchronous_standby_names").await?;
-        Ok(running.unwrap_or_default() == sync_names::render(&self.wanted().sync_names))
+        Ok(running.unwrap_or_default() == sync_standby_names::render(&self.wanted().sync_names))
     }
 
     /// True if the sync set was overridden. It then counts as unknown to every WAL sender, so the caller loads it in full.
     /// The caller holds `changing`.
-    pub(super) async fn begin_set_repair(&self, sql: &Sql) -> Result<bool, InstanceError> {
+    pub(crate) async fn begin_set_repair(&self, sql: &Sql) -> Result<bool, InstanceError> {
         self.remove_overrides(Server::Running).await?;
         if self.applied().sync_set().is_some() && !self.runs_wanted_set(sql).await? {
             self.note_overrides([SYNC_NAMES.to_string()].into())?;

@@ -1,7 +1,7 @@
 //! The certificate that a running Postgres shows to its clients. One that it cannot use when it is told to load it, it refuses with a line in
 //! its log, and it goes on with the old one: that it has read its configuration says nothing of it.
 
-use super::{Instance, InstanceError};
+use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_types::Tick;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -17,24 +17,6 @@ use std::time::Duration;
 const STEP_TIME_MAX: Duration = Duration::from_secs(3);
 /// `SSLRequest` of Postgres' protocol: its length, and its code.
 const ASK_FOR_TLS: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
-
-impl Instance {
-    /// Fails unless a new client is shown the certificate of the [`InstanceConfig`](super::InstanceConfig).
-    pub(super) async fn check_shown_certificate(&self) -> Result<(), InstanceError> {
-        let config = self.config();
-        let begun = Tick::now();
-        let failed = |what| InstanceError::NotInEffect { what, waited: Tick::now().since(begun) };
-        let wanted = CertificateDer::from_pem_slice(config.tls.cert_pem.as_bytes());
-        let wanted = wanted.map_err(|error| InstanceError::BadCertificate { why: error.to_string() })?;
-        let (host, port) = (config.listen_host.clone(), config.port);
-        let shown = tokio::task::spawn_blocking(move || shown_by(&host, port)).await.map_err(io::Error::other);
-        match shown.and_then(|shown| shown) {
-            Ok(shown) if shown == wanted => Ok(()),
-            Ok(_) => Err(failed("clients are still shown the old certificate; the server's log says why".to_string())),
-            Err(error) => Err(failed(format!("its certificate cannot be looked at: {error}"))),
-        }
-    }
-}
 
 /// Blocks. Nobody logs in.
 fn shown_by(host: &str, port: u16) -> io::Result<CertificateDer<'static>> {
@@ -97,5 +79,20 @@ impl ServerCertVerifier for OnlyLooks {
     }
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+/// Fails unless a new client is shown the certificate of the [`InstanceConfig`](crate::InstanceConfig).
+pub(crate) async fn check_shown_certificate(config: &InstanceConfig) -> Result<(), InstanceError> {
+    let begun = Tick::now();
+    let failed = |what| InstanceError::NotInEffect { what, waited: Tick::now().since(begun) };
+    let wanted = CertificateDer::from_pem_slice(config.tls.cert_pem.as_bytes());
+    let wanted = wanted.map_err(|error| InstanceError::BadCertificate { why: error.to_string() })?;
+    let (host, port) = (config.listen_host.clone(), config.port);
+    let shown = tokio::task::spawn_blocking(move || shown_by(&host, port)).await.map_err(io::Error::other);
+    match shown.and_then(|shown| shown) {
+        Ok(shown) if shown == wanted => Ok(()),
+        Ok(_) => Err(failed("clients are still shown the old certificate; the server's log says why".to_string())),
+        Err(error) => Err(failed(format!("its certificate cannot be looked at: {error}"))),
     }
 }

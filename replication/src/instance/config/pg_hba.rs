@@ -1,23 +1,11 @@
 //! `pg_hba.conf` and `pg_ident.conf`: who may connect, and as whom.
 
-use super::InstanceConfig;
-use super::applied::{Admitted, Applied};
+use crate::instance::InstanceConfig;
+use crate::instance::connection::role_names::{
+    CONSUMER_ROLE, OWN_SUPERUSER, REPLICATION_ROLE, REWIND_ROLE, SUPERUSER, common_name,
+};
+use crate::instance::handle::applied_config::{Admitted, Applied};
 use pgstead_types::report::ClientAccess;
-pub use pgstead_types::spec::CONSUMER_ROLE;
-
-/// The role that standbys stream as, and read the leader's slots as.
-pub const REPLICATION_ROLE: &str = "pgstead_replication";
-/// The role that `pg_rewind` and the checkpoint before it use.
-pub const REWIND_ROLE: &str = "pgstead_rewind";
-/// The superuser, reachable only through the Unix socket.
-pub const SUPERUSER: &str = "postgres";
-/// For pgstead alone, where people have renamed the other one, locked it or taken its rights.
-pub const OWN_SUPERUSER: &str = "pgstead_superuser";
-
-/// The common name in the certificate of an incarnation under an epoch: an older epoch's certificate opens nothing.
-pub fn common_name(incarnation: pgstead_types::Incarnation, epoch: pgstead_types::Epoch) -> String {
-    format!("{incarnation}.e{epoch}")
-}
 
 /// What decides who may connect.
 pub struct Rules {

@@ -4,7 +4,8 @@
 //! From 16 on Postgres reserves places for the roles that it is told. Before, each database lets in fewer clients than there can be; what
 //! logs in to `postgres` is not counted there. As superusers members would have places too, and could do anything on the leader's host.
 
-use super::{Instance, InstanceConfig, InstanceError, hba};
+use crate::instance::connection::{process_titles, role_names};
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_types::settings::CONNECTIONS_DEFAULT;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -61,8 +62,8 @@ fn most(major: u16) -> String {
 }
 
 /// Asks for the statements that keep places for members and are still to be run on a primary.
-pub(super) fn lacking(major: u16) -> String {
-    let (replication, rewind) = (hba::REPLICATION_ROLE, hba::REWIND_ROLE);
+pub(crate) fn lacking(major: u16) -> String {
+    let (replication, rewind) = (role_names::REPLICATION_ROLE, role_names::REWIND_ROLE);
     if major >= RESERVES {
         return format!(
             "SELECT format('GRANT pg_use_reserved_connections TO %I', rolname) FROM pg_roles \
@@ -88,9 +89,10 @@ impl Instance {
     /// Clients of a running Postgres, those that are logging in among them.
     pub async fn client_connections(&self) -> Result<ClientConnections, InstanceError> {
         let doing = "count the clients";
-        let own = [hba::SUPERUSER, hba::OWN_SUPERUSER, hba::REPLICATION_ROLE, hba::REWIND_ROLE]
-            .map(|role| format!("'{role}'"))
-            .join(", ");
+        let own =
+            [role_names::SUPERUSER, role_names::OWN_SUPERUSER, role_names::REPLICATION_ROLE, role_names::REWIND_ROLE]
+                .map(|role| format!("'{role}'"))
+                .join(", ");
         // Where Postgres reserves places it counts whoever is there; the limit of a database is for those who have to keep it.
         let counts =
             if self.config().major >= RESERVES { "true".to_string() } else { format!("usename NOT IN ({own})") };
@@ -104,7 +106,7 @@ impl Instance {
             .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{answer}: {error}") })?;
         let config = self.config();
         let logins =
-            super::logins::under_way(&config).map_err(InstanceError::file("look for logins in", &config.data_dir))?;
+            process_titles::under_way(&config).map_err(InstanceError::file("look for logins in", &config.data_dir))?;
         Ok(ClientConnections { taken: seen.taken + u32::try_from(logins.len()).unwrap_or(u32::MAX), ..seen })
     }
 }

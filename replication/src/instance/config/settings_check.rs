@@ -1,9 +1,11 @@
 //! Whether a Postgres would start with some settings, asked of that very Postgres before anybody relies on them: it reads a configuration of
 //! its own in a folder of its own, loads the libraries that are named there, and computes what memory it would take.
 
-use super::config::quoted;
-use super::{InstanceError, ServerTls};
+use super::postgresql_conf::quoted;
 use crate::files::{self, Survives};
+use crate::instance::InstanceError;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::instance_config::ServerTls;
 use crate::run::{Run, RunError};
 use crate::user::RunAs;
 use pgstead_types::Bytes;
@@ -64,7 +66,7 @@ impl PostgresPrograms {
         let folder = scratch.join("settings-check");
         let checked = self.check_in(settings, &folder, control, tls).await;
         let remove = folder.clone();
-        super::on_disk("remove", &folder, move || files::remove_folder(&remove)).await?;
+        on_disk("remove", &folder, move || files::remove_folder(&remove)).await?;
         checked
     }
 
@@ -77,7 +79,7 @@ impl PostgresPrograms {
     ) -> Result<SettingsChecked, SettingsRefused> {
         let owner = self.owner();
         let made = folder.to_path_buf();
-        super::on_disk("make", folder, move || {
+        on_disk("make", folder, move || {
             files::remove_folder(&made)?;
             files::ensure_folder(&made, owner)
         })
@@ -99,7 +101,7 @@ impl PostgresPrograms {
         }
         let text = render(settings);
         let (data, major) = (data_dir.clone(), self.major);
-        super::on_disk("write", folder, move || {
+        on_disk("write", folder, move || {
             let write = |name: &str, bytes: &[u8]| files::ensure(&data.join(name), bytes, owner, Survives::Processes);
             if let Some(control) = control {
                 for folder in ["", "global", "pg_wal"] {

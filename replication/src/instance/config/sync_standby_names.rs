@@ -1,6 +1,6 @@
 //! `synchronous_standby_names`, written and read.
 
-use super::applied::SyncNames;
+use crate::instance::handle::applied_config::SyncNames;
 use pgstead_types::Incarnation;
 use pgstead_types::record::SyncSet;
 use std::collections::BTreeSet;

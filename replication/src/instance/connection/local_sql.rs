@@ -1,7 +1,8 @@
 //! Statements to the local Postgres as its superuser, through the Unix socket. Every wait has an end.
 
-use super::own_sessions::Who;
-use super::{InstanceConfig, InstanceError, hba, logins, own_sessions};
+use super::session_options::Who;
+use super::{process_titles, role_names, session_options};
+use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_types::Tick;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -73,9 +74,9 @@ impl Sql {
             let failed =
                 |error| NoConnection::Other(InstanceError::file("look for logins in", &config.data_dir)(error));
             match &before {
-                None => before = Some(logins::under_way(config).map_err(failed)?),
+                None => before = Some(process_titles::under_way(config).map_err(failed)?),
                 Some(logins) if now.since(since) > LOGIN_TIME => {
-                    let ended = logins::end_stalled(config, logins).map_err(failed)?;
+                    let ended = process_titles::end_stalled(config, logins).map_err(failed)?;
                     tracing::warn!(member = %config.incarnation, ended, "no connection was free, not even for pgstead: terminated stalled logins");
                     (since, before) = (now, None);
                 }
@@ -87,11 +88,11 @@ impl Sql {
 
     /// People lock the one, rename it or take its rights.
     async fn log_in_as_either(config: &InstanceConfig, database: &str) -> Result<Self, NoConnection> {
-        let refused = match Self::log_in(config, database, hba::SUPERUSER).await {
+        let refused = match Self::log_in(config, database, role_names::SUPERUSER).await {
             Err(NoConnection::Other(error)) if error.refuses_role() => error,
             done => return done,
         };
-        Self::log_in(config, database, hba::OWN_SUPERUSER).await.map_err(|_| NoConnection::Other(refused))
+        Self::log_in(config, database, role_names::OWN_SUPERUSER).await.map_err(|_| NoConnection::Other(refused))
     }
 
     async fn log_in(config: &InstanceConfig, database: &str, role: &str) -> Result<Self, NoConnection> {
@@ -99,7 +100,7 @@ impl Sql {
         let mut options = tokio_postgres::Config::new();
         options.user(role).dbname(database);
         options.application_name("pgstead").ssl_mode(tokio_postgres::config::SslMode::Disable);
-        options.options(own_sessions::options(config.major, Who::Superuser));
+        options.options(session_options::options(config.major, Who::Superuser));
         let socket = config.socket();
         let connect = async {
             let stream = dial(&socket).await.map_err(|error| match error.kind() {
@@ -195,12 +196,12 @@ impl Sql {
 }
 
 /// Postgres' user could replace the socket with a link to a socket that only root may use.
-pub(super) async fn dial(socket: &Path) -> io::Result<UnixStream> {
+pub(crate) async fn dial(socket: &Path) -> io::Result<UnixStream> {
     let socket = pgstead_nofollow::Socket::find(socket)?;
     UnixStream::connect(socket.address()).await
 }
 
-pub(super) fn first_columns(messages: Vec<SimpleQueryMessage>) -> Vec<Option<String>> {
+pub(crate) fn first_columns(messages: Vec<SimpleQueryMessage>) -> Vec<Option<String>> {
     let first = |message| match message {
         SimpleQueryMessage::Row(row) => Some(row.get(0).map(str::to_string)),
         _ => None,
@@ -208,4 +209,4 @@ pub(super) fn first_columns(messages: Vec<SimpleQueryMessage>) -> Vec<Option<Str
     messages.into_iter().filter_map(first).collect()
 }
 
-pub(super) const LOOK_TIME_MAX: Duration = Duration::from_millis(500);
+pub(crate) const LOOK_TIME_MAX: Duration = Duration::from_millis(500);

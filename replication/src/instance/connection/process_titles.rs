@@ -1,7 +1,7 @@
 //! Logins under way: processes of Postgres that are still finding out who they talk to. Each takes a connection's place, those kept for
 //! the superuser too, for up to a minute when its client says nothing. Until Postgres 18 no view has them, so they are told by their titles.
 
-use super::InstanceConfig;
+use crate::instance::InstanceConfig;
 use crate::proc::{self, ProcessId};
 use pgstead_types::Incarnation;
 use rustix::process::Signal;

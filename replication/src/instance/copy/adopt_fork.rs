@@ -1,8 +1,13 @@
 //! Data of another cluster's member, as a volume was made with it, becomes this member's own: the beginning of a fork.
 
-use super::{Instance, InstanceConfig, InstanceError, hba, objects, on_disk, passwords};
 use crate::files;
-use crate::instance::sql::Sql;
+use crate::instance::clients::{objects, scram_verifiers};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::connection::role_names;
+use crate::instance::data_directory::{mark_complete, mark_partial};
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::handle::processes::end_strays;
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use pgstead_types::{ClusterId, MemberId, Secret};
@@ -58,7 +63,7 @@ impl Instance {
             self.fence().await?;
         }
         self.must_be_down().await?;
-        self.end_strays().await?;
+        end_strays(&self.config()).await?;
         let present = on_disk("make a fork's own", &config.data_dir.clone(), move || {
             let identity: Option<DataIdentity> = files::read_json(&config.beside_data("identity"))?;
             let present = match identity.map(|identity| identity.incarnation) {
@@ -82,7 +87,7 @@ impl Instance {
         if let Some(identifier) = identifier {
             self.take_identifier(identifier, present).await?;
         }
-        self.mark_complete().await
+        mark_complete(&self.config()).await
     }
 
     /// The same for a member that begins with a snapshot of another cluster's standby and could be copied instead. The first call marks
@@ -94,7 +99,7 @@ impl Instance {
             let found: Option<DataIdentity> =
                 files::read_json(&identity).map_err(InstanceError::file("read", &identity))?;
             return match found.map(|found| found.incarnation.member) {
-                Some(found) if found == of => self.mark_partial(SEED).await.map(|()| Seeded::Marked),
+                Some(found) if found == of => mark_partial(&self.config(), SEED).await.map(|()| Seeded::Marked),
                 // Nobody's that is known here.
                 _ => self.present_data().await.map(|_| Seeded::Adopted),
             };
@@ -125,7 +130,7 @@ impl Instance {
     pub async fn isolate(&self, isolation: &Isolation) -> Result<bool, InstanceError> {
         let doing = "isolate a fork";
         let config = self.config();
-        let (role, mark) = (hba::REPLICATION_ROLE, mark_of(isolation.cluster));
+        let (role, mark) = (role_names::REPLICATION_ROLE, mark_of(isolation.cluster));
         let sql = Sql::connect(&config).await?;
         if sql.value(doing, &marked()).await?.as_deref() == Some(&mark) {
             return Ok(false);
@@ -143,12 +148,12 @@ impl Instance {
         let roles = "SELECT rolname FROM pg_authid WHERE rolname !~ '^pg(_|stead_)' AND rolname <> 'postgres'";
         let roles: Vec<String> = sql.values(doing, roles).await?.into_iter().flatten().collect();
         let verb = if roles.contains(&isolation.owner) { "ALTER" } else { "CREATE" };
-        let verifier = passwords::verifier(&config, &isolation.owner_password).await?;
+        let verifier = scram_verifiers::verifier(&config, &isolation.owner_password).await?;
         let mut statements =
             vec![format!("{verb} ROLE {} LOGIN PASSWORD '{verifier}'", objects::name(&isolation.owner))];
         for role in &roles {
             let own = match isolation.passwords.get(role) {
-                Some(password) => Some(Secret::new(passwords::verifier(&config, password).await?)),
+                Some(password) => Some(Secret::new(scram_verifiers::verifier(&config, password).await?)),
                 None => None,
             };
             let kept = match &isolation.verifiers {
@@ -162,7 +167,7 @@ impl Instance {
             statements.extend(kept.map(|verifier| objects::take_verifier(role, verifier.as_ref())));
         }
         // Their role is tended later, by a mark that tells which password it has.
-        let consumers = hba::CONSUMER_ROLE;
+        let consumers = role_names::CONSUMER_ROLE;
         let consumers_known = format!("SELECT 1 FROM pg_authid WHERE rolname = '{consumers}'");
         if sql.value(doing, &consumers_known).await?.is_some() {
             statements.push(format!("ALTER ROLE {consumers} PASSWORD NULL; COMMENT ON ROLE {consumers} IS NULL"));
@@ -185,7 +190,7 @@ fn mark_of(fork: ClusterId) -> String {
 }
 
 fn marked() -> String {
-    let role = hba::REPLICATION_ROLE;
+    let role = role_names::REPLICATION_ROLE;
     format!("SELECT coalesce(shobj_description(oid, 'pg_authid'), '') FROM pg_authid WHERE rolname = '{role}'")
 }
 

@@ -1,8 +1,9 @@
 //! The session that brackets a base backup. The caller copies the files; a restart or a promotion of Postgres makes the end fail.
 
-use super::live_copy::{BEGIN_TIME_MAX, begin_of, end, read_control};
-use super::sql::Sql;
-use super::{Instance, InstanceError, on_disk};
+use super::online_copy::{BEGIN_TIME_MAX, begin_of, end, read_control};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::{Lsn, Tick, Timeline};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -1,15 +1,19 @@
 //! Copying the leader's data directory.
 
-use super::{Instance, InstanceError, UpstreamSource};
+use crate::instance::data_directory::{empty_data_folder, mark_complete, mark_partial};
+use crate::instance::disk::directory_copy::CloneProgress;
+use crate::instance::handle::processes::end_strays;
+use crate::instance::handle::upstream_source::{
+    UpstreamSource, remove_upstream_certificates, write_upstream_certificates,
+};
+use crate::instance::wal::wal_directory::{place_for_log, settle_log};
+use crate::instance::{Instance, InstanceError};
 use crate::run::Run;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use std::time::Duration;
 
 /// A copy takes as long as the data is large; its end is the caller's decision, by dropping the future.
 const COPY_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-
-/// Called with 0 to 100 as a copy or rewind goes on. It runs on the copying task and must not wait.
-pub type CloneProgress<'a> = &'a (dyn Fn(u8) + Send + Sync);
 
 impl Instance {
     /// Copies the data of `source` for this incarnation. There must be no data: what becomes of old data is the caller's
@@ -27,12 +31,12 @@ impl Instance {
             DataSeen::Partial | DataSeen::Lost { .. } | DataSeen::Foreign { .. } => return self.present_data().await,
         }
         self.must_be_down().await?;
-        self.end_strays().await?;
+        end_strays(&self.config()).await?;
         // Before anything is made: a leader that does not let it in yet, or is not there, costs nothing.
         self.check_admission(source).await?;
-        self.mark_partial("copy").await?;
-        self.empty_data_folder().await?;
-        self.write_upstream_certificates(source)?;
+        mark_partial(&self.config(), "copy").await?;
+        empty_data_folder(&self.config()).await?;
+        write_upstream_certificates(&self.config(), source)?;
         let args = [
             "--pgdata",
             &config.data_dir.to_string_lossy(),
@@ -51,14 +55,14 @@ impl Instance {
                 progress(percent);
             }
         };
-        let args = args.into_iter().chain(self.place_for_log().await?);
+        let args = args.into_iter().chain(place_for_log(&self.config()).await?);
         let run = Run::new(&config.program("pg_basebackup"), args).run_as(config.owner());
         let copied = run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await;
         // Streaming gets its certificates when it begins, under whatever epoch is the right one then.
-        self.remove_upstream_certificates(None)?;
+        remove_upstream_certificates(&self.config(), None)?;
         copied?;
-        self.settle_log().await?;
-        self.mark_complete().await
+        settle_log(&self.config()).await?;
+        mark_complete(&self.config()).await
     }
 }
 

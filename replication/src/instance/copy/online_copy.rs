@@ -1,12 +1,16 @@
 //! A copy of a member's data while its Postgres runs: what the Postgres manual calls a low-level base backup. For storage that cannot
 //! copy a volume at one moment. The copy begins with a label, by which recovery knows from where on it needs the log.
 
-use super::basebackup::CloneProgress;
-use super::control::WRITE_TIME_MAX;
-use super::folder_copy::{Copy, Left, NoRoom, plain_copy, share, shares_blocks, with_progress};
-use super::sql::Sql;
-use super::{Instance, InstanceError, control_file, on_disk, timelines};
 use crate::files::{self, Survives};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::disk::control_checksum;
+use crate::instance::disk::control_data::WRITE_TIME_MAX;
+use crate::instance::disk::directory_copy::{
+    CloneProgress, Copy, Left, NoRoom, plain_copy, share, shares_blocks, with_progress,
+};
+use crate::instance::wal::timelines;
+use crate::instance::{Instance, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::{Bytes, Lsn, Tick};
 use std::collections::BTreeSet;
@@ -16,52 +20,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// It begins with a checkpoint, which takes as long as there are dirty pages.
-pub(super) const BEGIN_TIME_MAX: Duration = Duration::from_secs(600);
+pub(crate) const BEGIN_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// Two copies of one member at a time are two slots.
 static COPIES: AtomicU64 = AtomicU64::new(1);
 
-/// A copy of a folder that does not change meanwhile, into one that is there.
-pub async fn copy_directory(
-    from: &Path,
-    into: &Path,
-    pool_free: Bytes,
-    progress: CloneProgress<'_>,
-) -> Result<(), InstanceError> {
-    let failed = InstanceError::file("copy", from);
-    let (from, into) = (from.to_path_buf(), into.to_path_buf());
-    let copied = with_progress(
-        move |stopped, percent| {
-            let shares = match first_file(&from)? {
-                Some(file) => shares_blocks(&file, &into)?,
-                None => false,
-            };
-            let copy = Copy { stopped, percent, shares, ..Copy::of(&from, Left::Nothing)? };
-            if let Some(no_room) = copy.no_room(&into, pool_free)? {
-                return Ok(Some(no_room));
-            }
-            copy.run(&from, &into).map(|()| None)
-        },
-        progress,
-    );
-    match copied.await.map_err(failed)? {
-        None => Ok(()),
-        Some(NoRoom { needed, free }) => Err(InstanceError::NoRoom { needed: Bytes(needed), free: Bytes(free) }),
-    }
-}
-
-fn first_file(folder: &Path) -> io::Result<Option<std::path::PathBuf>> {
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        if entry.file_type()?.is_file() {
-            return Ok(Some(entry.path()));
-        }
-    }
-    Ok(None)
-}
-
 /// What the end of a backup says, beside the label.
-pub(super) struct Ended {
+pub(crate) struct Ended {
     pub label: String,
     pub upto: Lsn,
 }
@@ -181,7 +146,7 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Again where Postgres has written it meanwhile.
-pub(super) fn read_control(data_dir: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn read_control(data_dir: &Path) -> io::Result<Vec<u8>> {
     until_whole(|| files::read_plain(&data_dir.join("global/pg_control")))
 }
 
@@ -189,7 +154,7 @@ fn until_whole(mut read: impl FnMut() -> io::Result<Vec<u8>>) -> io::Result<Vec<
     let begun = Tick::now();
     loop {
         let bytes = read()?;
-        if control_file::checksum_at(&bytes).is_some() {
+        if control_checksum::checksum_at(&bytes).is_some() {
             return Ok(bytes);
         }
         if Tick::now().since(begun) > WRITE_TIME_MAX {
@@ -202,7 +167,7 @@ fn own(path: &Path, like: &Path) -> io::Result<()> {
     fs::set_owner_and_mode(path, &fs::metadata(like)?)
 }
 
-pub(super) async fn end(sql: &Sql) -> Result<Ended, InstanceError> {
+pub(crate) async fn end(sql: &Sql) -> Result<Ended, InstanceError> {
     let doing = "end a copy";
     let text = "SELECT json_build_array(lsn, labelfile)::text FROM pg_backup_stop(false)";
     let answer = sql.values_within(doing, text, BEGIN_TIME_MAX).await?.into_iter().next().flatten();
@@ -217,7 +182,7 @@ pub(super) async fn end(sql: &Sql) -> Result<Ended, InstanceError> {
 }
 
 /// `START WAL LOCATION: 0/2000028 (file 000000010000000000000002)`, where the log begins that recovery needs.
-pub(super) fn begin_of(label: &str) -> Option<Lsn> {
+pub(crate) fn begin_of(label: &str) -> Option<Lsn> {
     let line = label.lines().find_map(|line| line.strip_prefix("START WAL LOCATION: "))?;
     line.split_whitespace().next()?.parse().ok()
 }
@@ -235,7 +200,7 @@ mod tests {
 
     #[test]
     fn a_control_file_that_is_being_written_is_copied_again() {
-        let whole = control_file::example();
+        let whole = control_checksum::example();
         let mut torn = whole.clone();
         torn[100] ^= 1;
         let mut reads = [torn, whole.clone()].into_iter();

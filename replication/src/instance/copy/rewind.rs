@@ -1,8 +1,18 @@
 //! Making a diverged data directory a prefix of the leader's history again.
 
-use super::basebackup::{CloneProgress, percent_in};
-use super::{Instance, InstanceError, StartAs, UpstreamSource};
+use super::basebackup::percent_in;
 use crate::guard::StopMode;
+use crate::instance::config::postgresql_conf::conf_path;
+use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, Sql};
+use crate::instance::data_directory::{mark_complete, mark_partial};
+use crate::instance::disk::directory_copy::CloneProgress;
+use crate::instance::handle::processes::end_strays;
+use crate::instance::handle::upstream_source::{
+    UpstreamSource, connect_to_source, remove_upstream_certificates, write_upstream_certificates,
+};
+use crate::instance::lifecycle::start_stop::{StartAs, ended_at_start};
+use crate::instance::wal::fetch_after_rewind::{fetch_needed_wal, flushed_on, has_needed_wal};
+use crate::instance::{Instance, InstanceError};
 use crate::run::Run;
 use pgstead_types::report::{ClientAccess, DataIdentity};
 use pgstead_types::{Incarnation, Lsn, Tick, Timeline};
@@ -24,7 +34,7 @@ pub struct Divergence {
 
 /// How far a Postgres is to come by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Replayed {
+pub(crate) enum Replayed {
     /// So far that it accepts connections.
     Enough,
     /// All log that is there.
@@ -72,15 +82,15 @@ impl Instance {
             return Ok(identity);
         }
         self.must_be_down().await?;
-        self.end_strays().await?;
+        end_strays(&self.config()).await?;
         self.shut_down_cleanly(identity.incarnation).await?;
-        let leader = self.connect_to_source(source).await?;
-        self.checkpoint_on(&leader, divergence.timeline).await?;
-        let copied_from = self.flushed_on(&leader).await?;
+        let leader = connect_to_source(&self.config(), source).await?;
+        checkpoint_on(&leader, divergence.timeline).await?;
+        let copied_from = flushed_on(&leader).await?;
         // A `pg_rewind` that is not let in has changed nothing, and looks like one that has: there is to be a place for it.
-        let place = self.connect_to_source(source).await?;
-        self.mark_partial("rewind").await?;
-        self.write_upstream_certificates(source)?;
+        let place = connect_to_source(&self.config(), source).await?;
+        mark_partial(&self.config(), "rewind").await?;
+        write_upstream_certificates(&self.config(), source)?;
         drop(place);
         let args = [
             "--target-pgdata",
@@ -88,7 +98,7 @@ impl Instance {
             "--source-server",
             &source.follow().rewind_conninfo(&config),
             "--config-file",
-            &self.conf_path().to_string_lossy(),
+            &conf_path(&self.config()).to_string_lossy(),
             "--no-ensure-shutdown",
             "--progress",
         ]
@@ -102,17 +112,17 @@ impl Instance {
         };
         let run = Run::new(&config.program("pg_rewind"), args).run_as(config.owner());
         let rewound = run.on_line(&on_line).deadline(REWIND_TIME_MAX).output().await;
-        self.remove_upstream_certificates(None)?;
+        remove_upstream_certificates(&self.config(), None)?;
         let output = rewound?;
         let none = said_none.into_inner() || output.stdout.contains("no rewind required");
         if let Some(fork) = divergence.fork.filter(|_| none) {
             return Err(InstanceError::RewindSkipped { fork });
         }
         if !none {
-            self.fetch_needed_wal(&leader, copied_from).await?;
-            self.has_needed_wal().await?;
+            fetch_needed_wal(&self.config(), &leader, copied_from).await?;
+            has_needed_wal(&self.config()).await?;
         }
-        self.mark_complete().await
+        mark_complete(&self.config()).await
     }
 
     /// `pg_rewind` would otherwise run crash recovery itself, as a primary, which writes more of the wrong history and which a
@@ -126,7 +136,7 @@ impl Instance {
     }
 
     /// Starts Postgres on data that is still `present`'s as a standby without an upstream, and stops it once it has replayed so much.
-    pub(super) async fn replay_alone(
+    pub(crate) async fn replay_alone(
         &self,
         present: Incarnation,
         so_much: Replayed,
@@ -138,7 +148,7 @@ impl Instance {
             let begun = Tick::now();
             while !self.has_replayed(so_much).await {
                 if self.guard_status().await?.is_none_or(|now| now.postmaster.is_none()) {
-                    return Err(self.ended_at_start());
+                    return Err(ended_at_start(&self.config()));
                 }
                 if Tick::now().since(begun) > time_max {
                     return Err(InstanceError::StillReplaying);
@@ -156,28 +166,28 @@ impl Instance {
 
     async fn has_replayed(&self, so_much: Replayed) -> bool {
         match so_much {
-            Replayed::Enough => super::sql::Sql::try_connect(&self.config()).await.is_ok(),
+            Replayed::Enough => Sql::try_connect(&self.config()).await.is_ok(),
             Replayed::Everything => matches!(self.position().await, Ok(Some(_))),
         }
     }
+}
 
-    /// Right after a promotion the leader's control file still shows the old timeline, and `pg_rewind`, which compares
-    /// those, finds nothing to do.
-    async fn checkpoint_on(&self, client: &tokio_postgres::Client, expected: Timeline) -> Result<(), InstanceError> {
-        let doing = "write a checkpoint on the leader";
-        tokio::time::timeout(SOURCE_TIME_MAX, client.simple_query("CHECKPOINT"))
-            .await
-            .map_err(|_| InstanceError::SqlTooSlow { doing, waited: SOURCE_TIME_MAX })?
-            .map_err(InstanceError::sql(doing))?;
-        let doing = "read the leader's control file";
-        let rows = tokio::time::timeout(
-            super::sql::STATEMENT_TIME_MAX,
-            client.query_one("SELECT timeline_id FROM pg_control_checkpoint()", &[]),
-        )
+/// Right after a promotion the leader's control file still shows the old timeline, and `pg_rewind`, which compares
+/// those, finds nothing to do.
+async fn checkpoint_on(client: &tokio_postgres::Client, expected: Timeline) -> Result<(), InstanceError> {
+    let doing = "write a checkpoint on the leader";
+    tokio::time::timeout(SOURCE_TIME_MAX, client.simple_query("CHECKPOINT"))
         .await
-        .map_err(|_| InstanceError::SqlTooSlow { doing, waited: super::sql::STATEMENT_TIME_MAX })?
+        .map_err(|_| InstanceError::SqlTooSlow { doing, waited: SOURCE_TIME_MAX })?
         .map_err(InstanceError::sql(doing))?;
-        let found = Timeline(rows.try_get::<_, i32>(0).map_err(InstanceError::sql(doing))?.cast_unsigned());
-        if found == expected { Ok(()) } else { Err(InstanceError::SourceElsewhere { found, expected }) }
-    }
+    let doing = "read the leader's control file";
+    let rows = tokio::time::timeout(
+        STATEMENT_TIME_MAX,
+        client.query_one("SELECT timeline_id FROM pg_control_checkpoint()", &[]),
+    )
+    .await
+    .map_err(|_| InstanceError::SqlTooSlow { doing, waited: STATEMENT_TIME_MAX })?
+    .map_err(InstanceError::sql(doing))?;
+    let found = Timeline(rows.try_get::<_, i32>(0).map_err(InstanceError::sql(doing))?.cast_unsigned());
+    if found == expected { Ok(()) } else { Err(InstanceError::SourceElsewhere { found, expected }) }
 }

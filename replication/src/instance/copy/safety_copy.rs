@@ -1,13 +1,13 @@
 //! A copy of a data directory beside it, made before something rewrites the folder in place.
 
-use super::basebackup::CloneProgress;
-use super::folder_copy::{Copy, Left, NoRoom, shares_blocks, with_progress};
-use super::{Instance, InstanceError};
-use crate::files;
+use crate::files::{self, remove_folder};
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::disk::directory_copy::{CloneProgress, Copy, Left, NoRoom, shares_blocks, with_progress};
+use crate::instance::handle::processes::end_strays;
+use crate::instance::{Instance, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::Bytes;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8};
 
 /// Whether there is a copy now.
@@ -41,7 +41,7 @@ impl Instance {
             return Ok(SafetyCopy::AlreadyThere);
         }
         self.must_be_down().await?;
-        self.end_strays().await?;
+        end_strays(&self.config()).await?;
         let (from, to) = (config.data_dir.clone(), self.kept_data());
         // Whose copy it is, beside it, so that nothing in the copy is ours.
         let label = config.beside_data("previous-identity");
@@ -89,7 +89,7 @@ impl Instance {
     pub async fn discard_kept_data(&self) -> Result<(), InstanceError> {
         let config = self.config();
         let kept = self.kept_data();
-        super::on_disk("remove", &kept.clone(), move || {
+        on_disk("remove", &kept.clone(), move || {
             for folder in [kept, config.beside_data("previous-unfinished")] {
                 remove_folder(&folder)?;
             }
@@ -97,12 +97,5 @@ impl Instance {
             files::remove(&config.beside_data("previous-identity")).map(drop)
         })
         .await
-    }
-}
-
-fn remove_folder(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
     }
 }

@@ -1,8 +1,10 @@
 //! Whether a copy of the log that was made after one of the data has all that recovery of that data reads. Storage that copies two file
 //! systems copies them one after the other, and a checkpoint in between may remove log that only the first copy needs.
 
-use super::control::ControlData;
-use super::{Instance, InstanceError, on_disk, timelines};
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::disk::control_data::ControlData;
+use crate::instance::wal::timelines;
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::report::DataSeen;
 use pgstead_types::{Lsn, Timeline};
@@ -33,7 +35,7 @@ impl Instance {
             DataSeen::Foreign { .. } | DataSeen::Lost { .. } => _ = self.present_data().await?,
         }
         let control = ControlData::read(&self.config()).await?;
-        Ok(Some(WalNeeded { redo: control.redo, history: self.history(&control).await? }))
+        Ok(Some(WalNeeded { redo: control.redo, history: history(&self.config(), &control).await? }))
     }
 
     /// Asked after the log was copied: what is there now was there then, for log is removed and never comes back.
@@ -45,7 +47,7 @@ impl Instance {
         let there = on_disk("look into", &config.pg_wal(), list).await?;
         // After the list: a checkpoint is in the control file before the first segment goes by it, so that none went beyond this one.
         let control = ControlData::read(&config).await?;
-        if self.history(&control).await? != needed.history {
+        if history(&self.config(), &control).await? != needed.history {
             return Ok(false);
         }
         let number = |name: &std::ffi::OsString| timelines::number_of_segment(name.to_str()?, control.segment_bytes);
@@ -53,17 +55,17 @@ impl Instance {
         // They do not go in their order: the first one may be the last to go.
         Ok(has_all(&there, needed.redo, control.redo, control.segment_bytes))
     }
-
-    async fn history(&self, control: &ControlData) -> Result<History, InstanceError> {
-        let pg_wal = self.config().pg_wal();
-        let looked_into = pg_wal.clone();
-        let histories = on_disk("look into", &pg_wal, move || timelines::histories(&looked_into)).await?;
-        Ok(History { timeline: control.timeline, newest: histories.last().copied() })
-    }
 }
 
 fn has_all(there: &BTreeSet<u64>, from: Lsn, to: Lsn, segment_bytes: u64) -> bool {
     (from.0 / segment_bytes..=to.0 / segment_bytes).all(|number| there.contains(&number))
+}
+
+async fn history(config: &InstanceConfig, control: &ControlData) -> Result<History, InstanceError> {
+    let pg_wal = config.pg_wal();
+    let looked_into = pg_wal.clone();
+    let histories = on_disk("look into", &pg_wal, move || timelines::histories(&looked_into)).await?;
+    Ok(History { timeline: control.timeline, newest: histories.last().copied() })
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The control file, as `pg_controldata` shows it.
 
-use super::{InstanceConfig, InstanceError};
+use crate::instance::{InstanceConfig, InstanceError};
 use crate::run::Run;
 use pgstead_types::report::CleanStop;
 use pgstead_types::{Lsn, Tick, Timeline};
@@ -36,11 +36,11 @@ const FLOORS: [(&str, &str); 5] = [
 ];
 
 /// Far longer than a write of the control file takes.
-pub(super) const WRITE_TIME_MAX: Duration = Duration::from_secs(1);
+pub(crate) const WRITE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The last answer, good for as long as the file stays the same: a stopped Postgres is looked at often.
 #[derive(Default)]
-pub struct ControlCache(pub(super) Mutex<Option<(SystemTime, ControlData)>>);
+pub struct ControlCache(pub(crate) Mutex<Option<(SystemTime, ControlData)>>);
 
 impl ControlData {
     pub async fn read(config: &InstanceConfig) -> Result<Self, InstanceError> {

@@ -1,7 +1,7 @@
 //! Copies of whole folders: sharing blocks where the file system can, with progress, and stopped when nobody waits for them.
 
-use super::basebackup::CloneProgress;
 use crate::files;
+use crate::instance::InstanceError;
 use pgstead_nofollow::{self as fs, File, Metadata, statvfs};
 use pgstead_types::Bytes;
 use rustix::fs::StatVfs;
@@ -231,6 +231,48 @@ fn walk(folder: &Path, left: Left, visit: &mut impl FnMut(&Path, &Metadata) -> i
         }
     }
     Ok(())
+}
+
+/// Called with 0 to 100 as a copy or rewind goes on. It runs on the copying task and must not wait.
+pub type CloneProgress<'a> = &'a (dyn Fn(u8) + Send + Sync);
+
+/// A copy of a folder that does not change meanwhile, into one that is there.
+pub async fn copy_directory(
+    from: &Path,
+    into: &Path,
+    pool_free: Bytes,
+    progress: CloneProgress<'_>,
+) -> Result<(), InstanceError> {
+    let failed = InstanceError::file("copy", from);
+    let (from, into) = (from.to_path_buf(), into.to_path_buf());
+    let copied = with_progress(
+        move |stopped, percent| {
+            let shares = match first_file(&from)? {
+                Some(file) => shares_blocks(&file, &into)?,
+                None => false,
+            };
+            let copy = Copy { stopped, percent, shares, ..Copy::of(&from, Left::Nothing)? };
+            if let Some(no_room) = copy.no_room(&into, pool_free)? {
+                return Ok(Some(no_room));
+            }
+            copy.run(&from, &into).map(|()| None)
+        },
+        progress,
+    );
+    match copied.await.map_err(failed)? {
+        None => Ok(()),
+        Some(NoRoom { needed, free }) => Err(InstanceError::NoRoom { needed: Bytes(needed), free: Bytes(free) }),
+    }
+}
+
+fn first_file(folder: &Path) -> io::Result<Option<std::path::PathBuf>> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            return Ok(Some(entry.path()));
+        }
+    }
+    Ok(None)
 }
 
 #[cfg(test)]

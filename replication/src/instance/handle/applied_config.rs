@@ -3,8 +3,8 @@
 //! Two shapes are kept: the wanted one, written before the files are, and the one last seen in effect. Where they differ
 //! a change was cut short, and whatever is the worse of the two is reported.
 
-use super::InstanceConfig;
 use crate::files::{self, Survives};
+use crate::instance::InstanceConfig;
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::{ClientAccess, Unfinished, Upstream};
 use pgstead_types::settings::Overrides;

@@ -1,12 +1,12 @@
 //! What an instance remembers of work that goes on between calls.
 
-use super::InstanceError;
+use crate::instance::InstanceError;
 use pgstead_types::{OperationId, Tick};
 use tokio::task::JoinHandle;
 
 /// What they are for. Those for something else are not waited for any more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     /// For the checkpointer to have read this generation of the configuration.
     Generation(u64),
     Switchover(OperationId),
@@ -17,9 +17,9 @@ pub(super) enum Purpose {
 }
 
 /// Under way, until somebody has heard how they ended. The task ends with the handle.
-pub(super) struct Checkpoints {
-    pub(super) purpose: Purpose,
-    pub(super) task: JoinHandle<Result<(), InstanceError>>,
+pub(crate) struct Checkpoints {
+    pub(crate) purpose: Purpose,
+    pub(crate) task: JoinHandle<Result<(), InstanceError>>,
 }
 
 impl Drop for Checkpoints {
@@ -31,6 +31,6 @@ impl Drop for Checkpoints {
 /// How often a slot is moved along.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    pub(super) failures: u32,
-    pub(super) not_before: Tick,
+    pub(crate) failures: u32,
+    pub(crate) not_before: Tick,
 }

@@ -1,7 +1,7 @@
 //! The lease of a Postgres, as its guard counts it.
 
-use super::{Instance, InstanceError};
 use crate::guard::{GuardError, GuardStatus};
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::Tick;
 use std::sync::atomic::Ordering;
 
@@ -52,7 +52,7 @@ impl Instance {
         (end > 0).then(|| Tick::from_nanos(end))
     }
 
-    pub(super) fn note_lease(&self, status: Option<&GuardStatus>) {
+    pub(crate) fn note_lease(&self, status: Option<&GuardStatus>) {
         let end = status.and_then(|status| status.lease_end_boottime_ns).unwrap_or(0);
         self.lease.store(end, Ordering::Relaxed);
     }

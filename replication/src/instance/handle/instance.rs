@@ -4,138 +4,38 @@
 //! `init`, `clone`, `rewind`, `adopt` make data, and `live_copy` copies it; `start`, `stop` run it; `cut`, `position` answer promises; `promote`, `follow`,
 //! `relay`, `access` change what it does; `probe` looks. `config`, `hba`, `applied` are the files behind them.
 
-mod access;
-mod adopt;
-mod applied;
-mod backup_session;
-mod basebackup;
-mod cached;
-mod checkpoints;
-mod clients;
-mod collations;
-mod config;
-mod consumers;
-mod control;
-mod control_file;
-mod copied;
-mod cut;
-mod data;
-mod error;
-mod fetch_wal;
-mod folder_copy;
-mod follow;
-mod hba;
-mod health;
-mod init;
-mod kept_slots;
-mod layout;
-mod lease;
-mod links;
-mod live_copy;
-mod login_check;
-mod logins;
-mod lowered;
-mod memory;
-mod objects;
-mod overrides;
-mod own_identifier;
-mod own_roles;
-mod own_sessions;
-mod passwords;
-mod places;
-mod position;
-mod probe;
-mod promote;
-mod refusal;
-mod relay;
-mod repository_wal;
-mod restored;
-mod restored_checks;
-mod restored_prepared;
-mod restored_start;
-mod rewind;
-mod safety_copy;
-mod session_memory;
-mod sessions;
-mod settings_check;
-mod shown_certificate;
-mod slot_copy;
-mod slot_judged;
-mod slot_state;
-mod slots;
-mod slots_tended;
-mod software;
-mod source;
-mod sql;
-mod start;
-mod sync_names;
-mod take_log;
-mod timelines;
-mod unlogged;
-mod versions;
-mod wal_folder;
-mod wal_needed;
-mod whereabouts;
-
-pub use adopt::{Isolation, Seeded};
-pub use backup_session::{BackupEnd, BackupSession};
-pub use basebackup::CloneProgress;
-pub use collations::CollationScan;
-pub use consumers::Consumer;
-pub use cut::{CutHook, CutStep};
-pub use error::InstanceError;
-pub use health::RecoveryProgress;
-pub use init::Bootstrap;
-pub use layout::{InstanceConfig, RUN_DIR_BYTES_MAX, ServerTls};
-pub use lease::LeaseEnforcement;
-pub use live_copy::copy_directory;
-pub use login_check::LoginResult;
-pub use logins::is_client as is_client_title;
-pub use objects::{ObjectsWanted, PasswordsSeen};
-pub use overrides::Server;
-pub use places::ClientConnections;
-pub use promote::{Promoted, Promotion};
-pub use repository_wal::WalOnDisk;
-pub use restored::Replayed;
-pub use restored_prepared::PreparedTransaction;
-pub use rewind::Divergence;
-pub use safety_copy::SafetyCopy;
-pub use settings_check::{PostgresPrograms, SettingsChecked, SettingsRefused, extract_error_text};
-pub use source::UpstreamSource;
-pub use start::{StartAs, Started};
-pub use take_log::Segment;
-pub use wal_needed::WalNeeded;
-
+use super::applied_config::{Applied, Shape};
+use super::background_work;
 use crate::guard::{GuardClient, GuardError, GuardEvent, GuardStatus};
+use crate::instance::connection::local_sql;
+use crate::instance::disk::control_data;
+use crate::instance::{InstanceConfig, InstanceError, RUN_DIR_BYTES_MAX};
 use crate::user::RunAs;
-use applied::{Applied, Shape};
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::broadcast;
 
 /// A handle on one member's Postgres. It holds no process: dropping it leaves guard and Postgres running.
 pub struct Instance {
     config: Mutex<Arc<InstanceConfig>>,
-    guard: tokio::sync::Mutex<Option<GuardClient>>,
+    pub(crate) guard: tokio::sync::Mutex<Option<GuardClient>>,
     events: broadcast::Sender<GuardEvent>,
-    applied: Mutex<Applied>,
+    pub(crate) applied: Mutex<Applied>,
     /// One change of configuration at a time.
-    changing: tokio::sync::Mutex<()>,
+    pub(crate) changing: tokio::sync::Mutex<()>,
     /// See [`Instance::ask_kept`].
-    kept: tokio::sync::Mutex<Option<sql::Sql>>,
-    checkpointing: tokio::sync::Mutex<Option<memory::Checkpoints>>,
-    control: control::ControlCache,
+    pub(crate) kept: tokio::sync::Mutex<Option<local_sql::Sql>>,
+    pub(crate) checkpointing: tokio::sync::Mutex<Option<background_work::Checkpoints>>,
+    pub(crate) control: control_data::ControlCache,
     local_users: tokio::sync::OnceCell<Vec<String>>,
     /// Nanoseconds of the boot clock at which the lease ends that the guard counts; 0 where it counts none.
-    lease: AtomicU64,
+    pub(crate) lease: AtomicU64,
     /// See [`Instance::take_false_sender`].
-    false_sender: Mutex<Option<String>>,
+    pub(crate) false_sender: Mutex<Option<String>>,
     /// One change of the note of copied slots at a time.
-    copies: tokio::sync::Mutex<()>,
+    pub(crate) copies: tokio::sync::Mutex<()>,
     /// When each copied slot may be moved along again.
-    paces: Mutex<BTreeMap<String, memory::Pace>>,
+    pub(crate) paces: Mutex<BTreeMap<String, background_work::Pace>>,
 }
 
 impl Instance {
@@ -162,7 +62,7 @@ impl Instance {
             changing: tokio::sync::Mutex::new(()),
             kept: tokio::sync::Mutex::new(None),
             checkpointing: tokio::sync::Mutex::new(None),
-            control: control::ControlCache::default(),
+            control: control_data::ControlCache::default(),
             local_users: tokio::sync::OnceCell::new(),
             lease: AtomicU64::new(0),
             false_sender: Mutex::new(None),
@@ -231,14 +131,14 @@ impl Instance {
         Err(GuardError::Lost.into())
     }
 
-    fn applied(&self) -> Applied {
+    pub(crate) fn applied(&self) -> Applied {
         self.applied.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
-    fn wanted(&self) -> Shape {
+    pub(crate) fn wanted(&self) -> Shape {
         self.applied().wanted
     }
     /// Names of the users whose local connections are the superuser's: Postgres' own, and the daemon's.
-    async fn local_users(&self) -> Result<Vec<String>, InstanceError> {
+    pub(crate) async fn local_users(&self) -> Result<Vec<String>, InstanceError> {
         let look_up = || async {
             let mut names = vec![crate::run::name_of(self.config().owner().uid).await?];
             let mine = crate::run::name_of(RunAs::myself().uid).await?;
@@ -249,14 +149,4 @@ impl Instance {
         };
         self.local_users.get_or_try_init(look_up).await.cloned()
     }
-}
-
-/// Runs file work that may wait for a disk without holding up the runtime's other tasks.
-async fn on_disk<T: Send + 'static>(
-    doing: &'static str,
-    path: &Path,
-    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
-) -> Result<T, InstanceError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(std::io::Error::other).and_then(|done| done).map_err(InstanceError::file(doing, path))
 }

@@ -1,9 +1,11 @@
 //! Reads the full version of the running Postgres, and of the installed program that its next start would run.
 
-use super::{Instance, InstanceError};
+use crate::instance::{Instance, InstanceError};
 use crate::run::Run;
 use std::time::Duration;
 
+/// The programs that an instance needs.
+const PROGRAMS: [&str; 5] = ["postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_controldata"];
 const VERSION_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// `17.2` from `postgres (PostgreSQL) 17.2 (Debian 17.2-1)` or from `17.2 (Debian 17.2-1)`.
@@ -27,6 +29,39 @@ impl Instance {
         let run = Run::new(&self.server_program(), ["--version".to_string()]).run_as(self.config().owner());
         Ok(number_in(&run.deadline(VERSION_TIME_MAX).output().await?.stdout))
     }
+
+    /// Every program is there and of the right major version.
+    pub async fn check_binaries(&self) -> Result<(), InstanceError> {
+        let config = self.config();
+        for program in PROGRAMS {
+            let path = config.program(program);
+            if !path.is_file() {
+                return Err(InstanceError::NoProgram { program, bin_dir: config.bin_dir.clone(), major: config.major });
+            }
+            let output = Run::new(&path, ["--version".to_string()]).deadline(Duration::from_secs(10)).output().await?;
+            // `postgres (PostgreSQL) 15.20 (Debian ...)`
+            let found = output.stdout.trim().to_string();
+            let major = found.split(") ").nth(1).and_then(|version| version.split(['.', ' ']).next());
+            if major.and_then(|text| text.parse().ok()) != Some(config.major) {
+                return Err(InstanceError::WrongMajor { program: path, found, major: config.major });
+            }
+        }
+        Ok(())
+    }
+
+    /// `server_version_num` of the Postgres that would be started; `None` where it does not say.
+    pub(crate) async fn version(&self) -> Result<Option<u32>, InstanceError> {
+        let path = self.config().program("postgres");
+        let output = Run::new(&path, ["--version".to_string()]).deadline(Duration::from_secs(10)).output().await?;
+        Ok(version_in(&output.stdout))
+    }
+}
+
+/// `postgres (PostgreSQL) 15.20 (Debian ...)`
+fn version_in(said: &str) -> Option<u32> {
+    let mut numbers = said.split(") ").nth(1)?.split_whitespace().next()?.split('.');
+    let (major, minor): (u32, u32) = (numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);
+    Some(major * 10_000 + minor)
 }
 
 #[cfg(test)]
@@ -38,5 +73,12 @@ mod tests {
         assert_eq!(number_in("postgres (PostgreSQL) 17.2 (Debian 17.2-1)\n"), "17.2");
         assert_eq!(number_in("17.2 (Debian 17.2-1)"), "17.2");
         assert_eq!(number_in("18beta1"), "18beta1");
+    }
+
+    #[test]
+    fn a_program_says_its_version() {
+        assert_eq!(version_in("postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)\n"), Some(150_018));
+        assert_eq!(version_in("postgres (PostgreSQL) 16.9"), Some(160_009));
+        assert_eq!(version_in("postgres (PostgreSQL) 18beta1"), None);
     }
 }

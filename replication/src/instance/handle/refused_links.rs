@@ -1,12 +1,12 @@
 //! Symbolic links in a member's directories, which root does not follow.
 
-use super::{Instance, InstanceConfig};
+use crate::instance::{Instance, InstanceConfig};
 use std::io;
 use std::path::PathBuf;
 
 impl InstanceConfig {
     /// Also called before certificates are written, so that removing a link is the whole repair.
-    pub(super) fn ensure_tls_directory(&self) -> io::Result<()> {
+    pub(crate) fn ensure_tls_directory(&self) -> io::Result<()> {
         crate::files::ensure_folder(&self.run_file("tls"), self.owner())
     }
 }

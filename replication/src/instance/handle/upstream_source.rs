@@ -1,10 +1,11 @@
 //! The leader of an epoch, or a standby that passes its log on, as a source to stream, copy or rewind from, with the
 //! certificate that opens it.
 
-use super::applied::Follow;
-use super::own_sessions::{self, Who};
-use super::{Instance, InstanceConfig, InstanceError, hba};
+use super::applied_config::Follow;
 use crate::files::{self, Survives};
+use crate::instance::connection::session_options::{self, Who};
+use crate::instance::connection::{local_sql, role_names};
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::lease::SILENCE_MS_DEFAULT;
 use pgstead_types::report::Upstream;
@@ -47,7 +48,7 @@ pub struct UpstreamSource {
 }
 
 impl UpstreamSource {
-    pub(super) fn follow(&self) -> Follow {
+    pub(crate) fn follow(&self) -> Follow {
         let receiver_timeout_ms = far_receiver_timeout_ms(self.round_trip);
         Follow { of: self.of, host: self.host.clone(), port: self.port, receiver_timeout_ms }
     }
@@ -87,7 +88,7 @@ impl Follow {
         ]
     }
     fn as_role(&self, config: &InstanceConfig, role: &str, application_name: &str) -> String {
-        self.with_options(config, role, application_name, &own_sessions::options(config.major, Who::Member))
+        self.with_options(config, role, application_name, &session_options::options(config.major, Who::Member))
     }
     fn with_options(&self, config: &InstanceConfig, role: &str, application_name: &str, options: &str) -> String {
         let mut words = self.address(config);
@@ -96,122 +97,120 @@ impl Follow {
     }
     /// For `primary_conninfo`: the application name is what acknowledgements are counted by.
     pub fn conninfo(&self, config: &InstanceConfig) -> String {
-        let time_out = own_sessions::option("wal_sender_timeout", SENDER_TIMEOUT);
-        let options = format!("{} {time_out}", own_sessions::streaming_options(config.major));
-        self.with_options(config, hba::REPLICATION_ROLE, &config.incarnation.to_string(), &options)
+        let time_out = session_options::option("wal_sender_timeout", SENDER_TIMEOUT);
+        let options = format!("{} {time_out}", session_options::streaming_options(config.major));
+        self.with_options(config, role_names::REPLICATION_ROLE, &config.incarnation.to_string(), &options)
     }
     /// For `pg_basebackup`: a name that no sync set has.
     pub fn copy_conninfo(&self, config: &InstanceConfig) -> String {
-        self.as_role(config, hba::REPLICATION_ROLE, "pgstead_copy")
+        self.as_role(config, role_names::REPLICATION_ROLE, "pgstead_copy")
     }
     /// For `pg_rewind`.
     pub fn rewind_conninfo(&self, config: &InstanceConfig) -> String {
-        format!("{} dbname='postgres'", self.as_role(config, hba::REWIND_ROLE, "pgstead_rewind"))
+        format!("{} dbname='postgres'", self.as_role(config, role_names::REWIND_ROLE, "pgstead_rewind"))
     }
 }
 
 impl Instance {
-    /// Writes the certificates of an upstream, readable by the user that Postgres runs as alone.
-    pub(super) fn write_upstream_certificates(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
-        let config = self.config();
-        let [cert, key] = certificate_names(source.of.epoch).map(|name| config.run_file(&name));
-        let write = |path: &PathBuf, text: &str| {
-            files::replace(path, text.as_bytes(), config.owner(), Survives::Processes)
-                .map_err(InstanceError::file("write", path))
-        };
-        let ca = config.run_file("tls/ca.crt");
-        write(&ca, &config.tls.ca_pem)?;
-        write(&cert, &source.cert_pem)?;
-        write(&key, source.key_pem.expose())
-    }
-
-    /// Removes the client certificates of every epoch but `keep`. From then on no new connection of an older epoch can be
-    /// made from here, whoever still tries.
-    pub(super) fn remove_upstream_certificates(&self, keep: Option<Epoch>) -> Result<(), InstanceError> {
-        let folder = self.config().run_file("tls");
-        let kept: Vec<PathBuf> =
-            keep.iter().flat_map(|epoch| certificate_names(*epoch).map(|name| self.config().run_file(&name))).collect();
-        self.config().ensure_tls_directory().map_err(InstanceError::file("make", &folder))?;
-        let entries = fs::read_dir(&folder).map_err(InstanceError::file("read", &folder))?;
-        for entry in entries {
-            let path = entry.map_err(InstanceError::file("read", &folder))?.path();
-            let ours = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("epoch"));
-            if ours && !kept.contains(&path) {
-                files::remove(&path).map_err(InstanceError::file("remove", &path))?;
-            }
-        }
-        Ok(())
-    }
-
     /// Whether the leader lets this member in, for a copy or a rewind.
     pub async fn check_admission(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
-        self.connect_to_source(source).await.map(drop)
+        connect_to_source(&self.config(), source).await.map(drop)
     }
+}
 
-    /// A connection to the leader as the role of `pg_rewind`. A leader that has not heard of this incarnation yet is about to, and
-    /// connections end: it is asked again for a while.
-    pub(super) async fn connect_to_source(
-        &self,
-        source: &UpstreamSource,
-    ) -> Result<tokio_postgres::Client, InstanceError> {
-        let begun = Tick::now();
-        loop {
-            let refused = |error: &InstanceError| match error {
-                InstanceError::Sql { error, .. } => {
-                    error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
-                }
-                _ => false,
-            };
-            match self.try_connect_to_source(source).await {
-                Err(error) if (refused(&error) || error.is_full()) && Tick::now().since(begun) < ADMISSION_TIME_MAX => {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-                done => return done,
+/// Writes the certificates of an upstream, readable by the user that Postgres runs as alone.
+pub(crate) fn write_upstream_certificates(
+    config: &InstanceConfig,
+    source: &UpstreamSource,
+) -> Result<(), InstanceError> {
+    let [cert, key] = certificate_names(source.of.epoch).map(|name| config.run_file(&name));
+    let write = |path: &PathBuf, text: &str| {
+        files::replace(path, text.as_bytes(), config.owner(), Survives::Processes)
+            .map_err(InstanceError::file("write", path))
+    };
+    let ca = config.run_file("tls/ca.crt");
+    write(&ca, &config.tls.ca_pem)?;
+    write(&cert, &source.cert_pem)?;
+    write(&key, source.key_pem.expose())
+}
+
+/// Removes the client certificates of every epoch but `keep`. From then on no new connection of an older epoch can be
+/// made from here, whoever still tries.
+pub(crate) fn remove_upstream_certificates(config: &InstanceConfig, keep: Option<Epoch>) -> Result<(), InstanceError> {
+    let folder = config.run_file("tls");
+    let kept: Vec<PathBuf> =
+        keep.iter().flat_map(|epoch| certificate_names(*epoch).map(|name| config.run_file(&name))).collect();
+    config.ensure_tls_directory().map_err(InstanceError::file("make", &folder))?;
+    let entries = fs::read_dir(&folder).map_err(InstanceError::file("read", &folder))?;
+    for entry in entries {
+        let path = entry.map_err(InstanceError::file("read", &folder))?.path();
+        let ours = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("epoch"));
+        if ours && !kept.contains(&path) {
+            files::remove(&path).map_err(InstanceError::file("remove", &path))?;
+        }
+    }
+    Ok(())
+}
+
+/// A connection to the leader as the role of `pg_rewind`. A leader that has not heard of this incarnation yet is about to, and
+/// connections end: it is asked again for a while.
+pub(crate) async fn connect_to_source(
+    config: &InstanceConfig,
+    source: &UpstreamSource,
+) -> Result<tokio_postgres::Client, InstanceError> {
+    let begun = Tick::now();
+    loop {
+        let refused = |error: &InstanceError| match error {
+            InstanceError::Sql { error, .. } => error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION),
+            _ => false,
+        };
+        match try_connect_to_source(config, source).await {
+            Err(error) if (refused(&error) || error.is_full()) && Tick::now().since(begun) < ADMISSION_TIME_MAX => {
+                tokio::time::sleep(Duration::from_millis(50)).await;
             }
+            done => return done,
         }
     }
+}
 
-    pub(super) async fn try_connect_to_source(
-        &self,
-        source: &UpstreamSource,
-    ) -> Result<tokio_postgres::Client, InstanceError> {
-        let bad = |why: String| InstanceError::BadCertificate { why };
-        let mut roots = rustls::RootCertStore::empty();
-        for ca in CertificateDer::pem_slice_iter(self.config().tls.ca_pem.as_bytes()) {
-            let ca = ca.map_err(|error| bad(error.to_string()))?;
-            roots.add(ca).map_err(|error| bad(error.to_string()))?;
-        }
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(source.cert_pem.as_bytes()).collect();
-        let chain = chain.map_err(|error| bad(error.to_string()))?;
-        let key = PrivateKeyDer::from_pem_slice(source.key_pem.expose().as_bytes())
-            .map_err(|error| bad(error.to_string()))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .and_then(|builder| builder.with_root_certificates(roots).with_client_auth_cert(chain, key))
-            .map_err(|error| bad(error.to_string()))?;
-        let mut options = tokio_postgres::Config::new();
-        options.host(&source.host).port(source.port).user(hba::REWIND_ROLE).dbname("postgres");
-        options.application_name("pgstead_rewind").ssl_mode(tokio_postgres::config::SslMode::Require);
-        options
-            .options(own_sessions::options(self.config().major, Who::Member))
-            .connect_timeout(super::sql::STATEMENT_TIME_MAX);
-        let doing = "connect to the leader";
-        let connecting = options.connect(tokio_postgres_rustls::MakeRustlsConnect::new(tls));
-        let (client, connection) = tokio::time::timeout(super::sql::STATEMENT_TIME_MAX, connecting)
-            .await
-            .map_err(|_| InstanceError::SqlTooSlow { doing, waited: super::sql::STATEMENT_TIME_MAX })?
-            .map_err(InstanceError::sql(doing))?;
-        tokio::spawn(connection);
-        Ok(client)
+pub(crate) async fn try_connect_to_source(
+    config: &InstanceConfig,
+    source: &UpstreamSource,
+) -> Result<tokio_postgres::Client, InstanceError> {
+    let bad = |why: String| InstanceError::BadCertificate { why };
+    let mut roots = rustls::RootCertStore::empty();
+    for ca in CertificateDer::pem_slice_iter(config.tls.ca_pem.as_bytes()) {
+        let ca = ca.map_err(|error| bad(error.to_string()))?;
+        roots.add(ca).map_err(|error| bad(error.to_string()))?;
     }
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(source.cert_pem.as_bytes()).collect();
+    let chain = chain.map_err(|error| bad(error.to_string()))?;
+    let key =
+        PrivateKeyDer::from_pem_slice(source.key_pem.expose().as_bytes()).map_err(|error| bad(error.to_string()))?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let tls = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .and_then(|builder| builder.with_root_certificates(roots).with_client_auth_cert(chain, key))
+        .map_err(|error| bad(error.to_string()))?;
+    let mut options = tokio_postgres::Config::new();
+    options.host(&source.host).port(source.port).user(role_names::REWIND_ROLE).dbname("postgres");
+    options.application_name("pgstead_rewind").ssl_mode(tokio_postgres::config::SslMode::Require);
+    options.options(session_options::options(config.major, Who::Member)).connect_timeout(local_sql::STATEMENT_TIME_MAX);
+    let doing = "connect to the leader";
+    let connecting = options.connect(tokio_postgres_rustls::MakeRustlsConnect::new(tls));
+    let (client, connection) = tokio::time::timeout(local_sql::STATEMENT_TIME_MAX, connecting)
+        .await
+        .map_err(|_| InstanceError::SqlTooSlow { doing, waited: local_sql::STATEMENT_TIME_MAX })?
+        .map_err(InstanceError::sql(doing))?;
+    tokio::spawn(connection);
+    Ok(client)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::instance::RUN_DIR_BYTES_MAX;
-    use crate::instance::places::tests::config;
+    use crate::instance::config::reserved_connections::tests::config;
     use pgstead_types::MemberId;
 
     /// Postgres copies it into a buffer of this size (`MAXCONNINFO`), and what is cut off is no connection string.

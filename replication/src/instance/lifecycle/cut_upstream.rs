@@ -1,8 +1,11 @@
 //! Ending the stream of an older epoch, for certain: the work behind a promise.
 
-use super::clients::Senders;
-use super::sql::NoConnection;
-use super::{Instance, InstanceError};
+use crate::instance::clients::terminate::{Senders, end_senders};
+use crate::instance::connection::local_sql::NoConnection;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::handle::processes::processes_there;
+use crate::instance::handle::upstream_source::remove_upstream_certificates;
+use crate::instance::{Instance, InstanceError};
 use crate::proc::{self, ProcessId};
 use pgstead_types::Tick;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -53,7 +56,7 @@ impl Instance {
         let _changing = self.changing.lock().await;
         // The order is what makes it certain. A receiver that connects from here on has no certificate and is refused by
         // the leader; one that has connected is a process by now, and is ended below.
-        self.remove_upstream_certificates(None)?;
+        remove_upstream_certificates(&self.config(), None)?;
         hook(CutStep::CertificatesRemoved).await;
 
         let relayed = self.applied().may_admit();
@@ -61,7 +64,7 @@ impl Instance {
         let applied = self.write_shape(shape, false).await?;
         let running = match self.guard_status().await? {
             Some(status) => !status.tree_empty,
-            None => !self.processes_there()?.is_empty(),
+            None => !processes_there(&self.config())?.is_empty(),
         };
         if !running {
             return self.note_seen(applied.generation);
@@ -92,7 +95,7 @@ impl Instance {
                 // Nobody is admitted any more, but by a login that began before. Whoever still streamed from here would get the
                 // log of the next upstream, or of a promotion, in an epoch that it has not promised.
                 self.end_logins(&sql).await?;
-                self.end_senders(&sql, Senders::Members).await?;
+                end_senders(&sql, Senders::Members).await?;
             }
             self.keep(sql).await;
         }
@@ -155,7 +158,7 @@ impl Instance {
 
 /// Waits for the process of a pidfd to end; false when it did not in time.
 async fn ended_within(fd: OwnedFd, time: Duration) -> Result<bool, InstanceError> {
-    super::on_disk("wait for a process of", std::path::Path::new("/proc"), move || {
+    on_disk("wait for a process of", std::path::Path::new("/proc"), move || {
         let mut fds = [PollFd::new(&fd, PollFlags::IN)];
         let time = Timespec::try_from(time).map_err(std::io::Error::other)?;
         match poll(&mut fds, Some(&time)) {

@@ -1,8 +1,12 @@
 //! Streaming from the leader of an epoch, or from the standby that passes its log on.
 
-use super::applied::Shape;
-use super::sql::NoConnection;
-use super::{Instance, InstanceError, UpstreamSource};
+use crate::instance::connection::local_sql::NoConnection;
+use crate::instance::handle::applied_config::Shape;
+use crate::instance::handle::upstream_source::{
+    UpstreamSource, remove_upstream_certificates, write_upstream_certificates,
+};
+use crate::instance::slots::member_slots::drop_slots;
+use crate::instance::{Instance, InstanceError};
 use std::collections::BTreeSet;
 
 impl Instance {
@@ -17,8 +21,8 @@ impl Instance {
             self.cut_upstream().await?;
         }
         let _changing = self.changing.lock().await;
-        self.write_upstream_certificates(source)?;
-        self.remove_upstream_certificates(Some(source.of.epoch))?;
+        write_upstream_certificates(&self.config(), source)?;
+        remove_upstream_certificates(&self.config(), Some(source.of.epoch))?;
         // Before any of its log arrives, and with it the removal of rows that a slot may need.
         self.note_follows(source.of).await?;
         let shape = Shape { upstream: Some(follow), ..Shape::at_start(self.wanted().access) };
@@ -27,7 +31,7 @@ impl Instance {
             Ok(true) => {
                 let (sql, generation) = self.load_shape(shape).await?;
                 // Slots of a time as a leader, or of a promotion that did not happen, would keep WAL for ever.
-                self.drop_slots(&sql, &BTreeSet::new()).await?;
+                drop_slots(&sql, &BTreeSet::new()).await?;
                 self.keep(sql).await;
                 self.note_seen(generation)
             }

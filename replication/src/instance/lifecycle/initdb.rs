@@ -1,9 +1,15 @@
 //! A new database cluster: `initdb`, then roles and the application's database through a single-user backend, so that
 //! nobody can connect before they are right.
 
-use super::config::DEFAULTS_FILE;
-use super::{Instance, InstanceError, hba, passwords};
 use crate::files::{self, Survives};
+use crate::instance::clients::{internal_roles, scram_verifiers};
+use crate::instance::config::postgresql_conf::{self, DEFAULTS_FILE};
+use crate::instance::connection::role_names;
+use crate::instance::data_directory::{empty_data_folder, mark_complete, mark_partial};
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::handle::processes::end_strays;
+use crate::instance::wal::wal_directory::{place_for_log, settle_log};
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::run::Run;
 use pgstead_nofollow as fs;
 use pgstead_types::Secret;
@@ -44,9 +50,9 @@ impl Instance {
             DataSeen::Partial | DataSeen::Lost { .. } | DataSeen::Foreign { .. } => return self.present_data().await,
         }
         self.must_be_down().await?;
-        self.end_strays().await?;
-        self.mark_partial("init").await?;
-        self.empty_data_folder().await?;
+        end_strays(&self.config()).await?;
+        mark_partial(&self.config(), "init").await?;
+        empty_data_folder(&self.config()).await?;
         let data_dir = config.data_dir.to_string_lossy().into_owned();
         let choice = LocaleChoice { locale: bootstrap.locale.as_deref(), encoding: bootstrap.encoding.as_deref() };
         let locale = format!("--locale={}", choice.locale());
@@ -54,7 +60,7 @@ impl Instance {
             "--pgdata",
             &data_dir,
             "--username",
-            hba::SUPERUSER,
+            role_names::SUPERUSER,
             "--data-checksums",
             &locale,
             // Nothing of initdb's own access rules is used; they are the strictest all the same.
@@ -66,46 +72,30 @@ impl Instance {
         let args = args
             .into_iter()
             .chain(choice.encoding().map(|encoding| format!("--encoding={encoding}")))
-            .chain(self.place_for_log().await?);
+            .chain(place_for_log(&self.config()).await?);
         let run = Run::new(&config.program("initdb"), args).run_as(config.owner());
         run.deadline(INITDB_TIME_MAX).output().await?;
-        self.keep_defaults().await?;
-        self.settle_log().await?;
+        keep_defaults(&self.config()).await?;
+        settle_log(&self.config()).await?;
         let mut args = vec!["--single".to_string(), "-D".to_string(), data_dir.clone()];
         // A failed statement fails the program, and what it was stays out of logs and errors.
         let strict = [("exit_on_error", "on"), ("log_min_error_statement", "panic")];
         let strict = strict.map(|(name, value)| (name.to_string(), value.to_string()));
         // A standby start refuses settings below those in the control file, which are initdb's choice until now.
-        for (name, value) in strict.into_iter().chain(super::config::shared_with_standbys(&config)) {
+        for (name, value) in strict.into_iter().chain(postgresql_conf::shared_with_standbys(&config)) {
             args.extend(["-c".to_string(), format!("{name}={value}")]);
         }
         args.push("postgres".to_string());
         let run = Run::new(&config.program("postgres"), args).run_as(config.owner());
-        let verifier = passwords::verifier(&config, &bootstrap.owner_password).await?;
+        let verifier = scram_verifiers::verifier(&config, &bootstrap.owner_password).await?;
         run.stdin(statements(bootstrap, &verifier).into_bytes()).deadline(INITDB_TIME_MAX).output().await?;
-        self.mark_complete().await
-    }
-}
-
-impl Instance {
-    /// `initdb` writes some defaults into a file that is not used here. The one that changes what applications get stays with the data: older
-    /// clusters went without, and have indexes and rows by it.
-    async fn keep_defaults(&self) -> Result<(), InstanceError> {
-        let config = self.config();
-        let (from, to) = (config.data_dir.join("postgresql.conf"), config.data_dir.join(DEFAULTS_FILE));
-        super::on_disk("keep the defaults of", &from.clone(), move || {
-            let text = fs::read_to_string(from)?;
-            let kept: String =
-                text.lines().filter(|line| line.starts_with(KEPT)).map(|line| format!("{line}\n")).collect();
-            files::replace(&to, kept.as_bytes(), config.owner(), Survives::PowerLoss)
-        })
-        .await
+        mark_complete(&self.config()).await
     }
 }
 
 /// One statement per line, as a single-user backend reads them. The password goes in as its SCRAM verifier.
 fn statements(bootstrap: &Bootstrap, verifier: &str) -> String {
-    let (replication, rewind) = (hba::REPLICATION_ROLE, hba::REWIND_ROLE);
+    let (replication, rewind) = (role_names::REPLICATION_ROLE, role_names::REWIND_ROLE);
     let (owner, database) = (identifier(&bootstrap.owner), identifier(&bootstrap.database));
     let mut lines = vec![
         format!("CREATE ROLE {replication} LOGIN REPLICATION"),
@@ -115,13 +105,26 @@ fn statements(bootstrap: &Bootstrap, verifier: &str) -> String {
         format!("CREATE ROLE {owner} LOGIN NOSUPERUSER NOREPLICATION NOCREATEROLE NOBYPASSRLS PASSWORD '{verifier}'"),
         format!("CREATE DATABASE {database} OWNER {owner}"),
     ];
-    lines.extend(super::own_roles::READS.map(|function| format!("GRANT EXECUTE ON FUNCTION {function} TO {rewind}")));
+    lines.extend(internal_roles::READS.map(|function| format!("GRANT EXECUTE ON FUNCTION {function} TO {rewind}")));
     lines.push(String::new());
     lines.join("\n")
 }
 
 fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// `initdb` writes some defaults into a file that is not used here. The one that changes what applications get stays with the data: older
+/// clusters went without, and have indexes and rows by it.
+async fn keep_defaults(config: &InstanceConfig) -> Result<(), InstanceError> {
+    let config = config.clone();
+    let (from, to) = (config.data_dir.join("postgresql.conf"), config.data_dir.join(DEFAULTS_FILE));
+    on_disk("keep the defaults of", &from.clone(), move || {
+        let text = fs::read_to_string(from)?;
+        let kept: String = text.lines().filter(|line| line.starts_with(KEPT)).map(|line| format!("{line}\n")).collect();
+        files::replace(&to, kept.as_bytes(), config.owner(), Survives::PowerLoss)
+    })
+    .await
 }
 
 #[cfg(test)]

@@ -1,61 +1,26 @@
 //! From standby to primary, on the timeline that the record gave, and the note by which a restarted daemon knows in
 //! which epoch that was.
 
-use super::applied::{Admitted, Shape, SyncNames};
-use super::clients::Senders;
-use super::timelines::timeline_of_file;
-use super::{Instance, InstanceError, on_disk, timelines};
-use crate::files::{self, Survives};
+use crate::files;
+use crate::instance::clients::terminate::{Senders, end_senders};
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::disk::promotion_file::{Note, Promoted, Promotion, promotion_file, save_promotion};
+use crate::instance::handle::applied_config::{Admitted, Shape, SyncNames};
+use crate::instance::slots::member_slots::slots_text;
+use crate::instance::wal::end_of_wal;
+use crate::instance::wal::timelines::{self, timeline_of_file};
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::proc::ProcessId;
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::ClientAccess;
 use pgstead_types::{Epoch, Incarnation, Lsn, Tick, Timeline};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// To replay what is left and leave recovery. WAL that was received and not replayed yet can take a while.
 const PROMOTE_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// A promotion as the record orders it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Promotion {
-    pub epoch: Epoch,
-    /// `T_e`.
-    pub timeline: Timeline,
-    /// The postmaster that was promoted. Another one has nothing to do with this note.
-    postmaster: ProcessId,
-    /// `None` until it was seen to have happened.
-    pub outcome: Option<Promoted>,
-}
-
-/// A promotion that happened.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Promoted {
-    pub timeline: Timeline,
-    /// The timeline that it left.
-    pub parent: Timeline,
-    /// Where it left it.
-    pub fork_lsn: Lsn,
-    /// Read after the end of recovery: at or beyond the end-of-recovery record.
-    pub end_of_recovery: Lsn,
-}
-
-/// [`Promotion`] in its file.
-#[derive(Serialize, Deserialize)]
-struct Note {
-    epoch: Epoch,
-    timeline: Timeline,
-    postmaster: ProcessId,
-    outcome: Option<Promoted>,
-}
-
 impl Instance {
-    fn promotion_file(&self) -> PathBuf {
-        self.config().run_file("promotion.json")
-    }
-
     /// Everything that must be true before a promotion: clients are kept out and gone, the epoch's standbys may stream and
     /// have slots, the recorded set is what a commit waits for, and the timeline numbers up to `timeline` are taken.
     pub async fn prepare_promotion(
@@ -82,7 +47,7 @@ impl Instance {
         };
         // Before anything names them: consumers wait for the slots of the set, and Postgres refuses names of slots that are not
         // there. Whom no slot can be made for does not stream, and others may.
-        let slots = self.slots_text(admitted);
+        let slots = slots_text(&self.config(), admitted);
         if !slots.is_empty() {
             let made = self.ask_kept("make the slots", &slots).await.map(drop).map_err(InstanceError::from);
             made.or_else(InstanceError::without_slots)?;
@@ -91,11 +56,11 @@ impl Instance {
         self.end_clients(&sql).await?;
         // Postgres goes on sending to whoever streams from it, across its own promotion. Only those follow who have been told
         // to in this epoch; the logins of all others have just been ended.
-        self.end_senders(&sql, Senders::AllBut(&Admitted { epoch, incarnations: admitted.clone() })).await?;
+        end_senders(&sql, Senders::AllBut(&Admitted { epoch, incarnations: admitted.clone() })).await?;
         self.note_seen(generation)?;
-        let log = super::position::observe_log(&sql).await?;
+        let log = end_of_wal::observe_log(&sql).await?;
         self.keep(sql).await;
-        let position = super::position::position_of(&log, &config.pg_wal())
+        let position = end_of_wal::position_of(&log, &config.pg_wal())
             .map_err(InstanceError::file("read", &config.pg_wal()))?
             .ok_or(InstanceError::StillReplaying)?;
         let own = position.timeline;
@@ -138,7 +103,7 @@ impl Instance {
                 return Err(InstanceError::NotPrepared { epoch });
             }
             // Before it can happen: whoever finds this postmaster out of recovery then knows in which epoch that was.
-            self.save_promotion(&Promotion { epoch, timeline, postmaster, outcome: None })?;
+            save_promotion(&self.config(), &Promotion { epoch, timeline, postmaster, outcome: None })?;
             let asked = self.ask_kept("promote", "SELECT pg_promote(wait => false)").await;
             // One that was asked for before may have come to its end meanwhile.
             if asked.is_err() && self.is_in_recovery().await? {
@@ -165,7 +130,7 @@ impl Instance {
         if found != timeline {
             return self.fence_because(InstanceError::WrongTimeline { found, expected: timeline }).await;
         }
-        match self.promotion_of(postmaster, timeline, flushed)? {
+        match promotion_of(&self.config(), postmaster, timeline, flushed)? {
             Some(Promotion { epoch: noted, outcome: Some(outcome), .. }) if noted == epoch => Ok(outcome),
             _ => Err(InstanceError::NotPrepared { epoch }),
         }
@@ -177,54 +142,30 @@ impl Instance {
             Err(error) => Err(InstanceError::FenceFailed { why: why.to_string(), error: Box::new(error) }),
         }
     }
+}
 
-    fn save_promotion(&self, promotion: &Promotion) -> Result<(), InstanceError> {
-        let Promotion { epoch, timeline, postmaster, outcome } = *promotion;
-        let path = self.promotion_file();
-        // Worth nothing after a power cut: no postmaster survives that.
-        files::replace_json(
-            &path,
-            &Note { epoch, timeline, postmaster, outcome },
-            self.config().owner(),
-            Survives::Processes,
-        )
-        .map_err(InstanceError::file("write", &path))
+/// The note on this very postmaster, which is out of recovery on `timeline`; completed where the daemon was killed before
+/// it could. `flushed` was read after the end of recovery.
+pub(crate) fn promotion_of(
+    config: &InstanceConfig,
+    postmaster: ProcessId,
+    timeline: Timeline,
+    flushed: Lsn,
+) -> Result<Option<Promotion>, InstanceError> {
+    let path = promotion_file(config);
+    let note: Option<Note> = files::read_json(&path).map_err(InstanceError::file("read", &path))?;
+    let Some(note) = note.filter(|note| note.postmaster == postmaster && note.timeline == timeline) else {
+        return Ok(None);
+    };
+    let Note { epoch, timeline, postmaster, outcome } = note;
+    let mut promotion = Promotion { epoch, timeline, postmaster, outcome };
+    if outcome.is_none() {
+        let pg_wal = config.pg_wal();
+        let fork = timelines::read_fork(&pg_wal, timeline).map_err(InstanceError::file("read", &pg_wal))?;
+        let Some(fork) = fork else { return Ok(None) };
+        let (parent, fork_lsn) = (fork.parent, fork.at);
+        promotion.outcome = Some(Promoted { timeline, parent, fork_lsn, end_of_recovery: flushed });
+        save_promotion(config, &promotion)?;
     }
-
-    /// Whether the Postgres that runs was seen to have been promoted: every start forgets it.
-    pub(super) fn was_promoted(&self) -> bool {
-        let note = files::read_json::<Note>(&self.promotion_file());
-        note.is_ok_and(|note| note.is_some_and(|note| note.outcome.is_some()))
-    }
-
-    pub(super) fn forget_promotion(&self) -> Result<(), InstanceError> {
-        let path = self.promotion_file();
-        files::remove(&path).map(drop).map_err(InstanceError::file("remove", &path))
-    }
-
-    /// The note on this very postmaster, which is out of recovery on `timeline`; completed where the daemon was killed before
-    /// it could. `flushed` was read after the end of recovery.
-    pub(super) fn promotion_of(
-        &self,
-        postmaster: ProcessId,
-        timeline: Timeline,
-        flushed: Lsn,
-    ) -> Result<Option<Promotion>, InstanceError> {
-        let path = self.promotion_file();
-        let note: Option<Note> = files::read_json(&path).map_err(InstanceError::file("read", &path))?;
-        let Some(note) = note.filter(|note| note.postmaster == postmaster && note.timeline == timeline) else {
-            return Ok(None);
-        };
-        let Note { epoch, timeline, postmaster, outcome } = note;
-        let mut promotion = Promotion { epoch, timeline, postmaster, outcome };
-        if outcome.is_none() {
-            let pg_wal = self.config().pg_wal();
-            let fork = timelines::read_fork(&pg_wal, timeline).map_err(InstanceError::file("read", &pg_wal))?;
-            let Some(fork) = fork else { return Ok(None) };
-            let (parent, fork_lsn) = (fork.parent, fork.at);
-            promotion.outcome = Some(Promoted { timeline, parent, fork_lsn, end_of_recovery: flushed });
-            self.save_promotion(&promotion)?;
-        }
-        Ok(Some(promotion))
-    }
+    Ok(Some(promotion))
 }

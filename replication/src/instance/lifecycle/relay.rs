@@ -1,9 +1,10 @@
 //! A standby that passes on what it streams itself, to the members that the record names.
 
-use super::applied::{Admitted, Shape};
-use super::clients::Senders;
-use super::sql::Sql;
-use super::{Instance, InstanceError};
+use crate::instance::clients::terminate::{Senders, end_senders};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::handle::applied_config::{Admitted, Shape};
+use crate::instance::slots::member_slots::ensure_slots;
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::{Epoch, Incarnation};
 use std::collections::BTreeSet;
 
@@ -24,12 +25,12 @@ impl Instance {
             return Err(InstanceError::NothingToRelay { epoch });
         }
         // Slots first: whoever is admitted finds its own.
-        self.ensure_slots(&sql, incarnations).await.or_else(InstanceError::without_slots)?;
+        ensure_slots(&self.config(), &sql, incarnations).await.or_else(InstanceError::without_slots)?;
         let admitted = Admitted { epoch, incarnations: incarnations.clone() };
         let shape = Shape { admitted: (!incarnations.is_empty()).then(|| admitted.clone()), ..wanted };
         let (sql, generation) = self.load_shape(shape).await?;
-        self.end_senders(&sql, Senders::AllBut(&admitted)).await?;
+        end_senders(&sql, Senders::AllBut(&admitted)).await?;
         self.note_seen(generation)?;
-        self.ensure_slots(&sql, incarnations).await
+        ensure_slots(&self.config(), &sql, incarnations).await
     }
 }

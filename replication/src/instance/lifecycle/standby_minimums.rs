@@ -1,7 +1,8 @@
 //! Settings that a standby must not have lower than the last primary had: the control file says how high that was, and only the start of a
 //! primary lowers it. So a leader that was stopped cleanly and is to lead again is started once in between, alone and for a moment.
 
-use super::{Instance, InstanceError};
+use crate::instance::handle::processes::end_strays;
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::settings::shared_with_standbys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -46,7 +47,7 @@ impl Instance {
     pub async fn lower_settings(&self) -> Result<bool, InstanceError> {
         let _changing = self.changing.lock().await;
         self.must_be_down().await?;
-        self.end_strays().await?;
+        end_strays(&self.config()).await?;
         let control = self.control_data().await?;
         let lower = lower(&self.config().settings, &control.floors);
         if control.clean_stop().is_none() || lower.is_empty() {

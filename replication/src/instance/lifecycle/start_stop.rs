@@ -1,13 +1,19 @@
 //! Starting and stopping. Every start is a standby start, without an upstream: a primary exists only by promotion in a
 //! recorded epoch (`docs/decisions/0004-every-start-is-a-standby-start.md`).
 
-use super::applied::{Shape, SyncNames};
-use super::sql::{NoConnection, Sql};
-use super::{Instance, InstanceError, on_disk, timelines};
 use crate::files::{self, Survives};
 use crate::guard::{GuardError, GuardPaths, StopMode};
+use crate::instance::config::alter_system;
+use crate::instance::config::postgresql_conf::conf_path;
+use crate::instance::connection::local_sql::{NoConnection, Sql};
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::disk::promotion_file::forget_promotion;
+use crate::instance::handle::applied_config::{Shape, SyncNames};
+use crate::instance::handle::processes::{end_strays, processes_there, takes_connections};
+use crate::instance::handle::upstream_source::remove_upstream_certificates;
+use crate::instance::wal::timelines;
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::run::tail_of;
-use pgstead_nofollow as fs;
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::ClientAccess;
 use pgstead_types::{Tick, Timeline};
@@ -42,14 +48,6 @@ pub enum Started {
 }
 
 impl Instance {
-    /// What the postmaster writes into the eighth line of its file for `pg_ctl`. To be asked by connections again and again
-    /// would cost a recovering Postgres a process each time.
-    pub(super) async fn takes_connections(&self) -> bool {
-        let path = self.config().data_dir.join("postmaster.pid");
-        let text = on_disk("read", &path.clone(), move || fs::read_to_string(path)).await.unwrap_or_default();
-        text.lines().nth(7).is_some_and(|status| ["ready", "standby"].contains(&status.trim()))
-    }
-
     /// Starts Postgres as a standby that streams from nobody, admits nobody and acknowledges nothing.
     pub async fn start_standby(&self, start: StartAs) -> Result<Started, InstanceError> {
         let _changing = self.changing.lock().await;
@@ -64,9 +62,9 @@ impl Instance {
             return Err(InstanceError::OtherIncarnation { found, expected: config.incarnation });
         }
         self.must_be_down().await?;
-        self.end_strays().await?;
-        self.forget_promotion()?;
-        self.remove_upstream_certificates(None)?;
+        end_strays(&self.config()).await?;
+        forget_promotion(&self.config())?;
+        remove_upstream_certificates(&self.config(), None)?;
         let settings = config.clone();
         let burned = on_disk("prepare a start in", &config.data_dir, move || {
             let data = |name: &str| settings.data_dir.join(name);
@@ -96,9 +94,9 @@ impl Instance {
             applied.logical |= config.logical_replication || control.logical;
         }
         let applied = self.write_shape(shape, true).await?;
-        let conf = format!("config_file={}", self.conf_path().display());
+        let conf = format!("config_file={}", conf_path(&self.config()).display());
         let mut args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf].map(str::to_string).to_vec();
-        args.extend(super::overrides::pinned_arguments());
+        args.extend(alter_system::pinned_arguments());
         let postmaster = guard.start(config.program("postgres"), args).await?;
         // Started from these very files.
         self.note_seen(applied.generation)?;
@@ -108,7 +106,7 @@ impl Instance {
         loop {
             let waited = Tick::now().since(begun);
             // The file may be on a disk that is full.
-            if waited >= ask_anyway || self.takes_connections().await {
+            if waited >= ask_anyway || takes_connections(&self.config()).await {
                 ask_anyway = waited + ASK_ANYWAY;
                 match Sql::try_connect(&config).await {
                     Ok(sql) => {
@@ -119,17 +117,13 @@ impl Instance {
                 }
             }
             if guard.status().await?.postmaster != Some(postmaster) {
-                return Err(self.ended_at_start());
+                return Err(ended_at_start(&self.config()));
             }
             if Tick::now().since(begun) > WATCHED {
                 return Ok(Started::Recovering);
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-    }
-
-    pub(super) fn ended_at_start(&self) -> InstanceError {
-        InstanceError::EndedAtStart { log: tail_of(&GuardPaths::under(&self.config().run_dir).server_log) }
     }
 
     /// Stops Postgres: `Fast` writes a shutdown checkpoint and sends the whole log. Returns once no process is left. Nothing
@@ -178,7 +172,7 @@ impl Instance {
     /// SIGKILL to every process until none is left. Starts a guard to do it where there is none.
     pub async fn fence(&self) -> Result<(), InstanceError> {
         self.close_kept().await;
-        if self.guard_if_any().await.is_none() && self.processes_there()?.is_empty() {
+        if self.guard_if_any().await.is_none() && processes_there(&self.config())?.is_empty() {
             return Ok(());
         }
         match self.ensure_guard().await?.fence(FENCE_TIME_MAX).await {
@@ -196,4 +190,8 @@ impl Instance {
         *self.guard.lock().await = None;
         Ok(())
     }
+}
+
+pub(crate) fn ended_at_start(config: &InstanceConfig) -> InstanceError {
+    InstanceError::EndedAtStart { log: tail_of(&GuardPaths::under(&config.run_dir).server_log) }
 }

@@ -1,6 +1,6 @@
 //! Addresses that a running Postgres goes by: the one that it was started with, and its upstream's.
 
-use super::Instance;
+use crate::instance::Instance;
 use pgstead_nofollow as fs;
 use pgstead_types::report::Upstream;
 

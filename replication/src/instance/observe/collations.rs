@@ -1,9 +1,9 @@
 //! Compares the collation versions in the catalog with this host's glibc and ICU. A standby has the leader's catalog, so the same check
 //! finds a host whose libraries differ from the leader's, before it is elected.
 
-use super::restored_checks::OUTDATED;
-use super::sql::Sql;
-use super::{Instance, InstanceError};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::restore::data_checks::OUTDATED;
+use crate::instance::{Instance, InstanceError};
 use std::time::Duration;
 
 const DATABASES_MAX: usize = 200;

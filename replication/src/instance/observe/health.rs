@@ -1,9 +1,11 @@
 //! Looks at an instance that answer what one probe does not: where its log begins, whether recovery gets on, whether its pages and its
 //! storage are sound. Each is cheap; how often is the caller's decision.
 
-use super::sql::Sql;
-use super::{Instance, InstanceError, on_disk, timelines};
 use crate::files::{self, Survives};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::wal::timelines;
+use crate::instance::{Instance, InstanceError};
 use crate::proc;
 use pgstead_types::{Bytes, Lsn};
 use std::io;

@@ -1,11 +1,15 @@
 //! A look at the instance: cheap, bounded in time, and never a guess. What cannot be told is said to be unknown.
 
-use super::applied::Applied;
-use super::position::{self, LogSeen};
-use super::promote::Promotion;
-use super::sql::{NoConnection, Sql};
-use super::timelines::timeline_of_file;
-use super::{Instance, InstanceConfig, InstanceError, hba, sync_names, timelines};
+use crate::instance::config::sync_standby_names;
+use crate::instance::connection::local_sql::{NoConnection, Sql};
+use crate::instance::connection::role_names;
+use crate::instance::disk::promotion_file::Promotion;
+use crate::instance::handle::applied_config::Applied;
+use crate::instance::handle::processes::processes_there;
+use crate::instance::lifecycle::promote::promotion_of;
+use crate::instance::wal::end_of_wal::{self, LogSeen};
+use crate::instance::wal::timelines::{self, timeline_of_file};
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::proc::ProcessId;
 use pgstead_types::report::{PostgresSeen, PrimarySeen, ReceiverSeen, SenderSeen, StandbySeen};
 use pgstead_types::{Incarnation, Lsn, Timeline};
@@ -77,7 +81,7 @@ impl Instance {
             Err(error) => return unresponsive(chain(&error)),
         };
         let Some(status) = status else {
-            return match self.processes_there() {
+            return match processes_there(&self.config()) {
                 Ok(left) if left.is_empty() => PostgresSeen::Down { clean: self.clean_stop().await },
                 Ok(left) => unresponsive(format!("the guard is gone and {} processes are left", left.len())),
                 Err(error) => unresponsive(chain(&error)),
@@ -113,7 +117,9 @@ impl Instance {
                 Ok(seen)
             }
             // A postmaster that has not opened its socket yet is starting as well.
-            Err(NoConnection::NotYet | NoConnection::Refused) if self.is_standby_start() => Ok(PostgresSeen::Starting),
+            Err(NoConnection::NotYet | NoConnection::Refused) if is_standby_start(&self.config()) => {
+                Ok(PostgresSeen::Starting)
+            }
             Err(NoConnection::NotYet | NoConnection::Refused) => Ok(PostgresSeen::Unresponsive {
                 why: "a primary that takes no connections: it is being shut down, or was not started as a standby"
                     .into(),
@@ -122,17 +128,12 @@ impl Instance {
         }
     }
 
-    /// Every start is a standby start, and a promotion takes the sign of it away before anything is written as a primary.
-    fn is_standby_start(&self) -> bool {
-        pgstead_nofollow::exists(self.config().data_dir.join("standby.signal"))
-    }
-
     async fn ask(&self, sql: &Sql, postmaster: ProcessId) -> Result<PostgresSeen, InstanceError> {
         let config = self.config();
         let applied = self.applied();
         if sql.is_in_recovery().await? {
             let doing = "query the status of a standby";
-            let mut values = sql.values(doing, &format!("{STANDBY}; {}", position::STATEMENTS)).await?;
+            let mut values = sql.values(doing, &format!("{STANDBY}; {}", end_of_wal::STATEMENTS)).await?;
             let positions: Option<LogSeen> = values.pop().flatten().and_then(|text| serde_json::from_str(&text).ok());
             let wait = values.pop().flatten();
             let receiver: Option<ReceiverRow> =
@@ -149,7 +150,7 @@ impl Instance {
             let timeline = timeline_of_file(&row.file).unwrap_or_default();
             self.end_false_senders(sql, &row.senders).await;
             self.end_surplus_senders(sql, &row).await;
-            let promotion = self.promotion_of(postmaster, timeline, row.flushed)?;
+            let promotion = promotion_of(&self.config(), postmaster, timeline, row.flushed)?;
             primary_seen(&config, &applied, row, timeline, promotion)
         }
     }
@@ -221,7 +222,7 @@ fn standby_seen(
     let pg_wal = config.pg_wal();
     let reading = InstanceError::file("read", &pg_wal);
     let logged = || -> std::io::Result<_> {
-        let position = position::position_of(&log, &pg_wal)?;
+        let position = end_of_wal::position_of(&log, &pg_wal)?;
         let expects = position.map(|position| timelines::expected_after(&pg_wal, position.timeline)).transpose()?;
         Ok((position, expects.flatten()))
     };
@@ -257,7 +258,7 @@ fn primary_seen(
             .map_or((None, Lsn(0)), |fork| (Some(fork.parent), fork.at)),
     };
     let epoch = done.map(|(epoch, _)| epoch);
-    let sync_set = sync_names::parse(&row.sync_names).filter(|set| applied.sync_set() == Some(set));
+    let sync_set = sync_standby_names::parse(&row.sync_names).filter(|set| applied.sync_set() == Some(set));
     Ok(PostgresSeen::Primary(PrimarySeen {
         epoch,
         timeline,
@@ -295,7 +296,7 @@ pub fn certified(dn: Option<&str>) -> Option<Incarnation> {
     let (incarnation, epoch) = dn?.strip_prefix("/CN=")?.split_once(".e")?;
     let incarnation: Incarnation = incarnation.parse().ok()?;
     let epoch = pgstead_types::Epoch(epoch.parse().ok()?);
-    (dn == Some(&format!("/CN={}", hba::common_name(incarnation, epoch)))).then_some(incarnation)
+    (dn == Some(&format!("/CN={}", role_names::common_name(incarnation, epoch)))).then_some(incarnation)
 }
 
 /// An error with its causes, for a report.
@@ -307,6 +308,18 @@ fn chain(error: &dyn std::error::Error) -> String {
         cause = error.source();
     }
     text
+}
+
+impl Instance {
+    /// A sender that called itself a member, without a member's certificate, since this was asked last. It was ended.
+    pub fn take_false_sender(&self) -> Option<String> {
+        self.false_sender.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
+    }
+}
+
+/// Every start is a standby start, and a promotion takes the sign of it away before anything is written as a primary.
+fn is_standby_start(config: &InstanceConfig) -> bool {
+    pgstead_nofollow::exists(config.data_dir.join("standby.signal"))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! What the databases of a primary use beside Postgres itself: extensions, libraries and locales.
 
-use super::sql::Sql;
-use super::{Instance, InstanceError};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::Epoch;
 use pgstead_types::software::{NAMES_MAX, PRELOADING, SoftwareUsed, library_key, library_names, locale_key};
 use serde::Deserialize;

@@ -1,7 +1,7 @@
 //! Unlogged tables. Postgres writes no WAL for them, and empties them when it is started as a standby, which every start is here.
 
-use super::sql::Sql;
-use super::{Instance, InstanceError};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::{InstanceConfig, InstanceError};
 use std::time::Duration;
 
 /// Each database is asked on a connection of its own, and whoever asks waits.
@@ -19,17 +19,14 @@ pub struct Unlogged {
     pub unchecked: u64,
 }
 
-impl Instance {
-    /// Of all databases of the running primary, or as many as answer in time.
-    pub(super) async fn unlogged(&self, sql: &Sql) -> Result<Unlogged, InstanceError> {
-        let (answers, unanswered) =
-            sql.of_databases(&self.config(), "count unlogged tables", COUNT, usize::MAX, TIME_MAX).await?;
-        let mut found = Unlogged { unchecked: unanswered as u64, ..Unlogged::default() };
-        for counts in answers {
-            let mut numbers = counts.split(' ').map(|number| number.parse().unwrap_or(0));
-            found.tables += numbers.next().unwrap_or(0);
-            found.rows += numbers.next().unwrap_or(0);
-        }
-        Ok(found)
+/// Of all databases of the running primary, or as many as answer in time.
+pub(crate) async fn unlogged(config: &InstanceConfig, sql: &Sql) -> Result<Unlogged, InstanceError> {
+    let (answers, unanswered) = sql.of_databases(config, "count unlogged tables", COUNT, usize::MAX, TIME_MAX).await?;
+    let mut found = Unlogged { unchecked: unanswered as u64, ..Unlogged::default() };
+    for counts in answers {
+        let mut numbers = counts.split(' ').map(|number| number.parse().unwrap_or(0));
+        found.tables += numbers.next().unwrap_or(0);
+        found.rows += numbers.next().unwrap_or(0);
     }
+    Ok(found)
 }

@@ -1,6 +1,7 @@
 //! What is checked in restored data before anybody uses it: the sort order of its indexes, and in a drill all its tables.
 
-use super::{Instance, InstanceError, extract_error_text};
+use crate::instance::config::settings_check::extract_error_text;
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 
 /// Only a prepared transaction can hold a lock here, and nobody would end it.
 const NO_WAITING: &str = "lock_timeout=10s";
@@ -16,7 +17,7 @@ const CHECKS: &str = "CREATE EXTENSION IF NOT EXISTS plpgsql\n\
     WHERE amname = 'btree' AND relkind = 'i' AND relpersistence = 'p' AND indisvalid AND indisready\n";
 
 /// The collations in use that this host's glibc or ICU has in another version. 100 is the database's own.
-pub(super) const OUTDATED: &str = "WITH used AS MATERIALIZED (SELECT oid, collversion FROM pg_collation WHERE oid <> 100 AND oid IN \
+pub(crate) const OUTDATED: &str = "WITH used AS MATERIALIZED (SELECT oid, collversion FROM pg_collation WHERE oid <> 100 AND oid IN \
     (SELECT attcollation FROM pg_attribute UNION SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)) \
     SELECT oid::regcollation AS name FROM used WHERE collversion <> pg_collation_actual_version(oid) UNION SELECT 100::regcollation \
     FROM pg_database WHERE datname = current_database() AND datcollversion <> pg_database_collation_actual_version(oid)";
@@ -48,20 +49,6 @@ fn text_of(text: &str) -> String {
 }
 
 impl Instance {
-    /// An SQL expression for the `search_path` that a login of the role gets in the current database. `role` is an expression for
-    /// its OID. Single-user mode applies no settings of roles and databases, so this repeats the order of `process_settings`.
-    fn search_path_of(&self, role: &str) -> String {
-        let config = self.config();
-        let of_spec = config.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("search_path"));
-        format!(
-            "coalesce((SELECT substr(setting, 13) FROM pg_db_role_setting, unnest(setconfig) setting \
-             WHERE starts_with(setting, 'search_path=') AND setrole IN (0, {role}) \
-             AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database())) \
-             ORDER BY setrole = 0, setdatabase = 0 LIMIT 1), {})",
-            text_of(of_spec.map_or("\"$user\", public", |(_, path)| path))
-        )
-    }
-
     pub async fn restored_databases(&self) -> Result<Vec<String>, InstanceError> {
         let query = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
         self.list_alone("list the databases", "template1", query).await
@@ -80,7 +67,7 @@ impl Instance {
             false => ("", ""),
         };
         // The server quotes the names. Before version 17, an index's function may need a search path; it runs as the table's owner.
-        let path = self.search_path_of("relowner");
+        let path = search_path_of(&self.config(), "relowner");
         let statement = format!(
             "{before}DO $$ DECLARE step text; BEGIN FOREACH step IN ARRAY \
              ARRAY(SELECT format('SELECT pg_catalog.set_config(''search_path'', %L, true); REINDEX INDEX %s', \
@@ -103,7 +90,7 @@ impl Instance {
     /// Runs a user's query as `owner`. It must return rows, and every value must be true.
     pub async fn run_drill_query(&self, database: &str, owner: &str, query: &str) -> Result<(), InstanceError> {
         let (owner, query) = (text_of(owner), text_of(query));
-        let path = self.search_path_of(&format!("(SELECT oid FROM pg_roles WHERE rolname = {owner})"));
+        let path = search_path_of(&self.config(), &format!("(SELECT oid FROM pg_roles WHERE rolname = {owner})"));
         let statements = format!(
             "{AS_OWNER}DO $$ BEGIN EXECUTE format('ALTER FUNCTION pg_temp.drill(text, text) OWNER TO %I', {owner}); END $$\n\
              SET TRANSACTION READ ONLY\nSELECT pg_temp.drill({query}, {path})\n{DONE}\n"
@@ -130,7 +117,7 @@ impl Instance {
     }
 
     /// The values of a query with one column.
-    pub(super) async fn list_alone(
+    pub(crate) async fn list_alone(
         &self,
         doing: &'static str,
         database: &str,
@@ -143,4 +130,17 @@ impl Instance {
         let names = answer.split_once("names = \"").and_then(|(_, rest)| rest.split_once("\"\t"));
         names.and_then(|(json, _)| serde_json::from_str(json).ok()).ok_or(InstanceError::SqlAnswer { doing, answer })
     }
+}
+
+/// An SQL expression for the `search_path` that a login of the role gets in the current database. `role` is an expression for
+/// its OID. Single-user mode applies no settings of roles and databases, so this repeats the order of `process_settings`.
+fn search_path_of(config: &InstanceConfig, role: &str) -> String {
+    let of_spec = config.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("search_path"));
+    format!(
+        "coalesce((SELECT substr(setting, 13) FROM pg_db_role_setting, unnest(setconfig) setting \
+         WHERE starts_with(setting, 'search_path=') AND setrole IN (0, {role}) \
+         AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database())) \
+         ORDER BY setrole = 0, setdatabase = 0 LIMIT 1), {})",
+        text_of(of_spec.map_or("\"$user\", public", |(_, path)| path))
+    )
 }

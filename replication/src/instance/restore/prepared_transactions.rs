@@ -1,8 +1,8 @@
 //! Prepared transactions that came with restored or forked data. No transaction manager knows this cluster, so they hold their locks
 //! until an operator ends them.
 
-use super::sql::Sql;
-use super::{Instance, InstanceError};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::WallTime;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,10 +1,18 @@
 //! A restored backup becomes a member's data. Postgres replays and checks it in single-user mode: no client connects, and no
 //! subscription or scheduled job of the source runs.
 
-use super::applied::Shape;
-use super::control::ControlData;
-use super::{Instance, InstanceError, extract_error_text, on_disk, timelines};
 use crate::files::{self, Survives};
+use crate::instance::config::postgresql_conf::conf_path;
+use crate::instance::config::settings_check::extract_error_text;
+use crate::instance::connection::session_options;
+use crate::instance::data_directory::{empty_data_folder, mark_complete, mark_partial};
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::disk::control_data::ControlData;
+use crate::instance::handle::applied_config::Shape;
+use crate::instance::handle::processes::end_strays;
+use crate::instance::wal::timelines;
+use crate::instance::wal::wal_directory::link_new_log;
+use crate::instance::{Instance, InstanceError};
 use crate::run::{Output, Run, RunError};
 use pgstead_nofollow as fs;
 use pgstead_types::Position;
@@ -31,10 +39,10 @@ impl Instance {
             return Err(InstanceError::DataExists { data_dir: self.config().data_dir.clone() });
         }
         self.must_be_down().await?;
-        self.end_strays().await?;
-        self.mark_partial("restore").await?;
-        self.empty_data_folder().await?;
-        self.link_new_log().await?;
+        end_strays(&self.config()).await?;
+        mark_partial(&self.config(), "restore").await?;
+        empty_data_folder(&self.config()).await?;
+        link_new_log(&self.config()).await?;
         let config = self.config();
         on_disk("write", &config.restore_note(), move || {
             files::replace_json(&config.restore_note(), &config.incarnation, config.owner(), Survives::PowerLoss)
@@ -48,7 +56,7 @@ impl Instance {
         if !fs::exists(config.marker()) {
             return Ok(false);
         }
-        self.end_strays().await?;
+        end_strays(&self.config()).await?;
         self.must_be_down().await?;
         // After a reboot, its process number may be another program's.
         let lock = config.data_dir.join("postmaster.pid");
@@ -107,10 +115,10 @@ impl Instance {
             files::remove(&config.data_dir.join("recovery.signal"))
         })
         .await?;
-        self.mark_complete().await.map(drop)
+        mark_complete(&self.config()).await.map(drop)
     }
 
-    pub(super) async fn run_alone(
+    pub(crate) async fn run_alone(
         &self,
         doing: &str,
         database: &str,
@@ -119,9 +127,9 @@ impl Instance {
     ) -> Result<Output, InstanceError> {
         let config = self.config();
         let (data_dir, conf) =
-            (config.data_dir.to_string_lossy(), format!("config_file={}", self.conf_path().display()));
+            (config.data_dir.to_string_lossy(), format!("config_file={}", conf_path(&self.config()).display()));
         let mut args = ["--single", "-D", &data_dir].map(str::to_string).to_vec();
-        let own = super::own_sessions::settings(config.major, super::own_sessions::Who::Superuser);
+        let own = session_options::settings(config.major, session_options::Who::Superuser);
         let own = own.filter(|(name, _)| *name != "role").map(|(name, value)| format!("{name}={value}"));
         let strict = [&conf, "exit_on_error=on", "log_min_error_statement=panic"];
         for setting in own.chain(strict.iter().chain(settings).map(ToString::to_string)) {

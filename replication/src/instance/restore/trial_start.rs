@@ -1,8 +1,12 @@
 //! A drill starts a real postmaster once. Single-user mode sets up no TLS, no sockets and no access rules, so it runs with settings
 //! that keep a restored cluster from starting.
 
-use super::{Instance, InstanceError, extract_error_text, on_disk};
 use crate::files::{self, Survives};
+use crate::instance::config::postgresql_conf::conf_path;
+use crate::instance::config::settings_check::extract_error_text;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::handle::processes::takes_connections;
+use crate::instance::{Instance, InstanceError};
 use crate::proc;
 use crate::run::{Run, RunError};
 use rustix::process::Signal;
@@ -21,12 +25,12 @@ impl Instance {
         let config = self.config();
         let (signal, owner) = (config.data_dir.join("standby.signal"), config.owner());
         on_disk("write", &signal.clone(), move || files::replace(&signal, b"", owner, Survives::PowerLoss)).await?;
-        let conf = format!("config_file={}", self.conf_path().display());
+        let conf = format!("config_file={}", conf_path(&self.config()).display());
         // Without the socket, the member's probe cannot take this Postgres for the member's own.
         let args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf, "-c", "unix_socket_directories="];
         let run = Run::new(&config.program("postgres"), args.map(str::to_string)).run_as(owner);
         let mut postmaster = std::pin::pin!(run.deadline(START_TIME_MAX).output());
-        while !self.takes_connections().await {
+        while !takes_connections(&self.config()).await {
             let log = match tokio::time::timeout(LOOK_EVERY, &mut postmaster).await {
                 Err(_) => continue,
                 Ok(Ok(output)) => output.stderr,

@@ -1,8 +1,7 @@
 //! Replication slots as they are: whose, how much log each of them keeps, and which have lost theirs.
 
-use super::consumers::HELD;
-use super::sql::LOOK_TIME_MAX;
-use super::{Instance, InstanceError};
+use super::placeholder_slots::HELD;
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::slots::{SLOTS_SHOWN_MAX, SlotSeen, SlotsSeen};
 use serde::Deserialize;
 
@@ -54,11 +53,6 @@ fn statement(major: u16) -> String {
 }
 
 impl Instance {
-    pub(super) async fn ask_soon(&self, doing: &'static str, text: &str) -> Result<Vec<Option<String>>, InstanceError> {
-        let asked = tokio::time::timeout(LOOK_TIME_MAX, self.ask_kept(doing, text)).await;
-        Ok(asked.map_err(|_| InstanceError::SqlTooSlow { doing, waited: LOOK_TIME_MAX })??)
-    }
-
     /// The slots of a Postgres that runs. It takes a millisecond, and is given up soon: others wait for this member.
     pub async fn slots(&self) -> Result<SlotsSeen, InstanceError> {
         let doing = "inspect the replication slots";

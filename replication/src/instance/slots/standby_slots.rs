@@ -3,9 +3,9 @@
 //! Making a slot writes and flushes files, on the way of a failover and maybe on a disk that is full. A kept slot holds the log
 //! since the standby's last restartpoint, which its Postgres holds anyway, and so as much as one that is made at the promotion.
 
-use super::access::one_of;
-use super::clients::MEMBER_NAME;
-use super::{Instance, InstanceError};
+use super::member_slots::{one_of, slots_text};
+use crate::instance::connection::role_names::MEMBER_NAME;
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::Incarnation;
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ impl Instance {
              AND restart_lsn < redo_lsn AND redo_lsn <= pg_last_wal_replay_lsn()",
             one_of("slot_name", &idle),
         );
-        let lacking = self.slots_text(&others.union(relayed).copied().collect());
+        let lacking = slots_text(&self.config(), &others.union(relayed).copied().collect());
         self.ask_soon("maintain slots for the other members", &[stale, lacking, moved].join("; ")).await.map(drop)
     }
 }

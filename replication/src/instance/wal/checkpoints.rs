@@ -1,10 +1,10 @@
 //! Checkpoints that somebody waits for, written beside everything else: on a large Postgres one takes minutes, and its node
 //! has to look at it meanwhile.
 
-use super::memory::{Checkpoints, Purpose};
-use super::sql::Sql;
 use super::timelines::timeline_of_file;
-use super::{Instance, InstanceConfig, InstanceError};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::handle::background_work::{Checkpoints, Purpose};
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_types::{OperationId, Timeline};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const TIME_MAX: Duration = Duration::from_secs(600);
 impl Instance {
     /// So many checkpoints, one after the other, begun by the first call for this purpose. Whether they are written: after
     /// `patience` the answer is no, and they go on.
-    pub(super) async fn checkpoints(
+    pub(crate) async fn checkpoints(
         &self,
         purpose: Purpose,
         count: u8,
@@ -40,14 +40,14 @@ impl Instance {
     }
 
     /// Whether some for this purpose are under way, or have ended and nobody has heard of it.
-    pub(super) async fn checkpoints_for(&self, purpose: Purpose) -> bool {
+    pub(crate) async fn checkpoints_for(&self, purpose: Purpose) -> bool {
         self.checkpointing.lock().await.as_ref().is_some_and(|held| held.purpose == purpose)
     }
 
     /// Has the first checkpoint of a leader's timeline written now, where Postgres would take minutes over it; returns at once,
     /// and nobody hears of the end but the log. Until it is written a leader that is lost cannot be rewound: before Postgres 16
     /// `pg_rewind` goes by the timeline of its last checkpoint, and finds its log to end there.
-    pub(super) async fn checkpoint_timeline(&self) {
+    pub(crate) async fn checkpoint_timeline(&self) {
         let mut under_way = self.checkpointing.lock().await;
         if under_way.as_ref().is_some_and(|held| held.purpose != Purpose::Promotion || !held.task.is_finished()) {
             return; // Somebody waits for one already.

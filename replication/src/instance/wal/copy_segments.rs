@@ -3,8 +3,11 @@
 //! On one timeline two logs agree as far as both go, so a longer one takes the place of a shorter one: each segment is either
 //! the old or the new whole, in order, and a part of them is a shorter prefix of the same log.
 
-use super::{Instance, InstanceError, on_disk, timelines};
+use super::timelines;
 use crate::files::{self, Survives, open_plain};
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::handle::processes::processes_there;
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::{Bytes, Lsn, Position};
 use std::io::{self, Read};
 use std::path::Path;
@@ -82,7 +85,9 @@ impl Instance {
     /// Puts a fetched segment in its place, durably. What is there of it up to `own`, the end of this member's log, must be the
     /// same. Postgres is stopped.
     pub async fn install_segment(&self, segment: &Segment, bytes: Vec<u8>, own: Lsn) -> Result<(), InstanceError> {
-        if self.guard_status().await?.is_some_and(|status| !status.tree_empty) || !self.processes_there()?.is_empty() {
+        if self.guard_status().await?.is_some_and(|status| !status.tree_empty)
+            || !processes_there(&self.config())?.is_empty()
+        {
             return Err(InstanceError::StillRunning);
         }
         let config = self.config();

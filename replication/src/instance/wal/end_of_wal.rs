@@ -5,8 +5,9 @@
 //! the end only when it has got there: then the startup process waits for more. So the greater of the two is the
 //! position, and where that is the replayed one, the startup process must be seen waiting.
 
-use super::sql::Sql;
-use super::{Instance, InstanceError, timelines};
+use super::timelines;
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::{Lsn, Position, Timeline};
 use serde::Deserialize;
 use std::io;

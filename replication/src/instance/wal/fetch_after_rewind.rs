@@ -6,9 +6,11 @@
 //! It also removes the folder's own log, and counts on the leader for all since the last common checkpoint. A leader that
 //! has recycled that, or was itself copied later, has it no more; then only a copy helps.
 
-use super::sql::STATEMENT_TIME_MAX;
-use super::{Instance, InstanceError, on_disk, timelines};
+use super::timelines;
 use crate::files::{self, Survives};
+use crate::instance::connection::local_sql::STATEMENT_TIME_MAX;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::{InstanceConfig, InstanceError};
 use crate::run::Run;
 use pgstead_nofollow as fs;
 use pgstead_types::{Lsn, Tick, Timeline};
@@ -77,66 +79,6 @@ impl Needed {
     }
 }
 
-impl Instance {
-    /// Where the leader's log on disk ends now.
-    pub(super) async fn flushed_on(&self, source: &Client) -> Result<Lsn, InstanceError> {
-        let doing = "read where the leader's WAL ends";
-        let row = ask(source, doing, "SELECT pg_current_wal_flush_lsn()::text", &[]).await?;
-        let answer: String = row.try_get(0).map_err(InstanceError::sql(doing))?;
-        answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })
-    }
-
-    /// Fetches the log from `from`, which the folder has all of, up to what it needs to be consistent by itself.
-    pub(super) async fn fetch_needed_wal(&self, source: &Client, from: Lsn) -> Result<(), InstanceError> {
-        let config = self.config();
-        let needed = self.needed().await?;
-        let begun = Tick::now();
-        // Nothing beyond its end on disk may be taken for the leader's history.
-        while self.flushed_on(source).await? < needed.upto {
-            let waited = Tick::now().since(begun);
-            if waited > FLUSH_TIME_MAX {
-                return Err(InstanceError::SqlTooSlow { doing: "flush the WAL on the leader", waited });
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        for name in needed.segments(from) {
-            let path = config.pg_wal().join(&name);
-            let bytes = segment(source, &name, needed.segment_bytes).await?;
-            let owner = config.owner();
-            on_disk("write", &path.clone(), move || files::replace(&path, &bytes, owner, Survives::PowerLoss)).await?;
-        }
-        Ok(())
-    }
-}
-
-impl Instance {
-    async fn needed(&self) -> Result<Needed, InstanceError> {
-        let config = self.config();
-        let args = [config.data_dir.to_string_lossy().into_owned()];
-        let run = Run::new(&config.program("pg_controldata"), args).run_as(config.owner());
-        let output = run.deadline(Duration::from_secs(10)).output().await?;
-        let unreadable = || InstanceError::ForeignData { why: "its control file is not readable".to_string() };
-        Needed::parse(&output.stdout).ok_or_else(unreadable)
-    }
-
-    /// Whether each segment that recovery will read is there, from the checkpoint at which it begins.
-    pub(super) async fn has_needed_wal(&self) -> Result<(), InstanceError> {
-        let config = self.config();
-        let needed = self.needed().await?;
-        let read = |path: &Path| fs::read_to_string(path).map_err(InstanceError::file("read", path));
-        let (label, history) = (
-            read(&config.data_dir.join("backup_label"))?,
-            read(&config.pg_wal().join(timelines::history_name(needed.timeline)))?,
-        );
-        let answer = || InstanceError::SqlAnswer { doing: "read backup_label", answer: label.clone() };
-        let from = first_needed(&label).ok_or_else(answer)?;
-        match needed.read_by_recovery(from, &history).into_iter().find(|name| !fs::exists(config.pg_wal().join(name))) {
-            Some(segment) => Err(InstanceError::RewindLacksWal { from, segment }),
-            None => Ok(()),
-        }
-    }
-}
-
 /// `START WAL LOCATION: 0/2000028 (file 000000010000000000000002)`
 fn first_needed(backup_label: &str) -> Option<Lsn> {
     let rest = backup_label.lines().find_map(|line| line.strip_prefix("START WAL LOCATION: "))?;
@@ -171,6 +113,59 @@ async fn ask(
         .await
         .map_err(|_| InstanceError::SqlTooSlow { doing, waited: STATEMENT_TIME_MAX })?
         .map_err(InstanceError::sql(doing))
+}
+
+/// Where the leader's log on disk ends now.
+pub(crate) async fn flushed_on(source: &Client) -> Result<Lsn, InstanceError> {
+    let doing = "read where the leader's WAL ends";
+    let row = ask(source, doing, "SELECT pg_current_wal_flush_lsn()::text", &[]).await?;
+    let answer: String = row.try_get(0).map_err(InstanceError::sql(doing))?;
+    answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })
+}
+
+/// Fetches the log from `from`, which the folder has all of, up to what it needs to be consistent by itself.
+pub(crate) async fn fetch_needed_wal(config: &InstanceConfig, source: &Client, from: Lsn) -> Result<(), InstanceError> {
+    let needed = needed(config).await?;
+    let begun = Tick::now();
+    // Nothing beyond its end on disk may be taken for the leader's history.
+    while flushed_on(source).await? < needed.upto {
+        let waited = Tick::now().since(begun);
+        if waited > FLUSH_TIME_MAX {
+            return Err(InstanceError::SqlTooSlow { doing: "flush the WAL on the leader", waited });
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    for name in needed.segments(from) {
+        let path = config.pg_wal().join(&name);
+        let bytes = segment(source, &name, needed.segment_bytes).await?;
+        let owner = config.owner();
+        on_disk("write", &path.clone(), move || files::replace(&path, &bytes, owner, Survives::PowerLoss)).await?;
+    }
+    Ok(())
+}
+
+async fn needed(config: &InstanceConfig) -> Result<Needed, InstanceError> {
+    let args = [config.data_dir.to_string_lossy().into_owned()];
+    let run = Run::new(&config.program("pg_controldata"), args).run_as(config.owner());
+    let output = run.deadline(Duration::from_secs(10)).output().await?;
+    let unreadable = || InstanceError::ForeignData { why: "its control file is not readable".to_string() };
+    Needed::parse(&output.stdout).ok_or_else(unreadable)
+}
+
+/// Whether each segment that recovery will read is there, from the checkpoint at which it begins.
+pub(crate) async fn has_needed_wal(config: &InstanceConfig) -> Result<(), InstanceError> {
+    let needed = needed(config).await?;
+    let read = |path: &Path| fs::read_to_string(path).map_err(InstanceError::file("read", path));
+    let (label, history) = (
+        read(&config.data_dir.join("backup_label"))?,
+        read(&config.pg_wal().join(timelines::history_name(needed.timeline)))?,
+    );
+    let answer = || InstanceError::SqlAnswer { doing: "read backup_label", answer: label.clone() };
+    let from = first_needed(&label).ok_or_else(answer)?;
+    match needed.read_by_recovery(from, &history).into_iter().find(|name| !fs::exists(config.pg_wal().join(name))) {
+        Some(segment) => Err(InstanceError::RewindLacksWal { from, segment }),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]

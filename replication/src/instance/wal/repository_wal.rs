@@ -1,8 +1,10 @@
 //! WAL for repositories: the slots that keep it until it is sent, how far it is flushed, and restore points in it.
 
-use super::sql::Sql;
+use super::timelines;
 use super::timelines::timeline_of_file;
-use super::{Instance, InstanceError, on_disk, timelines};
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::{Instance, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::backups::SLOT_PREFIX;
 use pgstead_types::{Bytes, Lsn, RepositoryId, Timeline};

@@ -1,7 +1,9 @@
 //! Whether an upstream can send what comes after the end of a standby's log. Its refusals say so as well, in whatever language its
 //! messages are; here it is told by positions, timelines and the names of its files.
 
-use super::{Instance, InstanceError, UpstreamSource, timelines};
+use super::timelines;
+use crate::instance::handle::upstream_source::{UpstreamSource, try_connect_to_source};
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::{Lsn, Position, Timeline};
 use serde::Deserialize;
 use std::time::Duration;
@@ -39,7 +41,7 @@ impl Offer {
                 "its WAL ends at {position}, and the WAL that follows has been removed from the upstream"
             ));
         }
-        let own = self.file.as_deref().and_then(super::timelines::timeline_of_file);
+        let own = self.file.as_deref().and_then(timelines::timeline_of_file);
         if own.is_none_or(|own| own == timeline) {
             let beyond = lsn > self.ends;
             return beyond
@@ -70,7 +72,7 @@ impl Instance {
         let doing = "ask the upstream about its WAL";
         let segment_bytes = self.control_data().await?.segment_bytes;
         let asking = async {
-            let upstream = self.try_connect_to_source(source).await?;
+            let upstream = try_connect_to_source(&self.config(), source).await?;
             upstream.simple_query(OFFER).await.map_err(InstanceError::sql(doing))
         };
         let too_slow = |_| InstanceError::SqlTooSlow { doing, waited: ASK_TIME_MAX };

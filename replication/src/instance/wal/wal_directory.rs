@@ -5,23 +5,23 @@
 //! ```
 //! The link is relative: a fork's volume is mounted elsewhere, and has both. No other link out of a data directory is ours.
 
-use super::control::ControlData;
-use super::folder_copy::{Copy, Left};
 use super::timelines::number_of_segment;
-use super::{Instance, InstanceConfig, InstanceError, on_disk};
 use crate::files;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::disk::control_data::ControlData;
+use crate::instance::disk::directory_copy::{Copy, Left};
+use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::{Bytes, Incarnation};
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
 
 const PG_WAL: &str = "pg_wal";
 
 impl InstanceConfig {
     /// The folder behind the link of a data directory of this volume; `None` where its log is within it, or elsewhere.
-    pub(super) fn log_behind(&self, data_dir: &Path) -> io::Result<Option<PathBuf>> {
+    pub(crate) fn log_behind(&self, data_dir: &Path) -> io::Result<Option<PathBuf>> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(None) };
         let target = match fs::read_link(data_dir.join(PG_WAL)) {
             Ok(target) => target,
@@ -35,7 +35,7 @@ impl InstanceConfig {
     }
 
     /// A link of the data directory that leads out of the volume: a tablespace, or log on another disk.
-    pub(super) fn elsewhere(&self) -> io::Result<Option<PathBuf>> {
+    pub(crate) fn elsewhere(&self) -> io::Result<Option<PathBuf>> {
         let own = self.log_behind(&self.data_dir)?.map(|_| self.pg_wal());
         for folder in [self.data_dir.clone(), self.data_dir.join("pg_tblspc")] {
             for entry in fs::read_dir(&folder)? {
@@ -62,7 +62,7 @@ impl InstanceConfig {
     }
 
     /// Removes the logs of data that is gone.
-    pub(super) fn clear_logs(&self) -> io::Result<()> {
+    pub(crate) fn clear_logs(&self) -> io::Result<()> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(()) };
         let used: BTreeSet<PathBuf> = self.logs_in_use()?.into_iter().map(|(_, log)| log).collect();
         for entry in fs::read_dir(wal_dir)? {
@@ -150,67 +150,64 @@ fn relative(from: &Path, to: &Path) -> Option<PathBuf> {
     (common > 1).then(|| up.chain(to[common..].iter().copied()).collect())
 }
 
-impl Instance {
-    /// What `initdb` and `pg_basebackup` are told of the log; nothing where it belongs with the data.
-    pub(super) async fn place_for_log(&self) -> Result<Vec<String>, InstanceError> {
-        self.bring_kept_logs_home().await?;
-        let config = self.config();
-        let path = config.wal_dir.clone().unwrap_or_default();
-        let log = on_disk("make room for the WAL in", &path, move || config.new_log()).await?;
-        Ok(log.map(|log| format!("--waldir={}", log.to_string_lossy())).into_iter().collect())
-    }
+/// What `initdb` and `pg_basebackup` are told of the log; nothing where it belongs with the data.
+pub(crate) async fn place_for_log(config: &InstanceConfig) -> Result<Vec<String>, InstanceError> {
+    bring_kept_logs_home(config).await?;
+    let config = config.clone();
+    let path = config.wal_dir.clone().unwrap_or_default();
+    let log = on_disk("make room for the WAL in", &path, move || config.new_log()).await?;
+    Ok(log.map(|log| format!("--waldir={}", log.to_string_lossy())).into_iter().collect())
+}
 
-    /// Data that is kept beside the next one gets the log that its recovery reads into its own folder, and no more of it: what has filled the
-    /// log's file system would leave no room for the copy that is to take its place, and whoever moves the folder has all of it.
-    async fn bring_kept_logs_home(&self) -> Result<(), InstanceError> {
-        let config = self.config();
-        if config.wal_dir.is_none() {
-            return Ok(());
-        }
-        let found = Arc::clone(&config);
-        let mut kept = on_disk("look beside", &config.data_dir, move || found.logs_in_use()).await?;
-        kept.retain(|(data_dir, _)| *data_dir != config.data_dir);
-        for (data_dir, log) in kept {
-            let of_it = InstanceConfig { data_dir: data_dir.clone(), ..(*config).clone() };
-            // What cannot be read keeps all that it has.
-            let Ok(control) = ControlData::read(&of_it).await else { continue };
-            let first = control.redo.0 / control.segment_bytes;
-            let path = data_dir.clone();
-            let moved = on_disk("move its WAL to", &path, move || {
-                for entry in fs::read_dir(&log)? {
-                    let entry = entry?;
-                    let name = entry.file_name();
-                    let number = name.to_str().and_then(|name| number_of_segment(name, control.segment_bytes));
-                    if number.is_some_and(|number| number < first) {
-                        fs::remove_file(entry.path())?;
-                    }
+/// Data that is kept beside the next one gets the log that its recovery reads into its own folder, and no more of it: what has filled the
+/// log's file system would leave no room for the copy that is to take its place, and whoever moves the folder has all of it.
+async fn bring_kept_logs_home(config: &InstanceConfig) -> Result<(), InstanceError> {
+    if config.wal_dir.is_none() {
+        return Ok(());
+    }
+    let found = config.clone();
+    let mut kept = on_disk("look beside", &config.data_dir, move || found.logs_in_use()).await?;
+    kept.retain(|(data_dir, _)| *data_dir != config.data_dir);
+    for (data_dir, log) in kept {
+        let of_it = InstanceConfig { data_dir: data_dir.clone(), ..config.clone() };
+        // What cannot be read keeps all that it has.
+        let Ok(control) = ControlData::read(&of_it).await else { continue };
+        let first = control.redo.0 / control.segment_bytes;
+        let path = data_dir.clone();
+        let moved = on_disk("move its WAL to", &path, move || {
+            for entry in fs::read_dir(&log)? {
+                let entry = entry?;
+                let name = entry.file_name();
+                let number = name.to_str().and_then(|name| number_of_segment(name, control.segment_bytes));
+                if number.is_some_and(|number| number < first) {
+                    fs::remove_file(entry.path())?;
                 }
-                bring_home(&data_dir, &log)
-            });
-            if !moved.await? {
-                tracing::warn!(data = %path.display(), "the WAL of the retained data was not moved: there is no room next to the data");
             }
+            bring_home(&data_dir, &log)
+        });
+        if !moved.await? {
+            tracing::warn!(data = %path.display(), "the WAL of the retained data was not moved: there is no room next to the data");
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    /// Gives an empty data directory its link, where the log has a file system of its own.
-    pub(super) async fn link_new_log(&self) -> Result<(), InstanceError> {
-        let config = self.config();
-        on_disk("link the WAL of", &config.data_dir.clone(), move || {
-            let Some(log) = config.new_log()? else { return Ok(()) };
-            files::ensure_folder(&log, config.owner())?;
-            fs::symlink(log, config.pg_wal())?;
-            config.make_link_relative()
-        })
-        .await
-    }
+/// Gives an empty data directory its link, where the log has a file system of its own.
+pub(crate) async fn link_new_log(config: &InstanceConfig) -> Result<(), InstanceError> {
+    let config = config.clone();
+    on_disk("link the WAL of", &config.data_dir.clone(), move || {
+        let Some(log) = config.new_log()? else { return Ok(()) };
+        files::ensure_folder(&log, config.owner())?;
+        fs::symlink(log, config.pg_wal())?;
+        config.make_link_relative()
+    })
+    .await
+}
 
-    /// After such a program, before the data is complete.
-    pub(super) async fn settle_log(&self) -> Result<(), InstanceError> {
-        let config = self.config();
-        on_disk("link the WAL of", &config.data_dir.clone(), move || config.make_link_relative()).await
-    }
+/// After such a program, before the data is complete.
+pub(crate) async fn settle_log(config: &InstanceConfig) -> Result<(), InstanceError> {
+    let config = config.clone();
+    on_disk("link the WAL of", &config.data_dir.clone(), move || config.make_link_relative()).await
 }
 
 #[cfg(test)]

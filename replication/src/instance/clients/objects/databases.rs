@@ -2,7 +2,7 @@
 
 use super::statements::{ask, name, text};
 use crate::instance::InstanceError;
-use crate::instance::sql::Sql;
+use crate::instance::connection::local_sql::Sql;
 use pgstead_types::objects::DatabaseSpec;
 use pgstead_types::software::locale_key;
 

@@ -1,16 +1,17 @@
 //! Roles, databases, extensions and passwords on the leader: those that the record names are made and kept so, and `asked` does what a person
 //! asks for. Nothing that the record does not name is changed.
 
-mod asked;
 mod databases;
+mod requests;
 mod roles;
 mod statements;
 
-pub(super) use asked::take_verifier;
-pub(super) use statements::name;
+pub(crate) use requests::take_verifier;
+pub(crate) use statements::name;
 
-use super::sql::Sql;
-use super::{Instance, InstanceError, passwords};
+use super::scram_verifiers;
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::{Instance, InstanceError};
 use databases::{create_database, create_extension, locale_mismatch};
 use pgstead_types::Secret;
 use pgstead_types::objects::{DatabaseSpec, Databases, ObjectsSeen, RoleSpec, Roles};
@@ -62,7 +63,7 @@ impl PasswordsSeen {
         {
             return *fits;
         }
-        let fits = passwords::fits(password, verifier).await;
+        let fits = scram_verifiers::fits(password, verifier).await;
         self.0.insert(role.to_string(), (password.clone(), verifier.to_string(), fits));
         fits
     }
@@ -160,7 +161,7 @@ impl Instance {
                 others.insert(role.clone());
                 continue;
             }
-            let new = passwords::verifier(&self.config(), &held.password).await?;
+            let new = scram_verifiers::verifier(&self.config(), &held.password).await?;
             run(sql, &format!("ALTER ROLE {} PASSWORD '{new}'", name(role))).await?;
         }
         Ok(others)

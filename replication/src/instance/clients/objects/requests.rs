@@ -3,8 +3,10 @@
 use super::databases::{create_database, create_extension, locale_mismatch};
 use super::roles::{change_role, create_role, roles_found};
 use super::statements::{ask, name, run, session, text};
-use crate::instance::sql::Sql;
-use crate::instance::{Instance, InstanceError, hba, passwords};
+use crate::instance::clients::scram_verifiers;
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::connection::role_names;
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::Secret;
 use pgstead_types::objects::{DatabaseSpec, ExtensionSeen, ObjectsAnswer, ObjectsAsked, RoleSpec};
 
@@ -97,10 +99,10 @@ impl Instance {
             ObjectsAsked::CheckPassword { role, password } => {
                 let question = format!("SELECT rolpassword FROM pg_authid WHERE rolname = {}", text(role));
                 let kept = sql.value("look at a password", &question).await?;
-                Ok(ObjectsAnswer::Password { fits: passwords::fits(password, &kept.unwrap_or_default()).await })
+                Ok(ObjectsAnswer::Password { fits: scram_verifiers::fits(password, &kept.unwrap_or_default()).await })
             }
             ObjectsAsked::GivePassword { role, password } => {
-                let verifier = passwords::verifier(&self.config(), password).await?;
+                let verifier = scram_verifiers::verifier(&self.config(), password).await?;
                 bring_about(&sql, true, &format!("ALTER ROLE {} PASSWORD '{verifier}'", name(role))).await
             }
             ObjectsAsked::Verifiers => {
@@ -133,7 +135,7 @@ impl Instance {
         if let Some(why) = locale_mismatch(sql, database, spec).await? {
             return Err(InstanceError::ObjectRefused { why: format!("database {database}: {why}") });
         }
-        let owner = spec.owner.as_deref().unwrap_or(hba::SUPERUSER);
+        let owner = spec.owner.as_deref().unwrap_or(role_names::SUPERUSER);
         let done = bring_about(sql, !there, &create_database(database, owner, spec)).await?;
         if spec.extensions.is_empty() {
             return Ok(done);
@@ -163,7 +165,7 @@ impl Instance {
 }
 
 /// For a fork: roles of the source that have passwords get those that they have now, or none.
-pub(in crate::instance) fn take_verifier(role: &str, verifier: Option<&Secret>) -> String {
+pub(crate) fn take_verifier(role: &str, verifier: Option<&Secret>) -> String {
     match verifier {
         Some(verifier) => format!("ALTER ROLE {} PASSWORD {}", name(role), text(verifier.expose())),
         None => format!("ALTER ROLE {} PASSWORD NULL", name(role)),

@@ -1,8 +1,10 @@
 //! Reads roles, and writes the statements that create or change one.
 
 use super::statements::{ask, name};
-use crate::instance::sql::Sql;
-use crate::instance::{InstanceConfig, InstanceError, hba, passwords};
+use crate::instance::clients::scram_verifiers;
+use crate::instance::connection::local_sql::Sql;
+use crate::instance::connection::role_names;
+use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_types::Secret;
 use pgstead_types::objects::{HOST_ACCESS_ROLES, RoleSpec};
 use serde::Deserialize;
@@ -45,8 +47,8 @@ pub async fn with_host_access(sql: &Sql) -> Result<BTreeSet<String>, InstanceErr
          AND EXISTS (SELECT FROM mighty WHERE pg_has_role(login.oid, mighty.oid, 'MEMBER')) \
          ORDER BY rolname LIMIT {HOST_ACCESS_MAX}) AS found",
         HOST_ACCESS_ROLES.join("', '"),
-        hba::SUPERUSER,
-        hba::OWN_SUPERUSER
+        role_names::SUPERUSER,
+        role_names::OWN_SUPERUSER
     );
     ask(sql, &question).await
 }
@@ -61,7 +63,7 @@ pub async fn create_role(
     let createdb = if spec.createdb == Some(true) { " CREATEDB" } else { "" };
     let limit = spec.connection_limit.map_or_else(String::new, |limit| format!(" CONNECTION LIMIT {limit}"));
     let password = match password.filter(|_| spec.logs_in()) {
-        Some(password) => format!(" PASSWORD '{}'", passwords::verifier(config, password).await?),
+        Some(password) => format!(" PASSWORD '{}'", scram_verifiers::verifier(config, password).await?),
         None => String::new(),
     };
     let granted: Vec<String> = spec.member_of.iter().map(|of| name(of)).collect();

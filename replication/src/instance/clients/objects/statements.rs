@@ -1,6 +1,6 @@
 //! The session in which objects are changed, and the quoting of names and texts for it.
 
-use crate::instance::sql::Sql;
+use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
 use serde::de::DeserializeOwned;
 use std::time::Duration;

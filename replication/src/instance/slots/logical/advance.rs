@@ -1,10 +1,11 @@
 //! Copies of logical slots on a standby: moved along to where the leader's are, dropped with them, and judged at each look. Before
 //! Postgres 17 nobody else does. `slot_judged` says when one is good, `copied` keeps the note of it.
 
-use super::memory::Pace;
-use super::slot_judged::{Judged, Leader, Note, Slot, judge, last_rewriting, logical_slots};
-use super::sql::{LOOK_TIME_MAX, Sql, first_columns};
-use super::{Instance, InstanceError, UpstreamSource};
+use super::readiness::{Judged, Leader, Note, Slot, judge, last_rewriting, logical_slots};
+use crate::instance::connection::local_sql::{LOOK_TIME_MAX, Sql, first_columns};
+use crate::instance::handle::background_work::Pace;
+use crate::instance::handle::upstream_source::{UpstreamSource, try_connect_to_source};
+use crate::instance::{Instance, InstanceError};
 use pgstead_types::report::Upstream;
 use pgstead_types::slots::can_copy_slots;
 use pgstead_types::{Lsn, Tick};
@@ -122,7 +123,7 @@ impl Instance {
             logical_slots(config.major)
         );
         let asking = async {
-            let leader = self.try_connect_to_source(source).await?;
+            let leader = try_connect_to_source(&self.config(), source).await?;
             leader.simple_query(&text).await.map_err(InstanceError::sql(doing))
         };
         let too_slow = |_| InstanceError::SqlTooSlow { doing, waited: LOOK_TIME_MAX * 4 };
@@ -213,7 +214,7 @@ async fn noted_slots(sql: &Sql, major: u16, note: &Note) -> Result<Vec<Slot>, In
     Ok(slots)
 }
 
-pub(super) fn slots_in(rows: Vec<Option<String>>) -> Result<Vec<Slot>, InstanceError> {
+pub(crate) fn slots_in(rows: Vec<Option<String>>) -> Result<Vec<Slot>, InstanceError> {
     let doing = "inspect the logical slots";
     let slot = |text: String| {
         serde_json::from_str(&text)

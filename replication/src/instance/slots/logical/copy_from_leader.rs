@@ -1,13 +1,18 @@
 //! Copies of the leader's logical slots, written while this member's Postgres is down: before 17 none can be made on a standby that
 //! runs. `slots_tended` says what becomes of them.
 
-use super::control::ControlData;
-use super::copied::slots_on_disk;
-use super::slot_judged::Note;
-use super::slot_state::{STATE_BYTES_MAX, SlotState};
-use super::slots_tended::SETTLED;
-use super::{Instance, InstanceConfig, InstanceError, UpstreamSource, consumers, on_disk, timelines};
+use super::advance::SETTLED;
+use super::copy_tracking::{copies_from_now_on, slots_on_disk};
+use super::readiness::Note;
+use super::state_file::{STATE_BYTES_MAX, SlotState};
 use crate::files::{self, Survives};
+use crate::instance::config::postgresql_conf;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::disk::control_data::ControlData;
+use crate::instance::handle::upstream_source::{UpstreamSource, try_connect_to_source};
+use crate::instance::slots::placeholder_slots;
+use crate::instance::wal::timelines;
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::Lsn;
 use pgstead_types::slots::can_copy_slots;
@@ -72,12 +77,12 @@ impl Here {
         for (name, logical) in slots_on_disk(config)? {
             if logical.is_some_and(|slot| note.is_doubtful(&name, slot.confirmed)) {
                 here.replaceable.insert(name);
-            } else if !consumers::is_place(&name) {
+            } else if !placeholder_slots::is_place(&name) {
                 here.others.insert(name);
             }
         }
         let taken = here.replaceable.len() + here.others.len();
-        here.places = super::config::slots_max(config).saturating_sub(taken + consumers::PLACES as usize);
+        here.places = postgresql_conf::slots_max(config).saturating_sub(taken + placeholder_slots::PLACES as usize);
         Ok(here)
     }
 }
@@ -142,7 +147,7 @@ impl Instance {
         let doing = "read the leader's logical slots";
         let too_slow = |_| InstanceError::SqlTooSlow { doing, waited: COPY_TIME_MAX };
         let offered = tokio::time::timeout(COPY_TIME_MAX, self.offered(source)).await.map_err(too_slow)??;
-        let note = self.copies_from_now_on(source.of)?;
+        let note = copies_from_now_on(&self.config(), source.of)?;
         let looked = config.clone();
         let here = on_disk("inspect the slots in", &config.data_dir, move || {
             Here::look(&looked, control.segment_bytes, &note)
@@ -165,7 +170,7 @@ impl Instance {
     /// Slots that did not change while they and what decoding of them goes on from were read.
     async fn offered(&self, source: &UpstreamSource) -> Result<Vec<Offered>, InstanceError> {
         let doing = "read the leader's logical slots";
-        let leader = self.try_connect_to_source(source).await?;
+        let leader = try_connect_to_source(&self.config(), source).await?;
         let state = format!("SELECT current_setting('server_version_num'), {SETTLED}::text");
         let answer = leader.simple_query(&state).await.map_err(InstanceError::sql(doing))?;
         let said = answer.iter().find_map(|message| match message {

@@ -2,12 +2,14 @@
 //! them itself: what is on disk of it, and what a member does by it that leads. `slot_copy` makes copies, `slots_tended` moves them
 //! along, `slot_judged` says which of them are good.
 
-use super::slot_judged::{Note, logical_slots};
-use super::slot_state::SlotState;
-use super::slots_tended::slots_in;
-use super::sql::LOOK_TIME_MAX;
-use super::{Instance, InstanceConfig, InstanceError, on_disk};
+use super::advance::slots_in;
+use super::readiness::{Note, logical_slots};
+use super::state_file::{self, SlotState};
 use crate::files::{self, Survives};
+use crate::instance::connection::local_sql::LOOK_TIME_MAX;
+use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::disk::slot_copies_file::{copies_note, may_have_copies};
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::Tick;
 use pgstead_types::report::Upstream;
@@ -22,12 +24,12 @@ use std::time::Duration;
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// By their folders: `None` for what is no whole logical slot.
-pub(super) fn slots_on_disk(config: &InstanceConfig) -> io::Result<BTreeMap<String, Option<SlotState>>> {
+pub(crate) fn slots_on_disk(config: &InstanceConfig) -> io::Result<BTreeMap<String, Option<SlotState>>> {
     let mut slots = BTreeMap::new();
     for entry in fs::read_dir(config.data_dir.join("pg_replslot"))? {
         let entry = entry?;
         let Some(name) = entry.file_name().to_str().map(str::to_string) else { continue };
-        if !super::slot_state::is_slot_name(&name) {
+        if !state_file::is_slot_name(&name) {
             continue;
         }
         let state = match entry.file_type()?.is_dir() {
@@ -47,44 +49,9 @@ fn found(config: &InstanceConfig) -> io::Result<Note> {
 }
 
 impl Instance {
-    fn copies_note(&self) -> PathBuf {
-        self.config().beside_data("slot-copies")
-    }
-
-    /// `None`: its logical slots are its own. What cannot be understood, or is of other data, vouches for none of them.
-    pub(super) fn known_copies(&self) -> Result<Option<Note>, InstanceError> {
-        let config = self.config();
-        match files::read_json::<Note>(&self.copies_note()) {
-            Ok(None) => Ok(None),
-            Ok(Some(note)) if note.life == config.incarnation => Ok(Some(note)),
-            _ => found(&config).map(Some).map_err(InstanceError::file("inspect the slots in", &config.data_dir)),
-        }
-    }
-
-    /// The same where there is no note, and before one is made: its slots are from when it led.
-    pub(super) fn copies_from_now_on(&self, of: Upstream) -> Result<Note, InstanceError> {
-        let config = self.config();
-        let known = match self.known_copies()? {
-            Some(known) => known,
-            None => found(&config).map_err(InstanceError::file("inspect the slots in", &config.data_dir))?,
-        };
-        Ok(known.under(of))
-    }
-
-    /// Whether there may be slots here that lack something: it has followed somebody, and not settled since.
-    pub(super) fn may_have_copies(&self) -> bool {
-        !fs::symlink_metadata(self.copies_note()).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-    }
-
-    async fn note_copies(&self, note: Note) -> Result<(), InstanceError> {
-        let (path, owner) = (self.copies_note(), self.config().owner());
-        let write = move |path: PathBuf| files::replace_json(&path, &note, owner, Survives::PowerLoss);
-        on_disk("write", &path.clone(), move || write(path)).await
-    }
-
     /// From here on what the leader removes is removed here as well: unless this very upstream was followed before, no slot is known
     /// to have all that it needs. Slots that are made from here on are people's.
-    pub(super) async fn note_follows(&self, of: Upstream) -> Result<(), InstanceError> {
+    pub(crate) async fn note_follows(&self, of: Upstream) -> Result<(), InstanceError> {
         if !self.applied().copies_logical_slots(self.config().major) {
             return Ok(());
         }
@@ -94,15 +61,15 @@ impl Instance {
 
     /// The caller has locked the note.
     async fn note_under(&self, of: Upstream) -> Result<Note, InstanceError> {
-        let next = self.copies_from_now_on(of)?;
-        if self.known_copies()?.as_ref() != Some(&next) {
-            self.note_copies(next.clone()).await?;
+        let next = copies_from_now_on(&self.config(), of)?;
+        if known_copies(&self.config())?.as_ref() != Some(&next) {
+            note_copies(&self.config(), next.clone()).await?;
         }
         Ok(next)
     }
 
     /// What is known of them, for as long as it follows `of`.
-    pub(super) async fn copies_under(&self, of: Upstream) -> Result<Option<Note>, InstanceError> {
+    pub(crate) async fn copies_under(&self, of: Upstream) -> Result<Option<Note>, InstanceError> {
         let follows = || self.applied().upstream() == Some(of);
         if !self.applied().copies_logical_slots(self.config().major) || !follows() {
             return Ok(None);
@@ -113,18 +80,18 @@ impl Instance {
     }
 
     /// Notes slots that are about to be written: nothing is known of them.
-    pub(super) async fn note_made(&self, of: Upstream, names: &[String]) -> Result<(), InstanceError> {
+    pub(crate) async fn note_made(&self, of: Upstream, names: &[String]) -> Result<(), InstanceError> {
         let _noting = self.copies.lock().await;
-        let mut note = self.copies_from_now_on(of)?;
+        let mut note = copies_from_now_on(&self.config(), of)?;
         note.copies.extend(names.iter().map(|name| (name.clone(), Default::default())));
-        self.note_copies(note).await
+        note_copies(&self.config(), note).await
     }
 
     /// Unless it follows another one by now.
-    pub(super) async fn note_judged(&self, of: Upstream, note: Note) -> Result<(), InstanceError> {
+    pub(crate) async fn note_judged(&self, of: Upstream, note: Note) -> Result<(), InstanceError> {
         let _noting = self.copies.lock().await;
-        let held = self.known_copies()?.filter(|held| held.life == note.life && held.of == Some(of));
-        if held.is_none_or(|held| held == note) { Ok(()) } else { self.note_copies(note).await }
+        let held = known_copies(&self.config())?.filter(|held| held.life == note.life && held.of == Some(of));
+        if held.is_none_or(|held| held == note) { Ok(()) } else { note_copies(&self.config(), note).await }
     }
 
     /// On a member that leads: copies that are not known to be good are dropped, so that their consumers are told to start over. The
@@ -136,10 +103,10 @@ impl Instance {
             what: "possibly incomplete copies of slots still exist".to_string(),
             waited: Tick::now().since(begun),
         };
-        if let Some(note) = self.known_copies()? {
+        if let Some(note) = known_copies(&self.config())? {
             tokio::time::timeout(SETTLE_TIME_MAX, self.drop_doubtful(&note)).await.map_err(too_slow)??;
         }
-        let path = self.copies_note();
+        let path = copies_note(&self.config());
         on_disk("remove", &path.clone(), move || files::remove(&path).and_then(|_| files::sync_parent(&path))).await
     }
 
@@ -174,8 +141,8 @@ impl Instance {
     }
 
     /// Has consumers wait where it leads and has slots that may lack something; whether it has.
-    pub(super) async fn hold_consumers(&self) -> Result<bool, InstanceError> {
-        let copies = self.applied().copies_logical_slots(self.config().major) && self.may_have_copies();
+    pub(crate) async fn hold_consumers(&self) -> Result<bool, InstanceError> {
+        let copies = self.applied().copies_logical_slots(self.config().major) && may_have_copies(&self.config());
         let wait = copies && !self.is_in_recovery().await?;
         self.applied.lock().unwrap_or_else(PoisonError::into_inner).consumers_wait = wait;
         Ok(wait)
@@ -208,11 +175,11 @@ impl Instance {
     }
 
     /// On a standby: which of its slots are copies, and which of those are not complete.
-    pub(super) fn tell_copies(&self, slots: &mut [SlotSeen]) {
+    pub(crate) fn tell_copies(&self, slots: &mut [SlotSeen]) {
         if !self.applied().copies_logical_slots(self.config().major) {
             return;
         }
-        let Ok(Some(note)) = self.known_copies() else { return };
+        let Ok(Some(note)) = known_copies(&self.config()) else { return };
         for slot in slots.iter_mut().filter(|slot| slot.kind == SlotKind::Logical) {
             if let Some(judged) = note.copies.get(&slot.name).filter(|judged| !judged.left) {
                 slot.synced = true;
@@ -220,4 +187,28 @@ impl Instance {
             }
         }
     }
+}
+
+/// `None`: its logical slots are its own. What cannot be understood, or is of other data, vouches for none of them.
+pub(crate) fn known_copies(config: &InstanceConfig) -> Result<Option<Note>, InstanceError> {
+    match files::read_json::<Note>(&copies_note(config)) {
+        Ok(None) => Ok(None),
+        Ok(Some(note)) if note.life == config.incarnation => Ok(Some(note)),
+        _ => found(config).map(Some).map_err(InstanceError::file("inspect the slots in", &config.data_dir)),
+    }
+}
+
+/// The same where there is no note, and before one is made: its slots are from when it led.
+pub(crate) fn copies_from_now_on(config: &InstanceConfig, of: Upstream) -> Result<Note, InstanceError> {
+    let known = match known_copies(config)? {
+        Some(known) => known,
+        None => found(config).map_err(InstanceError::file("inspect the slots in", &config.data_dir))?,
+    };
+    Ok(known.under(of))
+}
+
+async fn note_copies(config: &InstanceConfig, note: Note) -> Result<(), InstanceError> {
+    let (path, owner) = (copies_note(config), config.owner());
+    let write = move |path: PathBuf| files::replace_json(&path, &note, owner, Survives::PowerLoss);
+    on_disk("write", &path.clone(), move || write(path)).await
 }

@@ -1,0 +1,10 @@
+//! The clients of one Postgres: admitting and disconnecting them, and their roles, passwords, databases and memory limits.
+
+pub mod consumer_role;
+pub mod internal_roles;
+pub mod login_check;
+pub mod objects;
+pub mod open_and_hold;
+pub mod scram_verifiers;
+pub mod session_memory;
+pub mod terminate;

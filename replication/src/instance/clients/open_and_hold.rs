@@ -1,0 +1,48 @@
+//! Admits clients, holds them back, or makes their transactions read-only, on a running Postgres.
+
+use super::terminate::end_writers;
+use crate::instance::handle::applied_config::Shape;
+use crate::instance::{Instance, InstanceError};
+use pgstead_types::report::ClientAccess;
+
+impl Instance {
+    /// Lets clients in. Consumers only where no slot is left of which nobody knows whether it misses something; nobody else waits
+    /// for that.
+    pub async fn open_clients(&self) -> Result<(), InstanceError> {
+        let wait = {
+            let _changing = self.changing.lock().await;
+            let wait = self.hold_consumers().await?;
+            let shape = Shape { access: ClientAccess::Open, ..self.wanted() };
+            let (sql, generation) = self.load_shape(shape).await?;
+            self.keep(sql).await;
+            self.note_access_seen(generation)?;
+            wait
+        };
+        self.checkpoint_timeline().await;
+        if wait && let Err(error) = self.settle_waiting_consumers().await {
+            tracing::warn!(%error, "consumers of logical slots are blocked for now");
+        }
+        Ok(())
+    }
+
+    /// Keeps new clients out and ends the ones that are in.
+    pub async fn hold_clients(&self) -> Result<(), InstanceError> {
+        let _changing = self.changing.lock().await;
+        let shape = Shape { access: ClientAccess::Holding, ..self.wanted() };
+        let (sql, generation) = self.load_shape(shape).await?;
+        self.end_clients(&sql).await?;
+        self.note_access_seen(generation)
+    }
+
+    /// Has transactions begin as read-only, and ends those that write; or lets them write again. Sessions go on, and read. One that
+    /// says that it writes is let, until its next write meets [`Instance::hold_clients`].
+    pub async fn limit_writes(&self, read_only: bool) -> Result<(), InstanceError> {
+        let _changing = self.changing.lock().await;
+        let shape = Shape { read_only, ..self.wanted() };
+        let (sql, generation) = self.load_shape(shape).await?;
+        if read_only {
+            end_writers(&sql).await?;
+        }
+        self.note_access_seen(generation)
+    }
+}

@@ -1,0 +1,10 @@
+//! The configuration files of one Postgres: their content, reloads, and checks of settings and certificates.
+
+pub mod alter_system;
+pub mod certificate_check;
+pub mod pg_hba;
+pub mod postgresql_conf;
+pub mod reload;
+pub mod reserved_connections;
+pub mod settings_check;
+pub mod sync_standby_names;

@@ -1,0 +1,10 @@
+//! Copies of a data directory: `pg_basebackup`, `pg_rewind`, online copies, safety copies and forks.
+
+pub mod adopt_fork;
+pub mod backup_session;
+pub mod basebackup;
+pub mod online_copy;
+pub mod rewind;
+pub mod safety_copy;
+pub mod snapshot_wal_check;
+pub mod system_identifier;

@@ -1,0 +1,14 @@
+//! Runs file operations on a blocking thread, so that a slow disk does not stall the async runtime.
+
+use crate::instance::InstanceError;
+use std::path::Path;
+
+/// Runs file work that may wait for a disk without holding up the runtime's other tasks.
+pub(crate) async fn on_disk<T: Send + 'static>(
+    doing: &'static str,
+    path: &Path,
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> Result<T, InstanceError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(std::io::Error::other).and_then(|done| done).map_err(InstanceError::file(doing, path))
+}

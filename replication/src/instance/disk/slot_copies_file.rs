@@ -1,0 +1,15 @@
+//! Locates the file that tracks a standby's copies of logical slots. `slots::logical` reads and writes its content.
+
+use crate::instance::InstanceConfig;
+use pgstead_nofollow as fs;
+use std::io;
+use std::path::PathBuf;
+
+pub(crate) fn copies_note(config: &InstanceConfig) -> PathBuf {
+    config.beside_data("slot-copies")
+}
+
+/// Whether there may be slots here that lack something: it has followed somebody, and not settled since.
+pub(crate) fn may_have_copies(config: &InstanceConfig) -> bool {
+    !fs::symlink_metadata(copies_note(config)).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}

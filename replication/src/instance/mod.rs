@@ -1,0 +1,49 @@
+//! One member's Postgres. Every method of [`Instance`] is idempotent. If the daemon is killed during a method, repeating it, or running
+//! the step that the next probe calls for, gives the same result. Code that needs no running instance is a plain function.
+//!
+//! Each module uses only the modules before it in this list: `instance_config`, `error`, `disk`, `connection`, `handle`, `wal`,
+//! `data_directory`, `config`, `slots`, `clients`, `lifecycle`, `copy`, `restore`, `observe`.
+
+mod clients;
+mod config;
+mod connection;
+mod copy;
+mod data_directory;
+mod disk;
+mod error;
+mod handle;
+mod instance_config;
+mod lifecycle;
+mod observe;
+mod restore;
+mod slots;
+mod wal;
+
+pub use clients::consumer_role::Consumer;
+pub use clients::login_check::LoginResult;
+pub use clients::objects::{ObjectsWanted, PasswordsSeen};
+pub use config::alter_system::Server;
+pub use config::reserved_connections::ClientConnections;
+pub use config::settings_check::{PostgresPrograms, SettingsChecked, SettingsRefused, extract_error_text};
+pub use connection::process_titles::is_client as is_client_title;
+pub use copy::adopt_fork::{Isolation, Seeded};
+pub use copy::backup_session::{BackupEnd, BackupSession};
+pub use copy::rewind::Divergence;
+pub use copy::safety_copy::SafetyCopy;
+pub use copy::snapshot_wal_check::WalNeeded;
+pub use disk::directory_copy::{CloneProgress, copy_directory};
+pub use disk::promotion_file::{Promoted, Promotion};
+pub use error::InstanceError;
+pub use handle::guard_lease::LeaseEnforcement;
+pub use handle::instance::Instance;
+pub use handle::upstream_source::UpstreamSource;
+pub use instance_config::{InstanceConfig, RUN_DIR_BYTES_MAX, ServerTls};
+pub use lifecycle::cut_upstream::{CutHook, CutStep};
+pub use lifecycle::initdb::Bootstrap;
+pub use lifecycle::start_stop::{StartAs, Started};
+pub use observe::collations::CollationScan;
+pub use observe::health::RecoveryProgress;
+pub use restore::prepared_transactions::PreparedTransaction;
+pub use restore::replay::Replayed;
+pub use wal::copy_segments::Segment;
+pub use wal::repository_wal::WalOnDisk;

@@ -1,0 +1,36 @@
+//! Placeholder slots reserve part of `max_replication_slots` for members, so that users' slots cannot take all of it.
+
+use crate::instance::{Instance, InstanceError};
+
+/// The slots that hold places: they keep nothing, and give way to a member's.
+pub const HELD: &str = "(slot_type = 'physical' AND slot_name ~ '^pgstead_place_[0-9]+$')";
+
+/// As many as a leader of the largest cluster makes for others at once, and one for a member that returns under another number.
+pub const PLACES: u32 = 7;
+
+/// Whether it is one of them, by its name.
+pub fn is_place(slot: &str) -> bool {
+    slot.starts_with("pgstead_place_")
+}
+
+/// Gives way to a slot for a member where there is no other place.
+pub fn leave_place_for(slot: &str) -> String {
+    format!(
+        "SELECT pg_drop_replication_slot(slot_name) FROM (SELECT slot_name FROM pg_replication_slots WHERE {HELD} AND NOT active \
+         AND (SELECT count(*) FROM pg_replication_slots) >= current_setting('max_replication_slots')::int \
+         AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '{slot}') LIMIT 1) AS place"
+    )
+}
+
+impl Instance {
+    /// Holds places for members' slots, as long as there are any: whoever leads must have one for each.
+    pub async fn ensure_placeholder_slots(&self) -> Result<(), InstanceError> {
+        let text = format!(
+            "SELECT pg_create_physical_replication_slot(place) FROM (SELECT 'pgstead_place_' || number AS place \
+             FROM generate_series(1, {PLACES}) AS number \
+             WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = 'pgstead_place_' || number) ORDER BY number \
+             LIMIT greatest(0, current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots))) AS lacking"
+        );
+        self.ask_soon("reserve replication slots", &text).await.map(drop)
+    }
+}

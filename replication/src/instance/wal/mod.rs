@@ -1,0 +1,10 @@
+//! The WAL of one Postgres: where it ends, its timelines, its directory, checkpoints, and segments that are fetched from other members.
+
+pub mod checkpoints;
+pub mod copy_segments;
+pub mod end_of_wal;
+pub mod fetch_after_rewind;
+pub mod repository_wal;
+pub mod timelines;
+pub mod upstream_wal_check;
+pub mod wal_directory;
