@@ -6,6 +6,7 @@ pub mod cgroup;
 mod files;
 pub mod guard;
 pub mod instance;
+mod postgres_programs;
 pub use pgstead_proc as proc;
 mod run;
 mod sys;
@@ -13,5 +14,6 @@ mod user;
 
 pub use guard::{GuardClient, GuardEvent, GuardLaunch, GuardOptions, GuardStatus, guard_main};
 pub use instance::{Instance, InstanceConfig, InstanceError, copy_directory};
+pub use postgres_programs::{PostgresPrograms, Program};
 pub use run::RunError;
 pub use user::RunAs;

@@ -166,6 +166,15 @@ pub fn spawn_lasting(program: &Path, args: &[OsString], run_as: &RunAs, log: &Pa
     command.spawn()
 }
 
+/// Runs a program with one argument and this process's environment, and blocks until it exits.
+#[expect(clippy::disallowed_methods, reason = "this is the command module")]
+pub fn output_blocking(program: &Path, arg: &str, run_as: RunAs) -> io::Result<std::process::Output> {
+    let mut command = Command::new(program);
+    command.arg(arg).stdin(Stdio::null());
+    become_user(&mut command, Some(run_as));
+    command.as_std_mut().output()
+}
+
 /// Switching users also drops root's supplementary groups: the standard library does that when it sets a uid.
 fn become_user(command: &mut Command, run_as: Option<RunAs>) {
     if let Some(user) = run_as.filter(|user| user.is_someone_else()) {

@@ -1,6 +1,7 @@
 //! What a caller says of one Postgres: its directories, programs, user and certificates.
 
 use crate::guard::GuardLaunch;
+use crate::postgres_programs::PostgresPrograms;
 use crate::user::RunAs;
 use pgstead_types::{Incarnation, Secret};
 use std::collections::BTreeMap;
@@ -54,8 +55,8 @@ impl InstanceConfig {
     pub(crate) fn owner(&self) -> RunAs {
         self.run_as.unwrap_or_else(RunAs::myself)
     }
-    pub(crate) fn program(&self, name: &str) -> PathBuf {
-        self.bin_dir.join(name)
+    pub(crate) fn programs(&self) -> PostgresPrograms {
+        PostgresPrograms::new(&self.bin_dir, self.run_as)
     }
     /// `<data_dir>.<suffix>`: beside the folder, so that it is there before the folder and after it.
     pub(crate) fn beside_data(&self, suffix: &str) -> PathBuf {

@@ -24,7 +24,7 @@ pub use clients::login_check::LoginResult;
 pub use clients::objects::{ObjectsWanted, PasswordsSeen};
 pub use config::alter_system::Server;
 pub use config::reserved_connections::ClientConnections;
-pub use config::settings_check::{PostgresPrograms, SettingsChecked, SettingsRefused, extract_error_text};
+pub use config::settings_check::{SettingsChecked, SettingsRefused, SettingsTrial, extract_error_text};
 pub use connection::process_titles::is_client as is_client_title;
 pub use copy::adopt_fork::{Isolation, Seeded};
 pub use copy::backup_session::{BackupEnd, BackupSession};

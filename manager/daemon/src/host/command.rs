@@ -4,6 +4,7 @@
 use super::config::GatewayConfig;
 use super::files::Layout;
 use pgstead_replication::proc::ProcessId;
+use pgstead_replication::{PostgresPrograms, Program};
 use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -55,10 +56,10 @@ pub fn detach(arguments: impl Iterator<Item = std::ffi::OsString>) -> io::Result
 }
 
 /// The major version of the Postgres in a folder of programs, by its own word.
-#[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
 pub fn postgres_major(bin: &std::path::Path) -> Result<u16, String> {
-    let program = bin.join("postgres");
-    let output = Command::new(&program).arg("--version").output();
+    let programs = PostgresPrograms::new(bin, None);
+    let program = programs.file_of(Program::Postgres);
+    let output = programs.query_blocking(Program::Postgres, "--version");
     let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
     let text = String::from_utf8_lossy(&output.stdout);
     let version = text.split_whitespace().find_map(|word| word.split('.').next()?.parse().ok());
@@ -66,10 +67,9 @@ pub fn postgres_major(bin: &std::path::Path) -> Result<u16, String> {
 }
 
 /// Where the installation in a folder of programs has its shared files, and its libraries.
-#[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
 pub fn postgres_folders(bin: &std::path::Path) -> Option<(PathBuf, PathBuf)> {
     let ask = |what: &str| {
-        let output = Command::new(bin.join("pg_config")).arg(what).stdin(Stdio::null()).output().ok()?;
+        let output = PostgresPrograms::new(bin, None).query_blocking(Program::PgConfig, what).ok()?;
         let text = String::from_utf8(output.stdout).ok()?;
         output.status.success().then(|| PathBuf::from(text.trim()))
     };

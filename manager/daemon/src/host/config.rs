@@ -1,6 +1,7 @@
 //! The node's configuration file: read whole, checked whole, refused with one sentence per mistake.
 
 use pgstead_lvm::BadName;
+use pgstead_replication::{PostgresPrograms, Program};
 use pgstead_types::Bytes;
 use pgstead_types::spec::check_name;
 use pgstead_types::storage::CLASS_DEFAULT;
@@ -302,7 +303,7 @@ impl NodeConfig {
             let mut found: Vec<PathBuf> = std::fs::read_dir("/usr/lib/postgresql")
                 .map(|entries| entries.flatten().map(|entry| entry.path().join("bin")).collect())
                 .unwrap_or_default();
-            found.retain(|bin| bin.join("postgres").exists());
+            found.retain(|bin| PostgresPrograms::new(bin, None).file_of(Program::Postgres).exists());
             found.sort();
             self.postgres_bin = found;
         }

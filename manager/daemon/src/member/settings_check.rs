@@ -2,8 +2,8 @@
 
 use crate::member_state::instances::Instances;
 use crate::pki;
-use pgstead_replication::RunAs;
-use pgstead_replication::instance::{PostgresPrograms, ServerTls, SettingsRefused};
+use pgstead_replication::instance::{ServerTls, SettingsCheck, SettingsRefused};
+use pgstead_replication::{PostgresPrograms, RunAs};
 use pgstead_types::settings::Settings;
 use pgstead_types::{Bytes, MemberId};
 use serde::{Deserialize, Serialize};
@@ -68,7 +68,7 @@ impl SettingsCheck {
             Some(member) => self.instances.control_file(member).await,
             None => None,
         };
-        let postgres = PostgresPrograms { bin_dir, major, run_as: self.run_as };
+        let postgres = SettingsTrial { programs: PostgresPrograms::new(&bin_dir, self.run_as), major };
         let tls = throwaway_certificate().map_err(|error| format!("the settings could not be checked: {error}"))?;
         let checked = postgres.check_settings(&asked.settings, &self.scratch, control, tls).await;
         let checked = checked.map_err(|why| match why {

@@ -6,12 +6,12 @@ use crate::files::{self, Survives};
 use crate::instance::InstanceError;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::instance_config::ServerTls;
-use crate::run::{Run, RunError};
-use crate::user::RunAs;
+use crate::postgres_programs::{PostgresPrograms, Program};
+use crate::run::RunError;
 use pgstead_types::Bytes;
 use pgstead_types::settings::Settings;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 /// It takes some 40 ms; libraries that are loaded may take longer.
@@ -40,20 +40,12 @@ pub enum SettingsRefused {
 
 /// An installation, and who runs it.
 #[derive(Clone, Debug)]
-pub struct PostgresPrograms {
-    pub bin_dir: PathBuf,
+pub struct SettingsTrial {
+    pub programs: PostgresPrograms,
     pub major: u16,
-    pub run_as: Option<RunAs>,
 }
 
-impl PostgresPrograms {
-    fn program(&self, name: &str) -> PathBuf {
-        self.bin_dir.join(name)
-    }
-    fn owner(&self) -> RunAs {
-        self.run_as.unwrap_or_else(RunAs::myself)
-    }
-
+impl SettingsTrial {
     /// `scratch` is a folder of the user that Postgres runs as; what is made in it is removed again. `control`: the control file of the
     /// cluster that they are for, if there is one. `tls`: any valid certificate; Postgres reads the `ssl_*` settings only with one.
     pub async fn check_settings(
@@ -77,7 +69,7 @@ impl PostgresPrograms {
         control: Option<Vec<u8>>,
         tls: ServerTls,
     ) -> Result<SettingsChecked, SettingsRefused> {
-        let owner = self.owner();
+        let owner = self.programs.user();
         let made = folder.to_path_buf();
         on_disk("make", folder, move || {
             files::remove_folder(&made)?;
@@ -96,7 +88,7 @@ impl PostgresPrograms {
                 "--encoding=UTF8",
                 "--auth=reject",
             ];
-            let run = Run::new(&self.program("initdb"), args.map(str::to_string)).run_as(owner);
+            let run = self.programs.command(Program::Initdb, args.map(str::to_string));
             run.deadline(INITDB_TIME_MAX).output().await.map_err(InstanceError::from)?;
         }
         let text = render(settings);
@@ -119,13 +111,13 @@ impl PostgresPrograms {
         .await?;
         // Its value is known only once all others are settled, and before any memory is taken.
         let args = ["-C", "shared_memory_size", "-D", &data_dir.to_string_lossy()].map(str::to_string);
-        let run = Run::new(&self.program("postgres"), args).run_as(owner).deadline(CHECK_TIME_MAX);
+        let run = self.programs.command(Program::Postgres, args).deadline(CHECK_TIME_MAX);
         let mebibytes = match run.output().await {
             Ok(output) => output.stdout.trim().parse::<u64>().unwrap_or_default(),
             Err(RunError::Failed { stderr, .. }) => return Err(SettingsRefused::Refused(extract_error_text(&stderr))),
             Err(error) => return Err(InstanceError::from(error).into()),
         };
-        let run = Run::new(&self.program("postgres"), ["--describe-config".to_string()]).run_as(owner);
+        let run = self.programs.command(Program::Postgres, ["--describe-config".to_string()]);
         let described = run.deadline(CHECK_TIME_MAX).output().await.map_err(InstanceError::from)?.stdout;
         let at_start = described.lines().filter_map(|line| {
             let mut columns = line.split('\t');

@@ -8,7 +8,7 @@ use crate::instance::handle::upstream_source::{
 };
 use crate::instance::wal::wal_directory::{place_for_log, settle_log};
 use crate::instance::{Instance, InstanceError};
-use crate::run::Run;
+use crate::postgres_programs::Program;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ impl Instance {
             }
         };
         let args = args.into_iter().chain(place_for_log(&self.config()).await?);
-        let run = Run::new(&config.program("pg_basebackup"), args).run_as(config.owner());
+        let run = config.programs().command(Program::PgBasebackup, args);
         let copied = run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await;
         // Streaming gets its certificates when it begins, under whatever epoch is the right one then.
         remove_upstream_certificates(&self.config(), None)?;

@@ -13,7 +13,7 @@ use crate::instance::handle::upstream_source::{
 use crate::instance::lifecycle::start_stop::{StartAs, ended_at_start};
 use crate::instance::wal::fetch_after_rewind::{fetch_needed_wal, flushed_on, has_needed_wal};
 use crate::instance::{Instance, InstanceError};
-use crate::run::Run;
+use crate::postgres_programs::Program;
 use pgstead_types::report::{ClientAccess, DataIdentity};
 use pgstead_types::{Incarnation, Lsn, Tick, Timeline};
 use std::time::Duration;
@@ -110,7 +110,7 @@ impl Instance {
                 progress(percent);
             }
         };
-        let run = Run::new(&config.program("pg_rewind"), args).run_as(config.owner());
+        let run = config.programs().command(Program::PgRewind, args);
         let rewound = run.on_line(&on_line).deadline(REWIND_TIME_MAX).output().await;
         remove_upstream_certificates(&self.config(), None)?;
         let output = rewound?;

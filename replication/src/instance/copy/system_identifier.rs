@@ -9,7 +9,7 @@ use crate::instance::disk::control_data::ControlData;
 use crate::instance::lifecycle::single_user_recovery::{RECOVERY_TIME_MAX, remove_signals};
 use crate::instance::wal::timelines;
 use crate::instance::{Instance, InstanceError};
-use crate::run::Run;
+use crate::postgres_programs::Program;
 use pgstead_nofollow as fs;
 use pgstead_types::Incarnation;
 use std::io;
@@ -41,7 +41,7 @@ impl Instance {
         }
         remove_signals(&self.config()).await?;
         let args = ["-D".to_string(), config.data_dir.to_string_lossy().into_owned()];
-        let run = Run::new(&config.program("pg_resetwal"), args).run_as(config.owner());
+        let run = config.programs().command(Program::PgResetwal, args);
         run.deadline(RESET_TIME_MAX).output().await?;
         // The log begins anew on the timeline where it ended, so it can come to none of the later ones.
         let (pg_wal, timeline) = (config.pg_wal(), ControlData::read(&config).await?.timeline);

@@ -1,7 +1,7 @@
 //! The control file, as `pg_controldata` shows it.
 
 use crate::instance::{InstanceConfig, InstanceError};
-use crate::run::Run;
+use crate::postgres_programs::Program;
 use pgstead_types::report::CleanStop;
 use pgstead_types::{Lsn, Tick, Timeline};
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ impl ControlData {
         let begun = Tick::now();
         loop {
             let args = [config.data_dir.to_string_lossy().into_owned()];
-            let run = Run::new(&config.program("pg_controldata"), args).run_as(config.owner());
+            let run = config.programs().command(Program::PgControldata, args);
             let output = run.deadline(Duration::from_secs(10)).output().await?;
             if let Some(read) = Self::parse(&output.stdout) {
                 return Ok(read);

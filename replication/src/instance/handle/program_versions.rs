@@ -1,11 +1,12 @@
 //! Reads the full version of the running Postgres, and of the installed program that its next start would run.
 
 use crate::instance::{Instance, InstanceError};
-use crate::run::Run;
+use crate::postgres_programs::{PostgresPrograms, Program};
 use std::time::Duration;
 
 /// The programs that an instance needs.
-const PROGRAMS: [&str; 5] = ["postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_controldata"];
+const PROGRAMS: [Program; 5] =
+    [Program::Postgres, Program::Initdb, Program::PgBasebackup, Program::PgRewind, Program::PgControldata];
 const VERSION_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// `17.2` from `postgres (PostgreSQL) 17.2 (Debian 17.2-1)` or from `17.2 (Debian 17.2-1)`.
@@ -17,7 +18,7 @@ fn number_in(text: &str) -> String {
 impl Instance {
     /// The `postgres` program. Its file changes with a minor upgrade.
     pub fn server_program(&self) -> std::path::PathBuf {
-        self.config().program("postgres")
+        self.config().programs().file_of(Program::Postgres)
     }
 
     pub async fn running_version(&self) -> Result<String, InstanceError> {
@@ -26,19 +27,25 @@ impl Instance {
     }
 
     pub async fn installed_version(&self) -> Result<String, InstanceError> {
-        let run = Run::new(&self.server_program(), ["--version".to_string()]).run_as(self.config().owner());
+        let run = self.config().programs().command(Program::Postgres, ["--version".to_string()]);
         Ok(number_in(&run.deadline(VERSION_TIME_MAX).output().await?.stdout))
     }
 
     /// Every program is there and of the right major version.
     pub async fn check_binaries(&self) -> Result<(), InstanceError> {
         let config = self.config();
+        let programs = PostgresPrograms::new(&config.bin_dir, None);
         for program in PROGRAMS {
-            let path = config.program(program);
+            let path = programs.file_of(program);
             if !path.is_file() {
-                return Err(InstanceError::NoProgram { program, bin_dir: config.bin_dir.clone(), major: config.major });
+                return Err(InstanceError::NoProgram {
+                    program: program.name(),
+                    bin_dir: config.bin_dir.clone(),
+                    major: config.major,
+                });
             }
-            let output = Run::new(&path, ["--version".to_string()]).deadline(Duration::from_secs(10)).output().await?;
+            let output =
+                programs.command(program, ["--version".to_string()]).deadline(Duration::from_secs(10)).output().await?;
             // `postgres (PostgreSQL) 15.20 (Debian ...)`
             let found = output.stdout.trim().to_string();
             let major = found.split(") ").nth(1).and_then(|version| version.split(['.', ' ']).next());
@@ -51,8 +58,12 @@ impl Instance {
 
     /// `server_version_num` of the Postgres that would be started; `None` where it does not say.
     pub(crate) async fn version(&self) -> Result<Option<u32>, InstanceError> {
-        let path = self.config().program("postgres");
-        let output = Run::new(&path, ["--version".to_string()]).deadline(Duration::from_secs(10)).output().await?;
+        let programs = PostgresPrograms::new(&self.config().bin_dir, None);
+        let output = programs
+            .command(Program::Postgres, ["--version".to_string()])
+            .deadline(Duration::from_secs(10))
+            .output()
+            .await?;
         Ok(version_in(&output.stdout))
     }
 }

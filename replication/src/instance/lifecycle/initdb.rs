@@ -10,7 +10,7 @@ use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::handle::processes::end_strays;
 use crate::instance::wal::wal_directory::{place_for_log, settle_log};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
-use crate::run::Run;
+use crate::postgres_programs::Program;
 use pgstead_nofollow as fs;
 use pgstead_types::Secret;
 use pgstead_types::locale::LocaleChoice;
@@ -73,7 +73,7 @@ impl Instance {
             .into_iter()
             .chain(choice.encoding().map(|encoding| format!("--encoding={encoding}")))
             .chain(place_for_log(&self.config()).await?);
-        let run = Run::new(&config.program("initdb"), args).run_as(config.owner());
+        let run = config.programs().command(Program::Initdb, args);
         run.deadline(INITDB_TIME_MAX).output().await?;
         keep_defaults(&self.config()).await?;
         settle_log(&self.config()).await?;
@@ -86,7 +86,7 @@ impl Instance {
             args.extend(["-c".to_string(), format!("{name}={value}")]);
         }
         args.push("postgres".to_string());
-        let run = Run::new(&config.program("postgres"), args).run_as(config.owner());
+        let run = config.programs().command(Program::Postgres, args);
         let verifier = scram_verifiers::verifier(&config, &bootstrap.owner_password).await?;
         run.stdin(statements(bootstrap, &verifier).into_bytes()).deadline(INITDB_TIME_MAX).output().await?;
         mark_complete(&self.config()).await

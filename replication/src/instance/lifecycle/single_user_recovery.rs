@@ -5,7 +5,7 @@ use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::handle::applied_config::Shape;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
-use crate::run::Run;
+use crate::postgres_programs::Program;
 use pgstead_nofollow as fs;
 use pgstead_types::report::ClientAccess;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ impl Instance {
         remove_signals(&self.config()).await?;
         let conf = format!("config_file={}", conf_path(&self.config()).display());
         let args = ["--single", "-D", &config.data_dir.to_string_lossy(), "-c", &conf, "postgres"].map(str::to_string);
-        let run = Run::new(&config.program("postgres"), args).run_as(config.owner());
+        let run = config.programs().command(Program::Postgres, args);
         run.stdin(Vec::new()).deadline(RECOVERY_TIME_MAX).output().await?;
         Ok(())
     }

@@ -97,7 +97,7 @@ impl Instance {
         let conf = format!("config_file={}", conf_path(&self.config()).display());
         let mut args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf].map(str::to_string).to_vec();
         args.extend(alter_system::pinned_arguments());
-        let postmaster = guard.start(config.program("postgres"), args).await?;
+        let postmaster = config.programs().start_postmaster(&guard, args).await?;
         // Started from these very files.
         self.note_seen(applied.generation)?;
         self.note_presented(applied.generation)?;

@@ -13,7 +13,8 @@ use crate::instance::handle::processes::end_strays;
 use crate::instance::wal::timelines;
 use crate::instance::wal::wal_directory::link_new_log;
 use crate::instance::{Instance, InstanceError};
-use crate::run::{Output, Run, RunError};
+use crate::postgres_programs::Program;
+use crate::run::{Output, RunError};
 use pgstead_nofollow as fs;
 use pgstead_types::Position;
 use pgstead_types::report::{ClientAccess, DataSeen};
@@ -136,7 +137,7 @@ impl Instance {
             args.extend(["-c".to_string(), setting]);
         }
         args.extend(["--", database].map(str::to_string));
-        let run = Run::new(&config.program("postgres"), args).run_as(config.owner()).stdin(statements.into());
+        let run = config.programs().command(Program::Postgres, args).stdin(statements.into());
         match run.deadline(ALONE_TIME_MAX).output().await {
             Err(RunError::Failed { stderr, .. }) => {
                 Err(InstanceError::SingleUserMode { doing: doing.to_string(), why: extract_error_text(&stderr) })

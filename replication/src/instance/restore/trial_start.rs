@@ -7,8 +7,9 @@ use crate::instance::config::settings_check::extract_error_text;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::handle::processes::takes_connections;
 use crate::instance::{Instance, InstanceError};
+use crate::postgres_programs::Program;
 use crate::proc;
-use crate::run::{Run, RunError};
+use crate::run::RunError;
 use rustix::process::Signal;
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ impl Instance {
         let conf = format!("config_file={}", conf_path(&self.config()).display());
         // Without the socket, the member's probe cannot take this Postgres for the member's own.
         let args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf, "-c", "unix_socket_directories="];
-        let run = Run::new(&config.program("postgres"), args.map(str::to_string)).run_as(owner);
+        let run = config.programs().command(Program::Postgres, args.map(str::to_string));
         let mut postmaster = std::pin::pin!(run.deadline(START_TIME_MAX).output());
         while !takes_connections(&self.config()).await {
             let log = match tokio::time::timeout(LOOK_EVERY, &mut postmaster).await {

@@ -11,7 +11,7 @@ use crate::files::{self, Survives};
 use crate::instance::connection::local_sql::STATEMENT_TIME_MAX;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::{InstanceConfig, InstanceError};
-use crate::run::Run;
+use crate::postgres_programs::Program;
 use pgstead_nofollow as fs;
 use pgstead_types::{Lsn, Tick, Timeline};
 use std::path::Path;
@@ -146,7 +146,7 @@ pub(crate) async fn fetch_needed_wal(config: &InstanceConfig, source: &Client, f
 
 async fn needed(config: &InstanceConfig) -> Result<Needed, InstanceError> {
     let args = [config.data_dir.to_string_lossy().into_owned()];
-    let run = Run::new(&config.program("pg_controldata"), args).run_as(config.owner());
+    let run = config.programs().command(Program::PgControldata, args);
     let output = run.deadline(Duration::from_secs(10)).output().await?;
     let unreadable = || InstanceError::ForeignData { why: "its control file is not readable".to_string() };
     Needed::parse(&output.stdout).ok_or_else(unreadable)
