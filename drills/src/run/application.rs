@@ -1,5 +1,6 @@
 //! The user's own commands, with the cluster's connection strings in their environment.
 
+use super::command_output::{CommandOutput, masked};
 use super::log::CommandRun;
 use super::site::{DATABASE, Site, Stage, say};
 use crate::args::COMMAND_TIMEOUT_DEFAULT;
@@ -8,10 +9,11 @@ use crate::load::Target;
 use crate::stage::helper::Helper;
 use crate::stage::scratch::open_to_all;
 use crate::sudo::caller;
+use crate::verdict::record::UserCommand;
 use anyhow::{Context, anyhow, bail, ensure};
 use pgstead_types::Tick;
 use std::cell::{Cell, RefCell};
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -32,6 +34,9 @@ const HAS_SESSION: &str = "select exists (select from pg_stat_activity \
 pub struct Application<'a> {
     site: &'a Site<'a>,
     environment: Vec<(&'static str, String)>,
+    /// Masked in the report: the connection strings and the password.
+    secrets: Vec<String>,
+    first_failure_output: RefCell<Option<String>>,
     pub failures: Cell<usize>,
     pub runs: RefCell<Vec<CommandRun>>,
     /// The number of runs that have ended.
@@ -53,6 +58,7 @@ impl<'a> Application<'a> {
         let ca = site.scratch.path.join("ca.pem");
         std::fs::write(&ca, &view.ca_pem).and_then(|()| open_to_all(&ca))?;
         let url = |url: &str| url.replace("sslrootcert=ca.pem", &format!("sslrootcert={}", ca.display()));
+        let secrets = vec![url(&view.read_write.url), url(&view.read_only.url), view.password.clone()];
         let mut environment = vec![
             ("DATABASE_URL", url(&view.read_write.url)),
             ("DATABASE_READ_ONLY_URL", url(&view.read_only.url)),
@@ -82,7 +88,15 @@ impl<'a> Application<'a> {
             let field = |place| entry.split(':').nth(place).unwrap_or_default().to_string();
             environment.extend([("USER", field(0)), ("LOGNAME", field(0)), ("HOME", field(5))]);
         }
-        Ok(Self { site, environment, failures: Cell::new(0), runs: RefCell::default(), ended: watch::Sender::new(0) })
+        Ok(Self {
+            site,
+            environment,
+            secrets,
+            first_failure_output: RefCell::default(),
+            failures: Cell::new(0),
+            runs: RefCell::default(),
+            ended: watch::Sender::new(0),
+        })
     }
 
     async fn run(&self, text: &str) -> anyhow::Result<ExitStatus> {
@@ -95,11 +109,23 @@ impl<'a> Application<'a> {
         for name in MISLEADING {
             keeper.env_remove(name);
         }
-        let (mut keeper, limit) = (Helper::start(keeper, Stdio::inherit())?, self.site.application.command_timeout);
+        let (output, pipe) = CommandOutput::start().context("cannot read the command's output")?;
+        let (mut keeper, limit) = (Helper::start(keeper, pipe)?, self.site.application.command_timeout);
         let ended = tokio::time::timeout(limit, keeper.status()).await;
-        ended
+        let status = ended
             .map_err(|_| anyhow!("the command still ran after {limit:?}; raise --command-timeout"))?
-            .context("the command is lost")
+            .context("the command is lost")?;
+        let output = output.end(&self.secrets).await;
+        if !status.success() {
+            self.first_failure_output.borrow_mut().get_or_insert(output);
+        }
+        Ok(status)
+    }
+
+    /// `None` without a command.
+    pub fn for_report(&self) -> Option<UserCommand> {
+        let text = masked(self.site.application.command.as_ref()?, &self.secrets);
+        Some(UserCommand { text, first_failure_output: self.first_failure_output.borrow().clone() })
     }
 
     pub async fn set_up(&self) -> anyhow::Result<()> {

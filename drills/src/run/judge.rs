@@ -5,7 +5,7 @@ use super::watch::Watched;
 use crate::drill::parts::{Action, Drill};
 use crate::load::{Fault, History};
 use crate::measure::{Amount, Measure, millis};
-use crate::verdict::record::{Expectation, Outcome, Point, RunSpan, Timeline, Verdict};
+use crate::verdict::record::{Expectation, Outcome, Point, RunSpan, Timeline, UserCommand, Verdict};
 use pgstead_types::Tick;
 use std::collections::BTreeSet;
 
@@ -26,6 +26,7 @@ pub struct Evidence {
     pub asynchronous: bool,
     /// `None` without a command.
     pub command_failures: Option<usize>,
+    pub command: Option<UserCommand>,
     pub command_runs: Vec<CommandRun>,
     pub aborted: Option<String>,
 }
@@ -93,6 +94,7 @@ impl Evidence {
             damage: [lost, anomalies].into_iter().flat_map(|all| all.into_iter().take(EXAMPLES_MAX)).collect(),
             errors: self.history.errors,
             findings: self.watched.findings,
+            command: self.command,
             timeline: Timeline {
                 length_ms,
                 gap_from_ms,

@@ -2,6 +2,7 @@
 
 mod application;
 mod bystanders;
+mod command_output;
 mod course;
 mod held;
 mod judge;

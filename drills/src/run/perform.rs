@@ -115,6 +115,7 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
         watched: watch.seen.into_inner(),
         asynchronous: cluster.spec.is_asynchronous(),
         command_failures: site.application.command.as_ref().map(|_| application.failures.get()),
+        command: application.for_report(),
         command_runs: application.runs.borrow().clone(),
         aborted: (!troubles.is_empty()).then(|| troubles.join("; ")),
     };

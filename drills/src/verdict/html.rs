@@ -88,6 +88,12 @@ fn drill(verdict: &Verdict) -> Markup {
             (expectations(verdict))
             (timeline(&verdict.timeline))
         }
+        @if let Some(command) = &verdict.command {
+            p { "Your command: " code { (command.text) } }
+            @if let Some(output) = command.first_failure_output.as_ref().filter(|output| !output.is_empty()) {
+                details open { summary { "End of the output of its first failed run" } pre { (output) } }
+            }
+        }
         (list("Examples of lost rows and anomalies", verdict.damage.iter().cloned()))
         (list("Errors that clients saw", verdict.errors.iter().map(|(error, count)| format!("{count} × {error}"))))
         (list("Findings of the cluster", verdict.findings.iter().map(|(code, text)| format!("{code}: {text}"))))

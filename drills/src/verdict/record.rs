@@ -48,7 +48,17 @@ pub struct Verdict {
     pub errors: BTreeMap<String, usize>,
     /// The cluster's warnings and errors, by code.
     pub findings: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<UserCommand>,
     pub timeline: Timeline,
+}
+
+/// The argument of `--command`. The cluster's password is masked in both fields.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct UserCommand {
+    pub text: String,
+    /// The end of the output of the first run that failed.
+    pub first_failure_output: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
@@ -164,6 +174,7 @@ impl Verdict {
             damage: Vec::new(),
             errors: BTreeMap::new(),
             findings: BTreeMap::new(),
+            command: None,
             timeline: Timeline::default(),
         }
     }

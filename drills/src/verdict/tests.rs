@@ -1,7 +1,7 @@
 //! Every form of a stored report, and comparisons.
 
 use super::compare::{compare, regressions};
-use super::record::{Outcome, Report};
+use super::record::{Outcome, Report, UserCommand};
 use super::{files, html, junit, markdown, text};
 use crate::measure::{Amount, Measure};
 use std::path::Path;
@@ -27,10 +27,12 @@ fn users_text_stays_text() {
     for verdict in &mut report.drills {
         (verdict.name, verdict.description, verdict.why) = (text.clone(), text.clone(), Some(text.clone()));
         verdict.errors.insert(text.clone(), 1);
+        verdict.command = Some(UserCommand { text: text.clone(), first_failure_output: Some(text.clone()) });
         verdict.timeline.lanes.iter_mut().for_each(|lane| lane.node.clone_from(&text));
     }
     let (page, xml, summary) = (html::page(&report), junit::xml(&report), markdown::summary(&report));
     assert!(page.contains("&lt;img") && !page.contains("<img") && !page.contains('\u{1b}'));
+    assert!(page.contains("<code>&lt;img") && page.contains("<pre>&lt;img"));
     assert!(xml.contains("&lt;img src=x&gt;|&quot;") && !xml.contains("<img") && !xml.contains('\u{1b}'));
     assert!(summary.contains("\\<img src=x\\>\\|") && !summary.contains("\n# "), "{summary}");
 }
@@ -44,6 +46,7 @@ fn the_page_draws_the_timeline_and_refers_to_nothing_else() {
     for part in ["Longest write gap: 8.10 s (at most 6 s)", "class=\"missed\">8.10 s", "2026-12-25 09:55 UTC"] {
         assert!(page.contains(part), "{part}");
     }
+    assert!(page.contains("<div class=\"mark\" style=\"bottom:50%\">"), "the charts have a vertical axis");
     for part in ["://", "src=", "<script", "url(", "NaN"] {
         assert!(!page.contains(part), "{part}");
     }

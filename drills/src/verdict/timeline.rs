@@ -39,7 +39,7 @@ pub fn timeline(line: &Timeline) -> Markup {
                 div.lane { (roles(line, lane)) }
             }
             (chart(line, "Writes", |point| point.writes, per_second, Scale::Linear { top_min: 0 }))
-            (chart(line, "Latency", |point| point.latency_ms_max, |ms| format!("{ms} ms, log scale"), Scale::Log))
+            (chart(line, "Latency", |point| point.latency_ms_max, |ms| format!("{ms} ms"), Scale::Log))
             (chart(line, "Standby lag", |point| point.lag_bytes_max, |bytes| Bytes(bytes).to_string(), lag_scale))
             (axis(line))
         }
@@ -102,12 +102,21 @@ fn chart(line: &Timeline, title: &str, value: fn(&Point) -> u64, unit: impl Fn(u
     let step =
         |point: &Point| format!("V{:.0}h{}", 100.0 - 100.0 * height(value(point)) / height(top.max(1)), line.step_ms);
     let steps: String = line.points.iter().map(step).collect();
+    let middle = match scale {
+        Scale::Linear { .. } => top / 2,
+        Scale::Log => top.isqrt(),
+    };
+    // On a scale of very few units, the two labels would overlap.
+    let marks = [top, middle].into_iter().take(if top < 4 { 1 } else { 2 }).filter(|mark| *mark > 0);
     html! {
-        div.label { (title) " " small.quiet { "0 to " (unit(top)) } }
+        div.label { (title) @if let Scale::Log = scale { " " small.quiet { "log scale" } } }
         div.chart {
             svg viewBox={ "0 0 " (line.length_ms.max(1)) " 100" } preserveAspectRatio="none" role="img"
                 aria-label={ (title) " over time" } {
                 path d={ "M0 100" (steps) "V100Z" } {}
+            }
+            @for mark in marks {
+                div.mark style={ "bottom:" (format!("{:.0}%", 100.0 * height(mark) / height(top))) } { span { (unit(mark)) } }
             }
         }
     }

@@ -40,10 +40,12 @@ async fn an_application_cannot_pass_by_starting_late_or_by_waiting_for_a_frozen_
     let file = bed.drill_file("[[fault]]\ndo = 'freeze-host'\non = 'leader-zone'")?;
     // It starts once the built-in load has written for longer than the warm-up, and ends well whenever its session ends.
     let command = "until [ \"$(psql -XAtc 'select sum(cardinality(list)) > 1500 from lists, pg_sleep(0.2)' pgstead_drill)\" = t ]; do :; done; \
-                   echo connecting; timeout 25 psql -Xc 'select pg_sleep(600)'; [ $? != 124 ]";
+                   echo connecting with $PGPASSWORD >/dev/stderr; timeout 25 psql -Xc 'select pg_sleep(600)'; [ $? != 124 ]";
     let said = bed.drill(&file, &["--command", command], 1).await?;
     let (before, _) = said.stderr.split_once("freeze-host").unwrap_or_default();
     ensure!(before.contains("connecting"), "{said:?}");
+    let page = std::fs::read_to_string(bed.folder().join("report/report.html"))?;
+    ensure!(page.contains("<code>until [") && page.contains("connecting with ********"), "{page}");
     misses(&bed, &["command_failures"])
 }
 
