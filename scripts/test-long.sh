@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-all="ignored drivers upgrade try-package docker try-ci faults vm"
+all="alerts ignored drivers upgrade try-package docker try-ci faults vm"
 read -ra parts <<<"${PARTS:-$all}"
 for part in "${parts[@]}"; do
     if [[ " $all " != *" $part "* ]]; then
@@ -15,6 +15,7 @@ done
 
 run() {
     case "$1" in
+    alerts) scripts/test-alerts.sh ;;
     ignored) scripts/setup.sh build postgres test seaweedfs && PATH=$PATH:$PWD/target/seaweedfs/bin scripts/test.sh long ;;
     vm) make --no-print-directory vm BODIES=all ;;
     *) make --no-print-directory "$1" ;;

@@ -1,4 +1,4 @@
-# Run with: promtool test rules packaging/prometheus/pgstead.rules.test.yml
+# Run with: make test-long PARTS=alerts
 rule_files:
   - pgstead.rules.yml
 evaluation_interval: 10s
