@@ -37,7 +37,7 @@ async fn take_all(from: &Member, to: &Member, own: Position, upto: Position) -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_has_what_another_one_had_and_leads_with_it() {
+async fn a_standby_copies_wal_from_another_standby_and_is_promoted_with_it() {
     let cluster = Cluster::new();
     let (_leader, ahead, behind) = one_ahead_of_the_other(&cluster).await;
     let (upto, own) = (ahead.until_position().await, behind.until_position().await);
@@ -59,7 +59,7 @@ async fn a_standby_has_what_another_one_had_and_leads_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn log_that_is_not_the_same_so_far_is_not_taken() {
+async fn wal_that_differs_from_the_local_wal_is_refused() {
     let cluster = Cluster::new();
     let (_leader, ahead, behind) = one_ahead_of_the_other(&cluster).await;
     let (upto, own) = (ahead.until_position().await, behind.until_position().await);

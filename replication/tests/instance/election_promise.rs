@@ -63,7 +63,7 @@ impl Writer {
 }
 
 #[tokio::test]
-async fn held_up_at_any_step_of_the_cut_nothing_acknowledged_lies_beyond_the_position() {
+async fn the_position_covers_every_acknowledged_commit_if_any_step_of_the_cut_is_delayed() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -108,7 +108,7 @@ async fn held_up_at_any_step_of_the_cut_nothing_acknowledged_lies_beyond_the_pos
 }
 
 #[tokio::test]
-async fn a_receiver_that_dials_again_in_the_middle_of_a_cut_is_refused() {
+async fn a_wal_receiver_that_reconnects_during_a_cut_is_refused() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -136,7 +136,7 @@ async fn a_receiver_that_dials_again_in_the_middle_of_a_cut_is_refused() {
 }
 
 #[tokio::test]
-async fn with_replay_behind_what_was_received_is_the_position() {
+async fn the_position_is_the_received_wal_while_replay_lags() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -169,7 +169,7 @@ async fn with_replay_behind_what_was_received_is_the_position() {
 }
 
 #[tokio::test]
-async fn after_a_restart_the_log_on_disk_counts_and_nothing_does_before_it_is_read() {
+async fn after_a_restart_the_position_is_unknown_until_the_wal_on_disk_is_replayed() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -215,7 +215,7 @@ async fn a_cut_of_a_stopped_member_holds_for_its_next_start() {
 }
 
 #[tokio::test]
-async fn a_promotion_that_did_not_happen_leaves_no_burned_timelines() {
+async fn an_abandoned_promotion_leaves_no_history_files_of_skipped_timelines() {
     let cluster = Cluster::new();
     let (one, two) = (cluster.member(2).await, cluster.member(3).await);
     let leader = cluster.leader(1, &[&one, &two], 1).await;
@@ -277,7 +277,7 @@ async fn preparing_keeps_out_every_client_also_one_in_the_middle_of_its_login() 
 }
 
 #[tokio::test]
-async fn a_daemon_killed_in_the_middle_of_a_promotion_finds_it_again() {
+async fn a_restarted_daemon_finishes_an_interrupted_promotion() {
     let cluster = Cluster::new();
     let member = cluster.member(1).await;
     member.instance.init_database(&bootstrap()).await.unwrap();
@@ -292,7 +292,7 @@ async fn a_daemon_killed_in_the_middle_of_a_promotion_finds_it_again() {
     until("the promotion is noted", async || note.exists().then_some(())).await;
     promoting.abort();
     let _ = promoting.await;
-    let again = member.found_again().await;
+    let again = member.reopened().await;
     let promoted = again.instance.promote(epoch, timeline).await.unwrap();
     let seen = again.primary().await;
     assert_eq!((seen.epoch, seen.end_of_recovery), (Some(epoch), promoted.end_of_recovery));

@@ -46,7 +46,7 @@ async fn weaker_commits_and_unlogged_rows_are_found() {
         let cluster = Cluster::new();
         let leader = cluster.member(1).await;
         if is_newer {
-            leader.take_newer_postgres();
+            leader.use_newer_postgres();
         }
         cluster.begin(&leader, &[], 0).await;
         tells_what_a_failover_loses(&leader).await;

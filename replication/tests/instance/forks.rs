@@ -29,7 +29,7 @@ fn isolation(keeps_passwords: bool) -> Isolation {
 }
 
 #[tokio::test]
-async fn a_fork_has_every_row_that_was_acknowledged_and_is_nobody_elses() {
+async fn a_fork_has_every_acknowledged_row_and_is_isolated_from_its_source() {
     let cluster = Cluster::new();
     let (standby, fork) = (cluster.member(2).await, cluster.member(3).await);
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -104,7 +104,7 @@ async fn a_fork_has_every_row_that_was_acknowledged_and_is_nobody_elses() {
 }
 
 #[tokio::test]
-async fn a_fork_may_have_an_identifier_of_its_own() {
+async fn a_fork_can_have_its_own_system_identifier() {
     let cluster = Cluster::new();
     let (standby, first, second) = (cluster.member(2).await, cluster.member(3).await, cluster.member(4).await);
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -136,7 +136,7 @@ async fn a_fork_may_have_an_identifier_of_its_own() {
 
 /// Its host lost power when it had followed a new leader and written nothing but log since.
 #[tokio::test]
-async fn a_fork_of_a_standby_with_an_identifier_of_its_own_has_the_log_of_all_timelines() {
+async fn a_standbys_fork_with_its_own_system_identifier_replays_the_wal_of_all_timelines() {
     let cluster = Cluster::new();
     let (two, three, fork) = (cluster.member(2).await, cluster.member(3).await, cluster.member(4).await);
     let one = cluster.leader(1, &[&two, &three], 1).await;
@@ -163,7 +163,7 @@ async fn a_fork_of_a_standby_with_an_identifier_of_its_own_has_the_log_of_all_ti
         ended = fork.instance.adopt_data(of, Some(77)) => panic!("it ended before Postgres was seen: {ended:?}"),
         () = until("it recovers", async || (!postgres_in(&into.data_dir).unwrap().is_empty()).then_some(())) => {}
     }
-    let fork = fork.found_again().await;
+    let fork = fork.reopened().await;
     assert_eq!(fork.instance.adopt_data(of, Some(77)).await.unwrap().system_identifier, "77");
     fork.start().await;
     fork.lead(1, 12, &[], 0).await;
@@ -183,12 +183,12 @@ fn checksums_are_right(member: &Member) -> bool {
 }
 
 #[tokio::test]
-async fn a_copy_that_does_not_fit_or_is_not_wanted_any_more_leaves_the_source_as_it_was() {
+async fn a_copy_that_does_not_fit_or_is_cancelled_leaves_no_slot_on_the_source() {
     let cluster = Cluster::new();
     let leader = cluster.leader(1, &[], 0).await;
     let admin = leader.admin().await;
-    let place = tempfile::tempdir().unwrap();
-    let error = leader.instance.copy_running(place.path(), Bytes(1 << 20), &|_| ()).await.unwrap_err();
+    let target = tempfile::tempdir().unwrap();
+    let error = leader.instance.copy_running(target.path(), Bytes(1 << 20), &|_| ()).await.unwrap_err();
     assert!(error.to_string().contains("can be used"), "{error}");
     let slots = "SELECT count(*) FROM pg_replication_slots";
     let none = async || (value(&admin, slots).await == "0").then_some(());

@@ -53,7 +53,7 @@ async fn when_the_guard_is_killed_its_postgres_ends_with_a_busy_backend() {
 
 /// What the kernel goes by when memory is short: a greater score is ended first.
 #[tokio::test]
-async fn only_the_guard_and_the_postmaster_are_protected_from_a_lack_of_memory() {
+async fn only_the_guard_and_the_postmaster_are_protected_from_the_oom_killer() {
     let score = |pid: i32| std::fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).unwrap().trim().to_string();
     // As the service manager gives it to the daemon; without its rights a process can only give itself more.
     let given = |score: &&str| std::fs::write("/proc/self/oom_score_adj", score).is_ok();
@@ -92,7 +92,7 @@ async fn when_the_postmaster_is_killed_a_busy_backend_is_killed_and_only_then_is
 }
 
 #[tokio::test]
-async fn a_fence_leaves_nothing_not_even_what_a_backend_has_started() {
+async fn a_fence_also_kills_programs_that_a_backend_has_started() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let backend = busy_backend(&member).await;
@@ -124,7 +124,7 @@ async fn a_frozen_postgres_is_unresponsive_and_can_be_fenced() {
 }
 
 #[tokio::test]
-async fn what_a_killed_guard_could_not_end_is_found_and_fenced_by_the_next() {
+async fn processes_that_outlive_a_killed_guard_are_fenced_by_the_next_guard() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let guard = member.guard().await;
@@ -143,7 +143,7 @@ async fn what_a_killed_guard_could_not_end_is_found_and_fenced_by_the_next() {
 
 #[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "a stand-in for a Postgres that ends slowly")]
-async fn who_was_found_in_the_data_folder_is_waited_for_also_once_it_has_left_it() {
+async fn a_process_seen_in_the_data_directory_is_tracked_after_it_leaves_the_directory() {
     use std::io::{BufRead, BufReader, Write};
     use std::os::unix::process::{CommandExt, ExitStatusExt};
     let cluster = Cluster::new();
@@ -177,7 +177,7 @@ async fn who_was_found_in_the_data_folder_is_waited_for_also_once_it_has_left_it
 }
 
 #[tokio::test]
-async fn the_guard_outlives_its_client_and_tolerates_no_second_one() {
+async fn the_guard_outlives_its_client_and_a_second_guard_is_refused() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let (guard, postmaster) = (member.guard().await, member.postmaster().await);
@@ -204,7 +204,7 @@ async fn the_guard_outlives_its_client_and_tolerates_no_second_one() {
 }
 
 #[tokio::test]
-async fn a_stranger_on_the_socket_is_not_taken_for_the_guard() {
+async fn another_process_on_the_socket_is_not_taken_for_the_guard() {
     let cluster = Cluster::new();
     let member = cluster.member(1).await;
     let paths = GuardPaths::under(&member.instance.config().run_dir);
@@ -217,7 +217,7 @@ async fn a_stranger_on_the_socket_is_not_taken_for_the_guard() {
 }
 
 #[tokio::test]
-async fn requests_of_another_version_and_noise_are_refused_and_the_guard_goes_on() {
+async fn the_guard_refuses_other_versions_and_malformed_requests_and_keeps_running() {
     use std::io::{BufRead, BufReader, Write};
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
@@ -239,7 +239,7 @@ async fn requests_of_another_version_and_noise_are_refused_and_the_guard_goes_on
 }
 
 #[tokio::test]
-async fn a_guard_is_small() {
+async fn a_guard_uses_little_memory() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let status = std::fs::read_to_string(format!("/proc/{}/status", member.guard().await.pid)).unwrap();

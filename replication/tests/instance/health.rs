@@ -4,7 +4,7 @@ use crate::support::*;
 use std::io::{Read, Seek, SeekFrom, Write};
 
 #[tokio::test]
-async fn a_standby_whose_log_is_gone_is_refused_and_its_slot_no_longer_counts() {
+async fn a_standby_whose_wal_was_removed_is_refused_and_its_slot_no_longer_counts() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -89,7 +89,7 @@ async fn a_page_with_a_wrong_checksum_is_counted() {
 }
 
 #[tokio::test]
-async fn storage_that_takes_writes_is_no_trouble() {
+async fn writable_storage_passes_the_storage_check() {
     let cluster = Cluster::new();
     let leader = cluster.leader(1, &[], 0).await;
     leader.instance.check_storage().await.unwrap();

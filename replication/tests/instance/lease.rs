@@ -20,7 +20,7 @@ async fn short_lease(member: &Member, length: Duration) -> Tick {
 }
 
 #[tokio::test]
-async fn postgres_is_ended_at_the_end_of_its_lease_without_a_daemon() {
+async fn the_guard_stops_postgres_when_the_lease_expires_without_a_daemon() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let postmaster = member.postmaster().await;
@@ -38,7 +38,7 @@ async fn postgres_is_ended_at_the_end_of_its_lease_without_a_daemon() {
 }
 
 #[tokio::test]
-async fn a_lease_that_is_renewed_ends_nothing_and_is_found_again() {
+async fn a_renewed_lease_keeps_postgres_running_and_a_restarted_daemon_reads_it() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let postmaster = member.postmaster().await;
@@ -52,14 +52,14 @@ async fn a_lease_that_is_renewed_ends_nothing_and_is_found_again() {
     assert!(member.instance.guard_status().await.unwrap().unwrap().postmaster.is_some());
     assert!(postmaster.is_alive());
     // A restarted daemon goes on from what the guard says.
-    let again = member.found_again().await;
+    let again = member.reopened().await;
     assert_eq!(again.instance.lease_end(), Some(long));
     again.instance.forget_lease().await.unwrap();
     assert_eq!(again.instance.guard_status().await.unwrap().unwrap().lease_end_boottime_ns, None);
 }
 
 #[tokio::test]
-async fn the_end_of_a_lease_is_told_and_a_dead_or_past_one_is_refused() {
+async fn an_expired_lease_is_reported_and_no_lease_is_accepted_too_late() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let past = member.instance.set_lease(Tick::from_millis(1), true).await.unwrap();

@@ -7,7 +7,7 @@ use pgstead_types::{Epoch, Secret, Timeline};
 use std::os::unix::fs::PermissionsExt;
 
 #[tokio::test]
-async fn a_new_cluster_is_made_started_promoted_and_opened() {
+async fn a_new_cluster_is_initialized_started_promoted_and_opened() {
     let cluster = Cluster::new();
     let member = cluster.member(1).await;
     let instance = &member.instance;
@@ -65,11 +65,11 @@ async fn a_new_cluster_is_made_started_promoted_and_opened() {
 }
 
 #[tokio::test]
-async fn a_daemon_that_was_started_again_knows_what_runs() {
+async fn a_restarted_daemon_sees_the_running_primary() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let before = member.primary().await;
-    let again = member.found_again().await;
+    let again = member.reopened().await;
     assert_eq!(again.guard().await, member.guard().await, "the guard is taken over");
     let after = again.primary().await;
     assert_eq!((after.epoch, after.access), (Some(Epoch(1)), ClientAccess::Open));
@@ -78,7 +78,7 @@ async fn a_daemon_that_was_started_again_knows_what_runs() {
 }
 
 #[tokio::test]
-async fn every_start_is_a_standby_start_also_of_what_was_a_primary() {
+async fn a_former_primary_also_starts_as_a_standby() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let app = member.app().await.unwrap();
@@ -95,7 +95,7 @@ async fn every_start_is_a_standby_start_also_of_what_was_a_primary() {
 }
 
 #[tokio::test]
-async fn an_init_cut_short_is_partial_and_begins_anew_after_it_was_discarded() {
+async fn an_interrupted_initdb_leaves_partial_data_that_must_be_discarded_first() {
     let cluster = Cluster::new();
     let member = cluster.member(1).await;
     let instance = member.instance.clone();
@@ -115,7 +115,7 @@ async fn an_init_cut_short_is_partial_and_begins_anew_after_it_was_discarded() {
 }
 
 #[tokio::test]
-async fn data_of_another_or_lost_data_is_never_taken_for_its_own() {
+async fn foreign_and_lost_data_are_recognized() {
     let cluster = Cluster::new();
     let member = cluster.member(1).await;
     let identity = member.instance.init_database(&bootstrap()).await.unwrap();
@@ -134,7 +134,7 @@ async fn data_of_another_or_lost_data_is_never_taken_for_its_own() {
 }
 
 #[tokio::test]
-async fn a_setting_that_postgres_refuses_is_told_with_its_words() {
+async fn a_refused_setting_is_reported_with_the_message_of_postgres() {
     let cluster = Cluster::new();
     let member = cluster.member(1).await;
     member.instance.init_database(&bootstrap()).await.unwrap();
@@ -150,7 +150,7 @@ async fn a_setting_that_postgres_refuses_is_told_with_its_words() {
 
 /// `initdb` writes them into a file of the data directory, which the server does not read here.
 #[tokio::test]
-async fn what_initdb_would_have_written_is_in_effect() {
+async fn the_settings_that_initdb_chooses_are_in_effect() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let admin = member.admin().await;
@@ -207,7 +207,7 @@ async fn a_missing_program_is_named() {
 }
 
 #[tokio::test]
-async fn the_password_is_in_no_log_no_argument_and_no_file_that_others_read() {
+async fn the_password_is_in_no_log_no_argument_and_no_readable_file() {
     let cluster = Cluster::new();
     let member = cluster.member(1).await;
     let seen = tokio::spawn({
@@ -282,7 +282,7 @@ async fn a_primary_that_is_being_shut_down_does_not_look_like_a_standby_that_sta
     member.postmaster().await.signal(rustix::process::Signal::TERM).unwrap();
     until("no other session is let in", async || {
         // Found anew, so without the session that its probes keep.
-        match member.found_again().await.instance.probe().await {
+        match member.reopened().await.instance.probe().await {
             PostgresSeen::Unresponsive { why } => why.contains("takes no connections").then_some(()),
             PostgresSeen::Primary(_) => None,
             other => panic!("expected that it is still a primary, found {other:?}"),

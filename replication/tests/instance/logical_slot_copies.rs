@@ -121,7 +121,7 @@ async fn change_leader(cluster: &Cluster, from: &Member, to: &Member, epoch: u64
 }
 
 #[tokio::test]
-async fn a_consumer_goes_on_with_the_next_leader_and_misses_nothing_and_again_when_it_goes_back() {
+async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     let cluster = Cluster::new();
     let (one, two) = two_members(&cluster).await;
     let (app, reader) = (one.app().await.unwrap(), reader_of(&one).await);
@@ -171,7 +171,7 @@ async fn a_consumer_goes_on_with_the_next_leader_and_misses_nothing_and_again_wh
 }
 
 #[tokio::test]
-async fn a_copy_of_which_nobody_knows_whether_it_is_good_is_dropped_before_a_consumer_comes() {
+async fn an_unverified_slot_copy_is_dropped_before_consumers_are_admitted() {
     let cluster = Cluster::new();
     let (one, two) = two_members(&cluster).await;
     make_slot(&reader_of(&one).await, "warehouse").await;
@@ -194,7 +194,7 @@ async fn a_copy_of_which_nobody_knows_whether_it_is_good_is_dropped_before_a_con
 }
 
 #[tokio::test]
-async fn a_leader_vouches_for_no_copy_before_its_own_that_may_lack_something_are_gone() {
+async fn a_leader_verifies_no_slot_copy_until_its_own_unverified_copies_are_dropped() {
     let cluster = Cluster::new();
     let (one, two) = two_members(&cluster).await;
     make_slot(&reader_of(&one).await, "warehouse").await;
@@ -227,7 +227,7 @@ async fn a_leader_vouches_for_no_copy_before_its_own_that_may_lack_something_are
 }
 
 #[tokio::test]
-async fn copies_go_with_their_slots_and_a_leader_that_is_away_holds_no_start_up() {
+async fn a_copy_is_dropped_with_its_slot_and_an_unreachable_leader_blocks_no_start() {
     let cluster = Cluster::new();
     let (one, two) = two_members(&cluster).await;
     let reader = reader_of(&one).await;
@@ -252,7 +252,7 @@ async fn copies_go_with_their_slots_and_a_leader_that_is_away_holds_no_start_up(
 }
 
 #[tokio::test]
-async fn a_copy_is_judged_anew_once_what_kept_its_rows_was_gone_for_a_while() {
+async fn a_slot_copy_is_verified_again_after_its_catalog_rows_were_unprotected() {
     let cluster = Cluster::new();
     let (one, two) = two_members(&cluster).await;
     let (app, reader) = (one.app().await.unwrap(), reader_of(&one).await);
@@ -262,14 +262,14 @@ async fn a_copy_is_judged_anew_once_what_kept_its_rows_was_gone_for_a_while() {
     until_ready(&cluster, (&one, 1), &two, &mut got, &mut next).await;
 
     // The leader keeps nothing for the copy while its own slot goes on.
-    let (admin, life) = (one.admin().await, two.incarnation());
+    let (admin, incarnation) = (one.admin().await, two.incarnation());
     let catalog_xmin = "(SELECT catalog_xmin FROM pg_replication_slots WHERE slot_name = 'warehouse')";
     let before = value(&admin, catalog_xmin).await;
     let drop = format!(
-        "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '{life}' AND active; \
-         SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '{life}' AND NOT active"
+        "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '{incarnation}' AND active; \
+         SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '{incarnation}' AND NOT active"
     );
-    let slot_of_two = format!("(SELECT count(*) FROM pg_replication_slots WHERE slot_name = '{life}')");
+    let slot_of_two = format!("(SELECT count(*) FROM pg_replication_slots WHERE slot_name = '{incarnation}')");
     let gone = async || {
         admin.batch_execute(&drop).await.unwrap();
         (value(&admin, &slot_of_two).await == "0").then_some(())
@@ -287,9 +287,10 @@ async fn a_copy_is_judged_anew_once_what_kept_its_rows_was_gone_for_a_while() {
         until("the leader's slot needs newer rows", newer).await;
     };
     goes_on().await;
-    admin.batch_execute(&format!("SELECT pg_create_physical_replication_slot('{life}', true)")).await.unwrap();
-    let kept =
-        format!("(SELECT coalesce(catalog_xmin::text, '') FROM pg_replication_slots WHERE slot_name = '{life}')");
+    admin.batch_execute(&format!("SELECT pg_create_physical_replication_slot('{incarnation}', true)")).await.unwrap();
+    let kept = format!(
+        "(SELECT coalesce(catalog_xmin::text, '') FROM pg_replication_slots WHERE slot_name = '{incarnation}')"
+    );
     let told = async || (value(&admin, &kept).await == before).then_some(());
     until("it is told again to keep what may be gone", told).await;
     // It cannot be moved to where the leader's is.
@@ -318,7 +319,7 @@ async fn with_a_ready_copy(cluster: &Cluster) -> (Member, Member, PathBuf) {
 }
 
 #[tokio::test]
-async fn nobody_but_consumers_waits_while_what_is_known_of_copies_cannot_be_settled() {
+async fn only_consumers_wait_while_the_slot_copies_cannot_be_settled() {
     let cluster = Cluster::new();
     let (one, two, note) = with_a_ready_copy(&cluster).await;
     two.lead(2, 3, &[&one], 1).await;
@@ -344,7 +345,7 @@ async fn nobody_but_consumers_waits_while_what_is_known_of_copies_cannot_be_sett
 }
 
 #[tokio::test]
-async fn a_copy_that_is_back_behind_where_it_was_ready_is_dropped() {
+async fn a_slot_copy_that_fell_behind_its_verified_position_is_dropped() {
     let cluster = Cluster::new();
     let (one, two, note) = with_a_ready_copy(&cluster).await;
     // As after a crash: where it was is not on disk.

@@ -16,19 +16,19 @@ fn consumer(password: &str) -> Consumer {
     Consumer { password: Secret::new(password), mark: format!("mark of {password}") }
 }
 
-fn ask(member: &Member, logical_replication: bool) {
+fn set_logical_replication(member: &Member, logical_replication: bool) {
     let held = (*member.instance.config()).clone();
     member.instance.set_config(InstanceConfig { logical_replication, ..held });
 }
 
 async fn member(cluster: &Cluster, number: u128) -> Member {
     let member = cluster.member(number).await;
-    member.take_newer_postgres();
-    ask(&member, true);
+    member.use_newer_postgres();
+    set_logical_replication(&member, true);
     member
 }
 
-async fn lead_anew(leader: &Member, standbys: &[&Member]) {
+async fn init_and_promote(leader: &Member, standbys: &[&Member]) {
     leader.instance.init_database(&bootstrap()).await.unwrap();
     leader.start().await;
     leader.lead(1, 2, standbys, 1).await;
@@ -37,7 +37,7 @@ async fn lead_anew(leader: &Member, standbys: &[&Member]) {
 
 async fn leader(cluster: &Cluster, standbys: &[&Member]) -> Member {
     let leader = member(cluster, 1).await;
-    lead_anew(&leader, standbys).await;
+    init_and_promote(&leader, standbys).await;
     leader.instance.ensure_consumer_role(Some(&consumer("consumers"))).await.unwrap();
     leader
 }
@@ -131,7 +131,7 @@ async fn shown(member: &Member, setting: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_consumer_goes_on_with_the_next_leader_and_misses_nothing_and_again_when_it_goes_back() {
+async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     let (cluster, one, two) = pair().await;
     let clients = with_slot(&one).await;
     let (mut got, mut next) = (BTreeSet::new(), 0);
@@ -159,14 +159,14 @@ async fn a_consumer_goes_on_with_the_next_leader_and_misses_nothing_and_again_wh
     two.instance.open_clients().await.unwrap();
     let clients = (two.app().await.unwrap(), consumer_of(&two).await);
     assert_eq!(own_slots(&one).await, ["late", "warehouse"]);
-    in_time(async || one.instance.drop_slots_left_over(&source).await).await;
+    retry_if_slow(async || one.instance.drop_slots_left_over(&source).await).await;
     // What the leader does not have is the last of its kind.
     assert_eq!(own_slots(&one).await, ["late"]);
     consume(&clients.1, &mut got).await.unwrap();
     assert_eq!(got, (0..next).collect(), "a change was missed");
     until_copied(&clients, &mut got, &one, &mut next).await;
     // A copy is never dropped for a leftover.
-    in_time(async || one.instance.drop_slots_left_over(&source).await).await;
+    retry_if_slow(async || one.instance.drop_slots_left_over(&source).await).await;
     assert!(copy_on(&one).await.is_some());
 
     two.instance.fence().await.unwrap();
@@ -182,7 +182,7 @@ async fn a_consumer_goes_on_with_the_next_leader_and_misses_nothing_and_again_wh
 }
 
 #[tokio::test]
-async fn a_consumer_is_sent_nothing_that_a_failover_would_not_keep() {
+async fn a_consumer_receives_no_change_that_a_failover_could_lose() {
     let (cluster, one, two) = pair().await;
     let clients = with_slot(&one).await;
     let (mut got, mut next) = (BTreeSet::new(), 0);
@@ -211,7 +211,7 @@ async fn a_consumer_is_sent_nothing_that_a_failover_would_not_keep() {
 
 /// It rests between two looks at the leader's slots.
 #[tokio::test]
-async fn the_worker_that_copies_slots_is_not_ended_for_being_idle() {
+async fn the_slotsync_worker_ignores_idle_session_timeout() {
     let (cluster, one, two) = pair().await;
     let idle = "ALTER ROLE pgstead_replication SET idle_session_timeout = '1ms'";
     one.admin().await.batch_execute(idle).await.unwrap();
@@ -235,17 +235,17 @@ async fn the_worker_that_copies_slots_is_not_ended_for_being_idle() {
 
 /// What was asked for while Postgres runs waits for its next start: an early 17 ends its postmaster otherwise.
 #[tokio::test]
-async fn what_copies_slots_is_loaded_only_by_a_postgres_that_was_started_for_it() {
+async fn slot_sync_settings_are_loaded_only_after_a_restart() {
     let cluster = Cluster::new();
     let (one, two) = (cluster.member(1).await, cluster.member(2).await);
     for member in [&one, &two] {
-        member.take_newer_postgres();
+        member.use_newer_postgres();
     }
-    lead_anew(&one, &[&two]).await;
+    init_and_promote(&one, &[&two]).await;
     cluster.join(&one, &two, 1).await;
     let receiver = two.instance.receiver_pid().await;
     for member in [&one, &two] {
-        ask(member, true);
+        set_logical_replication(member, true);
         assert!(!member.instance.has_loaded_config());
         member.instance.reload().await.unwrap();
         for (setting, expected) in [
@@ -262,7 +262,7 @@ async fn what_copies_slots_is_loaded_only_by_a_postgres_that_was_started_for_it(
     assert!(!shown(&two, "primary_conninfo").await.contains("dbname"));
     assert_eq!(two.instance.receiver_pid().await, receiver, "its stream was begun anew for nothing");
     // A daemon that was restarted knows it as well.
-    let two = two.found_again().await;
+    let two = two.reopened().await;
     two.instance.reload().await.unwrap();
     assert_eq!(shown(&two, "sync_replication_slots").await, "off");
 
@@ -280,25 +280,25 @@ async fn what_copies_slots_is_loaded_only_by_a_postgres_that_was_started_for_it(
         assert_eq!(shown(&two, setting).await, expected, "{setting}");
     }
     // Asked for no more, or by an order from before: with a logical slot left Postgres would not start.
-    ask(&two, false);
-    let two = two.found_again().await;
+    set_logical_replication(&two, false);
+    let two = two.reopened().await;
     restart(&two).await;
     assert_eq!(shown(&two, "wal_level").await, "logical");
 }
 
 #[tokio::test]
-async fn a_start_never_takes_away_what_the_control_file_says_that_slots_may_need() {
+async fn a_start_never_lowers_wal_level_below_that_of_the_control_file() {
     let cluster = Cluster::new();
     let (two, three) = (member(&cluster, 2).await, member(&cluster, 3).await);
     let one = leader(&cluster, &[&two, &three]).await;
-    ask(&two, false);
+    set_logical_replication(&two, false);
     cluster.join(&one, &two, 1).await;
     assert_eq!(shown(&two, "wal_level").await, "logical", "the leader's data needs it");
 }
 
 /// A leader that neither answers nor ends leaves whoever asks it in the middle of that.
 #[tokio::test]
-async fn a_promotion_does_not_wait_for_who_copies_slots_from_a_leader_that_has_stopped() {
+async fn a_promotion_does_not_wait_for_a_slotsync_worker_stuck_on_a_frozen_leader() {
     let (_cluster, one, two) = pair().await;
     let clients = with_slot(&one).await;
     let (mut got, mut next) = (BTreeSet::new(), 0);
@@ -327,10 +327,10 @@ async fn a_promotion_does_not_wait_for_who_copies_slots_from_a_leader_that_has_s
 }
 
 #[tokio::test]
-async fn consumers_have_a_role_that_can_be_taken_away_and_the_owner_never_replicates() {
+async fn the_consumer_role_can_be_disabled_and_the_owner_never_replicates() {
     let cluster = Cluster::new();
     let one = cluster.member(1).await;
-    lead_anew(&one, &[]).await;
+    init_and_promote(&one, &[]).await;
     let replicates = async |role: &str| {
         let text =
             format!("SELECT count(*)::text FROM pg_roles WHERE rolname = '{role}' AND rolreplication AND rolcanlogin");
@@ -344,7 +344,7 @@ async fn consumers_have_a_role_that_can_be_taken_away_and_the_owner_never_replic
     assert!(replicates(ROLE).await && !replicates("app").await);
     // Before it was asked for and started for, the rules let nobody in.
     assert!(one.login(ROLE, "first", "app").await.is_err());
-    ask(&one, true);
+    set_logical_replication(&one, true);
     one.stop().await;
     one.start().await;
     one.lead(2, 3, &[], 0).await;
@@ -372,7 +372,7 @@ async fn consumers_have_a_role_that_can_be_taken_away_and_the_owner_never_replic
     tend(&one.instance, Some("second")).await;
     drop(one.login(ROLE, "second", "app").await.unwrap());
     // The file refuses before the role is seen to.
-    ask(&one, false);
+    set_logical_replication(&one, false);
     one.instance.reload().await.unwrap();
     assert!(one.login(ROLE, "second", "app").await.is_err());
     assert!(!one.log().contains("SCRAM-SHA-256$"), "the log has what the password is checked by");
@@ -380,7 +380,7 @@ async fn consumers_have_a_role_that_can_be_taken_away_and_the_owner_never_replic
 
 /// Every acknowledgement counts by a name that anybody may take who may replicate.
 #[tokio::test]
-async fn a_sender_with_a_members_name_and_anothers_certificate_is_ended_when_it_is_seen() {
+async fn a_wal_sender_whose_name_does_not_match_its_certificate_is_terminated() {
     let cluster = Cluster::new();
     let (two, three) = (cluster.member(2).await, cluster.member(3).await);
     let one = cluster.leader(1, &[&two, &three], 1).await;
@@ -412,14 +412,14 @@ async fn a_sender_with_a_members_name_and_anothers_certificate_is_ended_when_it_
 }
 
 #[tokio::test]
-async fn slots_of_people_leave_members_their_places_and_where_none_is_left_somebody_leads_all_the_same() {
+async fn placeholder_slots_are_reserved_for_members_and_a_promotion_needs_no_free_slot() {
     let cluster = Cluster::new();
     let (one, two) = (cluster.member(1).await, cluster.member(2).await);
     let (three, four) = (cluster.member(3).await, cluster.member(4).await);
     one.settings(&[("max_replication_slots", "4")]);
-    lead_anew(&one, &[]).await;
-    in_time(async || one.instance.ensure_placeholder_slots().await).await;
-    in_time(async || one.instance.ensure_placeholder_slots().await).await;
+    init_and_promote(&one, &[]).await;
+    retry_if_slow(async || one.instance.ensure_placeholder_slots().await).await;
+    retry_if_slow(async || one.instance.ensure_placeholder_slots().await).await;
     let seen = one.instance.slots().await.unwrap();
     assert_eq!((seen.total, seen.slots_max), (0, Some(0)), "places are nobody's slots: {seen:?}");
     let admin = one.admin().await;

@@ -20,12 +20,12 @@ async fn disturbed(
     standby: &Member,
     source: &pgstead_replication::instance::UpstreamSource,
 ) -> Option<String> {
-    let on_leader = leader.found_again().await.instance.probe().await;
+    let on_leader = leader.reopened().await.instance.probe().await;
     let PostgresSeen::Primary(primary) = &on_leader else { return Some(format!("the leader is {on_leader:?}")) };
     if !primary.senders.iter().any(|sender| sender.streaming && sender.incarnation == Some(standby.incarnation())) {
         return Some(format!("the leader has these senders: {:?}", primary.senders));
     }
-    let on_standby = standby.found_again().await.instance.probe().await;
+    let on_standby = standby.reopened().await.instance.probe().await;
     let PostgresSeen::Standby(seen) = &on_standby else { return Some(format!("the standby is {on_standby:?}")) };
     if !seen.receiver.is_some_and(|receiver| receiver.streaming) || seen.position.is_none() {
         return Some(format!("the standby is {seen:?}"));
@@ -38,12 +38,12 @@ async fn is_undisturbed(newer: bool) {
     let cluster = Cluster::new();
     let (leader, standby) = (cluster.member(1).await, cluster.member(2).await);
     if newer {
-        leader.take_newer_postgres();
-        standby.take_newer_postgres();
+        leader.use_newer_postgres();
+        standby.use_newer_postgres();
     }
     cluster.begin(&leader, &[&standby], 1).await;
     cluster.join(&leader, &standby, 1).await;
-    in_time(async || leader.instance.ensure_internal_roles().await).await;
+    retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
     let source = cluster.source(&leader, &standby, 1);
     let admin = leader.admin().await;
     let mut taken = 0;
@@ -68,25 +68,25 @@ async fn is_undisturbed(newer: bool) {
 }
 
 #[tokio::test]
-async fn no_setting_of_a_database_disturbs_a_session_of_pgsteads() {
+async fn no_setting_of_a_database_disturbs_a_management_session() {
     is_undisturbed(false).await;
 }
 
 #[tokio::test]
-async fn no_setting_of_a_newer_postgres_does_either() {
+async fn no_setting_of_a_database_disturbs_a_management_session_on_a_newer_postgres() {
     is_undisturbed(true).await;
 }
 
 /// Postgres 17 and later run them when somebody logs in.
 #[tokio::test]
-async fn a_trigger_that_refuses_every_login_does_not_refuse_pgsteads() {
+async fn a_login_trigger_does_not_refuse_management_sessions() {
     let cluster = Cluster::new();
     let (leader, standby) = (cluster.member(1).await, cluster.member(2).await);
-    leader.take_newer_postgres();
-    standby.take_newer_postgres();
+    leader.use_newer_postgres();
+    standby.use_newer_postgres();
     cluster.begin(&leader, &[&standby], 1).await;
     cluster.join(&leader, &standby, 1).await;
-    in_time(async || leader.instance.ensure_internal_roles().await).await;
+    retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
     let refuse = "CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'nobody'; END $$; \
                   CREATE EVENT TRIGGER refuses ON login EXECUTE FUNCTION refuse(); ALTER EVENT TRIGGER refuses ENABLE ALWAYS";
     let admin = leader.admin().await;
@@ -98,7 +98,7 @@ async fn a_trigger_that_refuses_every_login_does_not_refuse_pgsteads() {
 
 /// As people do who harden a server.
 #[tokio::test]
-async fn rights_that_members_need_are_given_back() {
+async fn revoked_privileges_that_members_need_are_granted_again() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 0).await;
@@ -109,7 +109,7 @@ async fn rights_that_members_need_are_given_back() {
     leader.admin().await.batch_execute(revoke).await.unwrap();
     let source = cluster.source(&leader, &standby, 1);
     assert!(standby.instance.check_admission(&source).await.is_err());
-    in_time(async || leader.instance.ensure_internal_roles().await).await;
+    retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
     cluster.join(&leader, &standby, 1).await;
     let position = standby.until_position().await;
     assert_eq!(standby.instance.stream_refusal(&source, position).await.unwrap(), None);
@@ -117,12 +117,12 @@ async fn rights_that_members_need_are_given_back() {
 
 /// One statement of a person's, and nobody could look at the cluster any more.
 #[tokio::test]
-async fn a_superuser_that_is_locked_renamed_or_none_any_more_locks_nobody_out() {
+async fn locking_renaming_or_demoting_the_superuser_does_not_lock_pgstead_out() {
     let cluster = Cluster::new();
     let (leader, standby) = (cluster.member(1).await, cluster.member(2).await);
     cluster.begin(&leader, &[&standby], 1).await;
     cluster.join(&leader, &standby, 1).await;
-    in_time(async || leader.instance.ensure_internal_roles().await).await;
+    retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
     let admin = leader.admin().await;
     admin.batch_execute("CREATE ROLE other LOGIN SUPERUSER; SET SESSION AUTHORIZATION other").await.unwrap();
     for change in [
@@ -139,7 +139,7 @@ async fn a_superuser_that_is_locked_renamed_or_none_any_more_locks_nobody_out() 
 }
 
 #[tokio::test]
-async fn a_cluster_of_serializable_sessions_is_made_and_changes_its_leader() {
+async fn a_cluster_with_serializable_sessions_is_created_and_changes_its_leader() {
     let cluster = Cluster::new();
     let (one, two) = (cluster.member(1).await, cluster.member(2).await);
     for member in [&one, &two] {
@@ -156,7 +156,7 @@ async fn a_cluster_of_serializable_sessions_is_made_and_changes_its_leader() {
     two.until_replayed(lsn(&superuser, "pg_current_wal_flush_lsn()").await).await;
     one.stop().await;
     // As a daemon that has no session there yet.
-    let two = two.found_again().await;
+    let two = two.reopened().await;
     two.instance.cut_upstream().await.unwrap();
     two.lead(2, 3, &[&one], 1).await;
     one.start().await;
@@ -167,13 +167,13 @@ async fn a_cluster_of_serializable_sessions_is_made_and_changes_its_leader() {
 }
 
 #[tokio::test]
-async fn a_cluster_without_its_first_database_is_seen_and_changed_all_the_same() {
+async fn a_cluster_without_the_postgres_database_is_still_managed() {
     let cluster = Cluster::new();
     let leader = cluster.leader(1, &[], 0).await;
     let superuser = leader.login_locally("app").await;
     superuser.batch_execute("DROP DATABASE postgres WITH (FORCE)").await.unwrap();
     leader.primary().await;
-    let again = leader.found_again().await;
+    let again = leader.reopened().await;
     again.primary().await;
     again.instance.hold_clients().await.unwrap();
     again.instance.open_clients().await.unwrap();

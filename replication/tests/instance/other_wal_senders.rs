@@ -16,21 +16,21 @@ impl Consumer {
         let words = b"user\0postgres\0database\0postgres\0replication\0database\0application_name\0consumer\0\0";
         // Version 3.0 of the protocol.
         consumer.send(&[&196_608_i32.to_be_bytes()[..], words].concat());
-        consumer.hear_until(b'Z');
+        consumer.read_until(b'Z');
         consumer
     }
     fn streaming(member: &Member, from: pgstead_types::Lsn) -> Self {
         let mut consumer = Self::of(member);
         consumer.0.write_all(b"Q").unwrap();
         consumer.send(format!("START_REPLICATION PHYSICAL {from}\0").as_bytes());
-        consumer.hear_until(b'W');
+        consumer.read_until(b'W');
         consumer
     }
     fn send(&mut self, body: &[u8]) {
         let length = i32::try_from(body.len() + 4).unwrap().to_be_bytes();
         self.0.write_all(&[&length[..], body].concat()).unwrap();
     }
-    fn hear_until(&mut self, kind: u8) {
+    fn read_until(&mut self, kind: u8) {
         let mut head = [0; 5];
         while head[0] != kind {
             self.0.read_exact(&mut head).unwrap();
@@ -47,7 +47,7 @@ async fn senders(leader: &Member) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_consumer_may_pause_for_longer_than_a_standby_that_has_vanished() {
+async fn a_consumer_has_a_longer_wal_sender_timeout_than_a_standby() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -65,7 +65,7 @@ async fn a_consumer_may_pause_for_longer_than_a_standby_that_has_vanished() {
 }
 
 #[tokio::test]
-async fn the_short_times_of_standbys_are_not_a_leaders() {
+async fn the_short_replication_timeouts_apply_only_to_standbys() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;

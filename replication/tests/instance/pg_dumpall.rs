@@ -14,13 +14,13 @@ async fn run(member: &Member, program: &str, args: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn a_dump_of_the_roles_restores_also_after_an_earlier_version_has_tended_them() {
+async fn a_dump_of_the_roles_restores_also_after_an_earlier_version_has_altered_them() {
     let cluster = Cluster::new();
     let leader = cluster.leader(1, &[], 0).await;
     let earlier = "SELECT set_config('session_preload_libraries', '', false); \
                    ALTER ROLE pgstead_rewind SET session_preload_libraries FROM CURRENT";
     leader.admin().await.batch_execute(earlier).await.unwrap();
-    in_time(async || leader.instance.ensure_internal_roles().await).await;
+    retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
     let dump = cluster.folder.join("roles.sql").to_string_lossy().into_owned();
     run(&leader, "pg_dumpall", &["--roles-only", "--file", &dump]).await;
     assert!(std::fs::read_to_string(&dump).unwrap().contains("SET session_preload_libraries TO"));

@@ -40,11 +40,11 @@ async fn take_over_in(old: &Member, new: &Member, epoch: u64) -> Divergence {
     Divergence { timeline, fork: Some(promoted.fork_lsn) }
 }
 
-async fn comes_back(cluster: &Cluster, old: &Member, new: &Member, divergence: Divergence) {
-    comes_back_in(cluster, old, new, divergence, 2, "1,2").await;
+async fn rewind_and_follow(cluster: &Cluster, old: &Member, new: &Member, divergence: Divergence) {
+    rewind_and_follow_in(cluster, old, new, divergence, 2, "1,2").await;
 }
 
-async fn comes_back_in(
+async fn rewind_and_follow_in(
     cluster: &Cluster,
     old: &Member,
     new: &Member,
@@ -76,11 +76,11 @@ async fn a_fenced_leader_that_diverged_is_rewound_right_after_the_promotion() {
     let (old, new) = diverged(&cluster).await;
     old.instance.fence().await.unwrap();
     let divergence = take_over(&old, &new).await;
-    comes_back(&cluster, &old, &new, divergence).await;
+    rewind_and_follow(&cluster, &old, &new, divergence).await;
 }
 
 #[tokio::test]
-async fn time_outs_that_people_set_cost_no_rewind() {
+async fn timeouts_set_by_users_do_not_break_a_rewind() {
     let cluster = Cluster::new();
     let (old, new) = diverged(&cluster).await;
     old.instance.fence().await.unwrap();
@@ -92,17 +92,17 @@ async fn time_outs_that_people_set_cost_no_rewind() {
         let set = format!("ALTER ROLE pgstead_rewind SET {time_out} = '1ms'");
         superuser.batch_execute(&set).await.unwrap();
     }
-    comes_back(&cluster, &old, &new, divergence).await;
+    rewind_and_follow(&cluster, &old, &new, divergence).await;
 }
 
 #[tokio::test]
-async fn an_application_that_takes_every_connection_costs_no_rewind() {
+async fn an_application_that_takes_every_connection_does_not_break_a_rewind() {
     let cluster = Cluster::new();
     let (old, new) = diverged(&cluster).await;
     old.instance.fence().await.unwrap();
     let divergence = take_over(&old, &new).await;
     new.instance.open_clients().await.unwrap();
-    in_time(async || new.instance.ensure_internal_roles().await).await;
+    retry_if_slow(async || new.instance.ensure_internal_roles().await).await;
     let clients = new.take_every_connection().await;
     let source = cluster.source(&new, &old, 2);
     assert_eq!(old.instance.rewind_from(&source, divergence, &|_| ()).await.unwrap().incarnation.number, 2);
@@ -120,7 +120,7 @@ async fn a_leader_that_had_promised_as_a_standby_and_was_fenced_again_is_rewound
     assert!(old.until_position().await > new.until_position().await, "it has more, and nobody was told of it");
     old.instance.fence().await.unwrap();
     let divergence = take_over(&old, &new).await;
-    comes_back(&cluster, &old, &new, divergence).await;
+    rewind_and_follow(&cluster, &old, &new, divergence).await;
 }
 
 #[tokio::test]
@@ -157,18 +157,18 @@ async fn a_leader_that_is_lost_right_after_its_own_promotion_is_rewound_too() {
         assert!(Tick::now().since(begun).as_secs() < 20, "no checkpoint is written after the promotion");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
-    comes_back(&cluster, &first, &second, divergence).await;
+    rewind_and_follow(&cluster, &first, &second, divergence).await;
     first.instance.cut_upstream().await.unwrap();
     let alone = second.app().await.unwrap();
     let unacknowledged = "SET synchronous_commit = local; INSERT INTO rows SELECT generate_series(100, 5000)";
     alone.batch_execute(unacknowledged).await.unwrap();
     second.instance.fence().await.unwrap();
     let divergence = take_over_in(&second, &first, 3).await;
-    comes_back_in(&cluster, &second, &first, divergence, 3, "1,2,2").await;
+    rewind_and_follow_in(&cluster, &second, &first, divergence, 3, "1,2,2").await;
 }
 
 #[tokio::test]
-async fn a_rewind_from_a_leader_that_has_recycled_the_common_log_is_unfinished_and_a_copy_helps() {
+async fn a_rewind_fails_if_the_leader_has_recycled_the_common_wal_and_a_base_backup_follows() {
     let cluster = Cluster::new();
     let (old, new) = diverged(&cluster).await;
     old.instance.fence().await.unwrap();

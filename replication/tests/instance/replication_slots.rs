@@ -5,7 +5,7 @@ use pgstead_types::slots::{SlotKind, SlotSeen};
 use pgstead_types::{Bytes, Incarnation};
 
 #[tokio::test]
-async fn a_slot_is_seen_with_what_it_keeps_until_it_is_lost() {
+async fn a_slot_is_listed_with_its_retained_wal_until_it_is_lost() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -22,9 +22,10 @@ async fn a_slot_is_seen_with_what_it_keeps_until_it_is_lost() {
         (SlotKind::Physical, false, false, None)
     );
     assert!(barman.retained.is_some(), "{barman:?}");
-    let life = standby.instance.config().incarnation;
-    let streams = async || of(&leader.instance.slots().await.ok()?.slots, &life.to_string()).filter(|slot| slot.active);
-    assert_eq!(until("the standby's slot is in use", streams).await.member_incarnation(), Some(life));
+    let incarnation = standby.instance.config().incarnation;
+    let streams =
+        async || of(&leader.instance.slots().await.ok()?.slots, &incarnation.to_string()).filter(|slot| slot.active);
+    assert_eq!(until("the standby's slot is in use", streams).await.member_incarnation(), Some(incarnation));
     assert_eq!(standby.instance.slots().await.unwrap().total, 0);
 
     leader.settings(&[("wal_keep_size", "0"), ("max_slot_wal_keep_size", "64MB"), ("min_wal_size", "32MB")]);
@@ -45,12 +46,12 @@ async fn a_slot_is_seen_with_what_it_keeps_until_it_is_lost() {
     let lost = until("it is lost", async || kept().await.filter(|slot| slot.lost)).await;
     assert_eq!(lost.retained, None);
     // The standby has kept up and goes on.
-    let life = of(&leader.instance.slots().await.unwrap().slots, &life.to_string()).unwrap();
-    assert!(life.active && !life.lost, "{life:?}");
+    let slot = of(&leader.instance.slots().await.unwrap().slots, &incarnation.to_string()).unwrap();
+    assert!(slot.active && !slot.lost, "{slot:?}");
 }
 
 #[tokio::test]
-async fn a_standby_keeps_slots_that_move_with_it_and_serve_when_it_leads() {
+async fn a_standby_advances_slots_for_other_members_and_keeps_them_when_promoted() {
     let cluster = Cluster::new();
     let (standby, third) = (cluster.member(2).await, cluster.member(3).await);
     let leader = cluster.leader(1, &[&standby, &third], 1).await;
@@ -58,13 +59,13 @@ async fn a_standby_keeps_slots_that_move_with_it_and_serve_when_it_leads() {
     let others = incarnations(&[&leader, &third]);
     let none = incarnations(&[]);
     // On the leader it does nothing: it neither makes nor drops any.
-    in_time(async || {
+    retry_if_slow(async || {
         leader.instance.keep_slots(&[Incarnation { number: 2, ..third.incarnation() }].into(), &none).await
     })
     .await;
     assert_eq!(leader.primary().await.slots, incarnations(&[&standby, &third]));
 
-    in_time(async || standby.instance.keep_slots(&others, &none).await).await;
+    retry_if_slow(async || standby.instance.keep_slots(&others, &none).await).await;
     assert_eq!(standby.try_standby().await.unwrap().slots, others);
     let admin = standby.admin().await;
     let of_third = format!("slot_name = '{}'", third.incarnation());
@@ -79,14 +80,14 @@ async fn a_standby_keeps_slots_that_move_with_it_and_serve_when_it_leads() {
     };
     let redo = until("its restartpoint moves", redo).await;
     assert_eq!(value(&admin, &restart).await, first, "by itself it stays");
-    in_time(async || standby.instance.keep_slots(&others, &none).await).await;
+    retry_if_slow(async || standby.instance.keep_slots(&others, &none).await).await;
     assert_eq!(value(&admin, &restart).await, redo);
 
     // Somebody who streams from here is told nothing else, another life gets its own, and what people made is theirs.
     admin.batch_execute("SELECT pg_create_physical_replication_slot('barman', true)").await.unwrap();
-    let anew = Incarnation { number: 2, ..leader.incarnation() };
-    let (others, relayed) = ([anew, third.incarnation()].into(), incarnations(&[&third]));
-    in_time(async || standby.instance.keep_slots(&others, &relayed).await).await;
+    let rebuilt = Incarnation { number: 2, ..leader.incarnation() };
+    let (others, relayed) = ([rebuilt, third.incarnation()].into(), incarnations(&[&third]));
+    retry_if_slow(async || standby.instance.keep_slots(&others, &relayed).await).await;
     assert_eq!(standby.try_standby().await.unwrap().slots, others);
     assert_eq!(value(&admin, "SELECT count(*)::text FROM pg_replication_slots").await, "3");
 

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 
 async fn members_get_in(leader: Member, cluster: &Cluster, standby: &Member, clients_max: usize) {
     cluster.begin(&leader, &[standby], 1).await;
-    in_time(async || leader.instance.ensure_internal_roles().await).await;
+    retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
     // A session that is just ending has its place for a moment longer, and so has one that was refused.
     let mut clients = Vec::new();
     let all_taken = async || {
@@ -29,38 +29,38 @@ async fn an_application_that_takes_every_connection_keeps_no_new_member_out() {
 }
 
 #[tokio::test]
-async fn nor_on_a_postgres_that_reserves_connections() {
+async fn reserved_connections_of_postgres_17_keep_room_for_a_new_member() {
     let cluster = Cluster::new();
     let (leader, standby) = (cluster.member(1).await, cluster.member(2).await);
-    leader.take_newer_postgres();
-    standby.take_newer_postgres();
+    leader.use_newer_postgres();
+    standby.use_newer_postgres();
     // Postgres counts the session of pgstead with the others.
     members_get_in(leader, &cluster, &standby, 22).await;
 }
 
 #[tokio::test]
-async fn a_limit_that_a_person_set_stays_and_pgsteads_own_goes_with_the_connections() {
+async fn a_users_connection_limit_stays_and_pgsteads_limit_follows_max_connections() {
     let cluster = Cluster::new();
     let leader = cluster.leader(1, &[], 0).await;
     let superuser = leader.admin().await;
     superuser.batch_execute("CREATE DATABASE small CONNECTION LIMIT 5").await.unwrap();
     let limits = "SELECT string_agg(datname || ' ' || datconnlimit, ', ' ORDER BY datname) FROM pg_database";
     for _ in 0..2 {
-        in_time(async || leader.instance.ensure_internal_roles().await).await;
+        retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
         assert_eq!(value(&superuser, limits).await, "app 23, postgres -1, small 5, template0 -1, template1 -1");
     }
     leader.stop().await;
     leader.settings(&[("max_connections", "50")]);
     leader.start().await;
     leader.lead(2, 3, &[], 0).await;
-    in_time(async || leader.instance.ensure_internal_roles().await).await;
+    retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
     let superuser = leader.admin().await;
     assert_eq!(value(&superuser, limits).await, "app 43, postgres -1, small 5, template0 -1, template1 -1");
 }
 
 /// Each holds a process of Postgres for a minute, and there can be twice as many as there are connections of every kind.
 #[tokio::test]
-async fn connections_that_say_nothing_do_not_keep_pgstead_out() {
+async fn connections_that_never_log_in_do_not_keep_pgstead_out() {
     let cluster = Cluster::new();
     let leader = cluster.leader(1, &[], 0).await;
     let silent: Vec<TcpStream> = (0..250).map(|_| TcpStream::connect(("127.0.0.1", leader.port())).unwrap()).collect();
@@ -75,7 +75,7 @@ async fn connections_that_say_nothing_do_not_keep_pgstead_out() {
 
 /// No view lists it, and Postgres starts it once.
 #[tokio::test]
-async fn a_worker_that_has_no_database_is_not_ended_with_the_clients() {
+async fn a_background_worker_without_a_database_is_not_terminated_with_the_clients() {
     let cluster = Cluster::new();
     let leader = cluster.member(1).await;
     leader.settings(&[("shared_preload_libraries", "pg_prewarm")]);

@@ -46,7 +46,7 @@ async fn are_made_once(newer: bool) {
     let cluster = Cluster::new();
     let leader = cluster.member(1).await;
     if newer {
-        leader.take_newer_postgres();
+        leader.use_newer_postgres();
     }
     cluster.begin(&leader, &[], 0).await;
     let reader =
@@ -85,17 +85,17 @@ async fn are_made_once(newer: bool) {
 }
 
 #[tokio::test]
-async fn what_a_spec_names_is_made_once_and_the_rest_is_left_alone() {
+async fn objects_of_the_spec_are_created_once_and_other_objects_are_left_alone() {
     are_made_once(false).await;
 }
 
 #[tokio::test]
-async fn the_same_with_a_newer_postgres() {
+async fn objects_of_the_spec_are_created_once_on_a_newer_postgres() {
     are_made_once(true).await;
 }
 
 #[tokio::test]
-async fn a_password_gives_way_to_the_next_and_one_that_was_set_by_sql_is_told() {
+async fn a_password_is_rotated_and_a_password_set_by_sql_is_reported() {
     let cluster = Cluster::new();
     let leader = cluster.leader(1, &[], 0).await;
     let wanted = |password: &str, waits: bool| ObjectsWanted {
@@ -113,7 +113,7 @@ async fn a_password_gives_way_to_the_next_and_one_that_was_set_by_sql_is_told() 
 }
 
 #[tokio::test]
-async fn what_postgres_refuses_is_told_in_its_words_and_the_rest_is_made() {
+async fn refused_objects_are_reported_and_the_other_objects_are_created() {
     let cluster = Cluster::new();
     let leader = cluster.leader(1, &[], 0).await;
     let lacking = DatabaseSpec { owner: Some("nobody".to_string()), ..DatabaseSpec::default() };
@@ -133,7 +133,7 @@ async fn what_postgres_refuses_is_told_in_its_words_and_the_rest_is_made() {
 }
 
 #[tokio::test]
-async fn what_a_person_asks_for_is_done_listed_and_undone() {
+async fn roles_and_databases_are_created_listed_and_dropped_on_request() {
     let cluster = Cluster::new();
     let leader = cluster.leader(1, &[], 0).await;
     let role = |name: &str| ObjectsAsked::CreateRole {
@@ -171,7 +171,7 @@ async fn what_a_person_asks_for_is_done_listed_and_undone() {
 async fn passwords_and_grants_follow_the_rules_of_a_newer_postgres() {
     let cluster = Cluster::new();
     let leader = cluster.member(1).await;
-    leader.take_newer_postgres();
+    leader.use_newer_postgres();
     leader.settings(&[("scram_iterations", "5000")]);
     cluster.begin(&leader, &[], 0).await;
     let give = ObjectsAsked::GivePassword { role: "app".into(), password: Secret::new("rotated") };
@@ -212,7 +212,7 @@ async fn changed_collations_are_found_also_if_only_a_column_has_one() {
     use pgstead_replication::instance::CollationScan;
     let cluster = Cluster::new();
     let leader = cluster.leader(1, &[], 0).await;
-    let found = async |scan| in_time(async || leader.instance.changed_collations(scan).await).await;
+    let found = async |scan| retry_if_slow(async || leader.instance.changed_collations(scan).await).await;
     let app = leader.login_locally("app").await;
     app.batch_execute("CREATE TABLE words (word text COLLATE \"de-x-icu\" PRIMARY KEY)").await.unwrap();
     assert!(found(CollationScan::All).await.is_empty());

@@ -9,7 +9,7 @@ use tokio_postgres::error::SqlState;
 const LARGE: &str = "SELECT cardinality(array_agg(repeat('x', 1000000))) FROM generate_series(1, 200)";
 
 #[tokio::test]
-async fn an_oversized_query_fails_and_its_session_goes_on() {
+async fn an_oversized_query_fails_and_its_session_survives() {
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let limit = async |memory| {

@@ -8,7 +8,7 @@ use pgstead_types::{Epoch, Timeline};
 use std::time::Duration;
 
 #[tokio::test]
-async fn a_copy_follows_and_confirms_commits() {
+async fn a_new_standby_streams_and_acknowledges_commits() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -44,7 +44,7 @@ async fn a_copy_follows_and_confirms_commits() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_epoch_or_of_nobody_is_refused() {
+async fn a_certificate_of_another_epoch_or_an_unknown_member_is_refused() {
     let cluster = Cluster::new();
     let (standby, stranger) = (cluster.member(2).await, cluster.member(3).await);
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -72,7 +72,7 @@ async fn a_certificate_of_another_epoch_or_of_nobody_is_refused() {
 }
 
 #[tokio::test]
-async fn a_member_that_leaves_the_set_is_cut_off_and_its_slot_goes() {
+async fn a_member_that_leaves_the_sync_set_is_disconnected_and_its_slot_is_dropped() {
     let cluster = Cluster::new();
     let (one, two) = (cluster.member(2).await, cluster.member(3).await);
     let leader = cluster.leader(1, &[&one, &two], 1).await;
@@ -97,20 +97,20 @@ async fn a_member_that_leaves_the_set_is_cut_off_and_its_slot_goes() {
 }
 
 #[tokio::test]
-async fn from_nobody_to_somebody_a_commit_waits_once_the_set_is_in_effect() {
+async fn commits_wait_as_soon_as_an_empty_sync_set_gains_a_standby() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
     cluster.join(&leader, &standby, 1).await;
-    let (both, nobody) = (set_of(&[&standby], 1), SyncSet::default());
+    let (both, empty_set) = (set_of(&[&standby], 1), SyncSet::default());
     leader.instance.open_clients().await.unwrap();
     leader.app().await.unwrap().batch_execute("CREATE TABLE rows (id int)").await.unwrap();
     for _ in 0..3 {
         standby.stop().await;
-        leader.instance.update_sync_set(Epoch(1), &nobody, &both.members).await.unwrap();
+        leader.instance.update_sync_set(Epoch(1), &empty_set, &both.members).await.unwrap();
         // The leader acknowledges alone.
         leader.app().await.unwrap().batch_execute("INSERT INTO rows VALUES (1)").await.unwrap();
-        assert_eq!(leader.primary().await.sync_set, Some(nobody.clone()));
+        assert_eq!(leader.primary().await.sync_set, Some(empty_set.clone()));
         // Looked at while the checkpoints are written: not in effect, whatever the files say.
         let at_once = Duration::ZERO;
         let under_way = leader.instance.update_sync_set_within(Epoch(1), &both, &both.members, at_once).await;
@@ -133,7 +133,7 @@ async fn from_nobody_to_somebody_a_commit_waits_once_the_set_is_in_effect() {
 }
 
 #[tokio::test]
-async fn a_copy_cut_short_is_partial_and_its_programs_end() {
+async fn an_interrupted_base_backup_is_partial_and_its_programs_exit() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 0).await;
@@ -192,7 +192,7 @@ async fn a_changed_upstream_ends_the_stream_of_the_old_one() {
 
 /// As when a leader dies right after its promotion: its history came, and nothing of its log.
 #[tokio::test]
-async fn a_standby_that_heard_of_a_leader_that_is_gone_follows_again_once_it_forgets_it() {
+async fn a_standby_follows_again_after_it_forgets_the_timeline_of_a_lost_leader() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -204,8 +204,8 @@ async fn a_standby_that_heard_of_a_leader_that_is_gone_follows_again_once_it_for
     standby.stop().await;
     let pg_wal = standby.instance.config().data_dir.join("pg_wal");
     let own = std::fs::read_to_string(pg_wal.join("00000002.history")).unwrap();
-    let of_the_gone = pg_wal.join("00000003.history");
-    std::fs::write(&of_the_gone, format!("{own}\n2\t{}\tno recovery target specified\n", position.lsn)).unwrap();
+    let lost_history = pg_wal.join("00000003.history");
+    std::fs::write(&lost_history, format!("{own}\n2\t{}\tno recovery target specified\n", position.lsn)).unwrap();
     standby.start().await;
     let expects = async || standby.try_standby().await?.expects;
     assert_eq!(until("it expects what is gone", expects).await, Timeline(3));
@@ -217,7 +217,7 @@ async fn a_standby_that_heard_of_a_leader_that_is_gone_follows_again_once_it_for
     standby.instance.cut_upstream().await.unwrap();
     standby.stop().await;
     standby.instance.forget_timelines_after(Timeline(2)).await.unwrap();
-    assert!(!of_the_gone.exists());
+    assert!(!lost_history.exists());
     standby.start().await;
     assert_eq!(standby.until_position().await, position);
     assert_eq!(standby.try_standby().await.unwrap().expects, None);
@@ -233,46 +233,46 @@ fn through(cluster: &Cluster, leader: &Member, relay: &Member, member: &Member, 
 }
 
 #[tokio::test]
-async fn a_standby_passes_on_what_it_streams_until_it_promises() {
+async fn a_standby_relays_wal_until_it_promises() {
     let cluster = Cluster::new();
-    let (relay, fed) = (cluster.member(2).await, cluster.member(3).await);
-    let leader = cluster.leader(1, &[&relay, &fed], 1).await;
+    let (relay, cascaded) = (cluster.member(2).await, cluster.member(3).await);
+    let leader = cluster.leader(1, &[&relay, &cascaded], 1).await;
     cluster.join(&leader, &relay, 1).await;
-    cluster.join(&leader, &fed, 1).await;
+    cluster.join(&leader, &cascaded, 1).await;
 
     // The leader lets go of it, and keeps no log for it.
     let (one, both) = (set_of(&[&relay], 1), incarnations(&[&relay]));
     leader.instance.update_sync_set(Epoch(1), &one, &both).await.unwrap();
     assert_eq!(leader.primary().await.slots, incarnations(&[&relay]));
-    fed.instance.cut_upstream().await.unwrap();
-    relay.instance.relay(Epoch(1), &incarnations(&[&fed])).await.unwrap();
+    cascaded.instance.cut_upstream().await.unwrap();
+    relay.instance.relay(Epoch(1), &incarnations(&[&cascaded])).await.unwrap();
     let seen = relay.try_standby().await.unwrap();
-    assert_eq!((&seen.relays_to, &seen.slots, seen.unfinished), (&seen.slots, &incarnations(&[&fed]), None));
-    let source = through(&cluster, &leader, &relay, &fed, 1);
-    fed.instance.follow(&source).await.unwrap();
-    fed.until_streaming().await;
-    assert_eq!(fed.try_standby().await.unwrap().upstream, Some(source.of));
+    assert_eq!((&seen.relays_to, &seen.slots, seen.unfinished), (&seen.slots, &incarnations(&[&cascaded]), None));
+    let source = through(&cluster, &leader, &relay, &cascaded, 1);
+    cascaded.instance.follow(&source).await.unwrap();
+    cascaded.until_streaming().await;
+    assert_eq!(cascaded.try_standby().await.unwrap().upstream, Some(source.of));
     leader.app().await.unwrap().batch_execute("CREATE TABLE rows (id int)").await.unwrap();
     let written = lsn(&leader.admin().await, "pg_current_wal_flush_lsn()").await;
-    fed.until_replayed(written).await;
+    cascaded.until_replayed(written).await;
     // Its slot is the relay's, and holds log there.
-    let slot = format!("SELECT active::text FROM pg_replication_slots WHERE slot_name = '{}'", fed.incarnation());
+    let slot = format!("SELECT active::text FROM pg_replication_slots WHERE slot_name = '{}'", cascaded.incarnation());
     assert_eq!(value(&relay.admin().await, &slot).await, "true");
 
     // A daemon that was started again finds it so, and does it again without harm.
-    let again = relay.found_again().await;
-    assert_eq!(again.try_standby().await.unwrap().relays_to, incarnations(&[&fed]));
-    again.instance.relay(Epoch(1), &incarnations(&[&fed])).await.unwrap();
+    let again = relay.reopened().await;
+    assert_eq!(again.try_standby().await.unwrap().relays_to, incarnations(&[&cascaded]));
+    again.instance.relay(Epoch(1), &incarnations(&[&cascaded])).await.unwrap();
 
     // To admit nobody ends the sender; the slot is one of those that every standby keeps from then on, until nobody is of that life.
     let none = incarnations(&[]);
     again.instance.relay(Epoch(1), &none).await.unwrap();
     let seen = again.try_standby().await.unwrap();
-    assert_eq!((seen.relays_to.len(), seen.slots), (0, incarnations(&[&fed])));
-    in_time(async || again.instance.keep_slots(&incarnations(&[&leader]), &none).await).await;
+    assert_eq!((seen.relays_to.len(), seen.slots), (0, incarnations(&[&cascaded])));
+    retry_if_slow(async || again.instance.keep_slots(&incarnations(&[&leader]), &none).await).await;
     assert_eq!(again.try_standby().await.unwrap().slots, incarnations(&[&leader]));
-    again.instance.relay(Epoch(1), &incarnations(&[&fed])).await.unwrap();
-    fed.until_streaming().await;
+    again.instance.relay(Epoch(1), &incarnations(&[&cascaded])).await.unwrap();
+    cascaded.until_streaming().await;
 
     // Its promise ends what it passes on, and nobody gets in again with that certificate.
     again.instance.cut_upstream().await.unwrap();
@@ -280,40 +280,40 @@ async fn a_standby_passes_on_what_it_streams_until_it_promises() {
     assert_eq!((seen.upstream, seen.relays_to.len()), (None, 0));
     assert_eq!(value(&again.admin().await, "SELECT count(*) FROM pg_stat_replication").await, "0");
     assert!(matches!(
-        again.instance.relay(Epoch(1), &incarnations(&[&fed])).await,
+        again.instance.relay(Epoch(1), &incarnations(&[&cascaded])).await,
         Err(InstanceError::NothingToRelay { .. })
     ));
 }
 
 #[tokio::test]
-async fn a_promotion_carries_nobody_along_who_was_not_told_to_follow() {
+async fn a_promoted_relay_does_not_carry_its_cascaded_standby_to_the_new_timeline() {
     let cluster = Cluster::new();
-    let (relay, fed) = (cluster.member(2).await, cluster.member(3).await);
-    let leader = cluster.leader(1, &[&relay, &fed], 1).await;
+    let (relay, cascaded) = (cluster.member(2).await, cluster.member(3).await);
+    let leader = cluster.leader(1, &[&relay, &cascaded], 1).await;
     cluster.join(&leader, &relay, 1).await;
-    cluster.join(&leader, &fed, 1).await;
-    fed.instance.cut_upstream().await.unwrap();
-    relay.instance.relay(Epoch(1), &incarnations(&[&fed])).await.unwrap();
-    fed.instance.follow(&through(&cluster, &leader, &relay, &fed, 1)).await.unwrap();
-    fed.until_streaming().await;
+    cluster.join(&leader, &cascaded, 1).await;
+    cascaded.instance.cut_upstream().await.unwrap();
+    relay.instance.relay(Epoch(1), &incarnations(&[&cascaded])).await.unwrap();
+    cascaded.instance.follow(&through(&cluster, &leader, &relay, &cascaded, 1)).await.unwrap();
+    cascaded.until_streaming().await;
 
     // The member that is fed has not heard of the new epoch; Postgres would send it the new timeline by itself.
     leader.stop().await;
     relay.instance.cut_upstream().await.unwrap();
     relay.until_position().await;
-    relay.lead(2, 3, &[&fed], 1).await;
+    relay.lead(2, 3, &[&cascaded], 1).await;
     assert!(relay.primary().await.senders.is_empty());
-    assert_eq!(fed.try_standby().await.unwrap().position.unwrap().timeline, Timeline(2));
+    assert_eq!(cascaded.try_standby().await.unwrap().position.unwrap().timeline, Timeline(2));
     // Told so, it follows.
-    fed.instance.cut_upstream().await.unwrap();
-    fed.instance.follow(&cluster.source(&relay, &fed, 2)).await.unwrap();
-    fed.until_streaming().await;
-    let streams = async || (fed.try_standby().await?.position?.timeline == Timeline(3)).then_some(());
+    cascaded.instance.cut_upstream().await.unwrap();
+    cascaded.instance.follow(&cluster.source(&relay, &cascaded, 2)).await.unwrap();
+    cascaded.until_streaming().await;
+    let streams = async || (cascaded.try_standby().await?.position?.timeline == Timeline(3)).then_some(());
     until("it is on the new timeline", streams).await;
 }
 
 #[tokio::test]
-async fn a_cut_that_ends_half_way_is_told_and_done_again() {
+async fn an_interrupted_cut_is_reported_and_repeated() {
     let cluster = Cluster::new();
     let mut standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;
@@ -334,7 +334,7 @@ async fn a_cut_that_ends_half_way_is_told_and_done_again() {
         };
         let time = Duration::from_secs(2);
         assert!(tokio::time::timeout(time, instance.cut_upstream_watched(&hook)).await.is_err());
-        standby = standby.found_again().await;
+        standby = standby.reopened().await;
         let seen = standby.try_standby().await.unwrap();
         assert_eq!((seen.upstream, seen.unfinished), (Some(source.of), Some(Unfinished::Cut)), "{last:?}");
         // Who may connect says nothing of it.
@@ -350,7 +350,7 @@ async fn a_cut_that_ends_half_way_is_told_and_done_again() {
 }
 
 #[tokio::test]
-async fn a_standby_with_fewer_connections_than_its_leader_had_leads_after_another_start() {
+async fn a_standby_with_too_low_max_connections_is_promoted_after_a_restart() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 1).await;

@@ -22,7 +22,7 @@ async fn with_link(path: &Path, target: &Path, check: impl AsyncFnOnce()) {
 }
 
 #[tokio::test]
-async fn root_follows_no_link_in_a_members_directories() {
+async fn root_follows_no_symlink_in_a_members_directories() {
     if !rustix::process::geteuid().is_root() {
         return eprintln!("not run: it needs root");
     }
@@ -38,7 +38,7 @@ async fn root_follows_no_link_in_a_members_directories() {
     // A restarted daemon still manages the member, and reports the link.
     for target in [directory, &file] {
         with_link(&run.join("tls"), target, async || {
-            let again = member.found_again().await;
+            let again = member.reopened().await;
             assert!(matches!(again.instance.probe().await, PostgresSeen::Primary(_)));
             assert_eq!(again.instance.refused_links(), [run.join("tls")]);
         })

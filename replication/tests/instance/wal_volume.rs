@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 const PLENTY: Bytes = Bytes(u64::MAX);
 
-async fn apart(cluster: &Cluster, number: u128) -> Member {
+async fn with_wal_volume(cluster: &Cluster, number: u128) -> Member {
     let member = cluster.member(number).await;
     let mut config = (*member.instance.config()).clone();
     let wal_dir = config.data_dir.with_file_name("wal");
@@ -25,7 +25,7 @@ fn link(member: &Member) -> PathBuf {
     fs::read_link(member.instance.config().data_dir.join("pg_wal")).unwrap()
 }
 
-fn logs(member: &Member) -> Vec<String> {
+fn wal_directories(member: &Member) -> Vec<String> {
     let entries = fs::read_dir(member.instance.config().wal_dir.as_ref().unwrap()).unwrap();
     let mut names: Vec<String> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.retain(|name| name != "probe");
@@ -33,8 +33,8 @@ fn logs(member: &Member) -> Vec<String> {
     names
 }
 
-async fn led(cluster: &Cluster, number: u128, standbys: &[&Member], needed: u8) -> Member {
-    let leader = apart(cluster, number).await;
+async fn leader_with_wal_volume(cluster: &Cluster, number: u128, standbys: &[&Member], needed: u8) -> Member {
+    let leader = with_wal_volume(cluster, number).await;
     leader.instance.init_database(&bootstrap()).await.unwrap();
     leader.start().await;
     leader.lead(1, 2, standbys, needed).await;
@@ -43,15 +43,15 @@ async fn led(cluster: &Cluster, number: u128, standbys: &[&Member], needed: u8) 
 }
 
 #[tokio::test]
-async fn each_life_of_the_data_has_a_log_of_its_own_and_none_is_left_over() {
+async fn each_incarnation_has_its_own_wal_directory_and_none_is_left_over() {
     let cluster = Cluster::new();
-    let new = apart(&cluster, 2).await;
-    let old = led(&cluster, 1, &[&new], 1).await;
+    let new = with_wal_volume(&cluster, 2).await;
+    let old = leader_with_wal_volume(&cluster, 1, &[&new], 1).await;
     cluster.join(&old, &new, 1).await;
     for member in [&old, &new] {
-        let life = member.incarnation().to_string();
-        assert_eq!(link(member), PathBuf::from("../wal").join(&life));
-        assert_eq!(logs(member), [life]);
+        let incarnation = member.incarnation().to_string();
+        assert_eq!(link(member), PathBuf::from("../wal").join(&incarnation));
+        assert_eq!(wal_directories(member), [incarnation]);
         member.instance.check_self_contained().await.unwrap();
         assert!(member.instance.check_storage().await.unwrap() > Bytes(0));
     }
@@ -101,27 +101,27 @@ async fn each_life_of_the_data_has_a_log_of_its_own_and_none_is_left_over() {
     let before = segments();
     old.instance.copy_from(&source, &|_| ()).await.unwrap();
     // What is kept has its own log with it, as much as its recovery reads.
-    assert_eq!(logs(&old), [old.incarnation().to_string()]);
+    assert_eq!(wal_directories(&old), [old.incarnation().to_string()]);
     let kept = old.instance.kept_data();
     assert!(fs::symlink_metadata(kept.join("pg_wal")).unwrap().is_dir() && !kept.join("pg_wal.new").exists());
     assert!((1..before).contains(&segments()), "{before} segments before, {} after", segments());
     old.start().await;
     old.stop().await;
     old.instance.discard_kept_data().await.unwrap();
-    assert_eq!(logs(&old), [old.incarnation().to_string()]);
+    assert_eq!(wal_directories(&old), [old.incarnation().to_string()]);
     old.become_incarnation(4);
     assert!(old.instance.discard_superseded().await.unwrap());
-    assert_eq!(logs(&old), [] as [String; 0]);
+    assert_eq!(wal_directories(&old), [] as [String; 0]);
 }
 
 #[tokio::test]
-async fn a_link_that_is_not_ours_is_refused_and_ours_is_right_wherever_the_volume_is() {
+async fn a_foreign_pg_wal_link_is_refused_and_the_relative_link_survives_a_volume_copy() {
     let cluster = Cluster::new();
-    let source = led(&cluster, 1, &[], 0).await;
+    let source = leader_with_wal_volume(&cluster, 1, &[], 0).await;
     let of = source.incarnation().member;
     source.stop().await;
     // As storage copies a volume: both folders, and the link as it is.
-    let fork = apart(&cluster, 3).await;
+    let fork = with_wal_volume(&cluster, 3).await;
     let (from, to) = (source.instance.config(), fork.instance.config());
     fs::remove_dir(to.wal_dir.as_ref().unwrap()).unwrap();
     let volume = to.data_dir.parent().unwrap();
@@ -153,9 +153,9 @@ fn copy(from: &std::path::Path, into: &std::path::Path) {
 }
 
 #[tokio::test]
-async fn a_checkpoint_between_two_snapshots_counts_only_where_it_has_removed_log() {
+async fn a_checkpoint_between_two_snapshots_matters_only_if_it_removes_needed_wal() {
     let cluster = Cluster::new();
-    let leader = led(&cluster, 1, &[], 0).await;
+    let leader = leader_with_wal_volume(&cluster, 1, &[], 0).await;
     leader.settings(&[("wal_keep_size", "0"), ("max_wal_size", "32MB")]);
     leader.instance.reload().await.unwrap();
     let admin = leader.admin().await;
@@ -171,7 +171,7 @@ async fn a_checkpoint_between_two_snapshots_counts_only_where_it_has_removed_log
     leader.stop().await;
     let needed = leader.instance.wal_needed().await.unwrap().unwrap();
     assert!(leader.instance.still_has_wal(&needed).await.unwrap());
-    let nobody = apart(&cluster, 2).await;
-    assert_eq!(nobody.instance.wal_needed().await.unwrap(), None);
-    assert!(matches!(nobody.instance.data_seen(None).await, DataSeen::Absent));
+    let empty = with_wal_volume(&cluster, 2).await;
+    assert_eq!(empty.instance.wal_needed().await.unwrap(), None);
+    assert!(matches!(empty.instance.data_seen(None).await, DataSeen::Absent));
 }

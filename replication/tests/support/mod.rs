@@ -65,7 +65,7 @@ pub async fn until_within<T>(patience: Duration, what: &str, mut condition: impl
 }
 
 /// A step that a node gives up where Postgres is slow, and takes again at its next look.
-pub async fn in_time<T>(mut step: impl AsyncFnMut() -> Result<T, InstanceError>) -> T {
+pub async fn retry_if_slow<T>(mut step: impl AsyncFnMut() -> Result<T, InstanceError>) -> T {
     let taken = async || match step().await {
         Err(InstanceError::SqlTooSlow { .. }) => None,
         done => Some(done.unwrap()),
@@ -257,12 +257,12 @@ impl Member {
         self.instance.set_config(config);
     }
     /// From now on it is one of Postgres 17.
-    pub fn take_newer_postgres(&self) {
+    pub fn use_newer_postgres(&self) {
         let held = (*self.instance.config()).clone();
         self.instance.set_config(InstanceConfig { bin_dir: newer_postgres(), major: 17, ..held });
     }
     /// The same member as a daemon that was started again finds it.
-    pub async fn found_again(&self) -> Member {
+    pub async fn reopened(&self) -> Member {
         Member { instance: Arc::new(Instance::open((*self.instance.config()).clone()).await.unwrap()) }
     }
     pub async fn start(&self) {
@@ -287,7 +287,7 @@ impl Member {
     /// Clients are let in, and consumers too, once what is known of slots is settled; where Postgres is slow that is done after.
     pub async fn open_settled(&self) {
         self.instance.open_clients().await.unwrap();
-        in_time(async || self.instance.settle_waiting_consumers().await).await;
+        retry_if_slow(async || self.instance.settle_waiting_consumers().await).await;
     }
     pub async fn stop(&self) {
         self.instance.stop(StopMode::Fast, PATIENCE).await.unwrap();

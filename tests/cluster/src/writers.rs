@@ -79,7 +79,7 @@ impl Writers {
         let writers = Self { notes: Arc::default(), stop: Arc::default(), tasks: Vec::new(), begun: Tick::now() };
         let next = Arc::new(AtomicI64::new(first_id));
         let tasks = (0..load.clients).map(|number| {
-            let client = One {
+            let client = Writer {
                 target: target.beginning_with(number),
                 number,
                 load,
@@ -150,7 +150,7 @@ impl Writers {
     }
 }
 
-struct One {
+struct Writer {
     target: Target,
     number: usize,
     load: Load,
@@ -159,7 +159,7 @@ struct One {
     stop: Arc<AtomicBool>,
 }
 
-impl One {
+impl Writer {
     async fn run(self) {
         let mut session: Option<(Client, Statement)> = None;
         let mut pace = tokio::time::interval(Duration::from_secs(1) / self.load.per_second.max(1));
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_ends_with_whoever_is_acknowledged_first() {
+    fn a_gap_ends_with_the_first_acknowledgement_to_any_client() {
         let both = written(&[(0, 10), (1, 20), (1, 320), (0, 820), (1, 830)], 840);
         assert_eq!(both.longest_gap(Tick::default()).length, Duration::from_millis(500));
         assert_eq!(both.longest_gap_of_a_client(Tick::default()).length, Duration::from_millis(810));

@@ -9,7 +9,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(240);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_survives_the_loss_of_its_leaders_node_and_every_process_of_it_is_gone() -> anyhow::Result<()> {
+async fn a_cluster_survives_the_loss_of_its_leaders_node_and_the_testbed_leaves_no_process() -> anyhow::Result<()> {
     let mut bed = Testbed::start(3).await?;
     let folder = bed.folder().to_path_buf();
     bed.create_cluster(&ClusterSpec::named("app")).await?;

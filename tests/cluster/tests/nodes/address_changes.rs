@@ -6,12 +6,12 @@ use pgstead_cluster_tests::{Setup, Target};
 use pgstead_types::spec::ClusterSpec;
 
 /// Where a node is after its move; nothing else listens there.
-fn elsewhere(number: usize) -> String {
+fn new_address(number: usize) -> String {
     format!("127.0.{}.1", 40 + number)
 }
 
 /// Everything that names a node by its address names the new one.
-async fn is_at_home(bed: &Bed, number: usize) -> anyhow::Result<()> {
+async fn wait_known_at_new_address(bed: &Bed, number: usize) -> anyhow::Result<()> {
     let (name, host) = (bed.node(number).name.clone(), bed.node(number).host.clone());
     let client = bed.client()?;
     let settled = async || {
@@ -26,26 +26,26 @@ async fn is_at_home(bed: &Bed, number: usize) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hosts_get_other_addresses_one_after_the_other_and_everything_follows() -> anyhow::Result<()> {
+async fn hosts_change_their_addresses_one_by_one_and_clients_keep_writing() -> anyhow::Result<()> {
     let mut bed = Bed::with_cluster(3).await?;
     for number in 1..=3 {
         let writers = bed.writers().await?;
         let old = bed.node(number).host.clone();
         bed.kill_daemon(number)?;
-        bed.move_to(number, &elsewhere(number))?;
+        bed.move_to(number, &new_address(number))?;
         bed.start_daemon(number)?;
-        is_at_home(&bed, number).await?;
+        wait_known_at_new_address(&bed, number).await?;
         bed.wait_healthy("app", LATER).await?;
         // The strings name an address only when the cluster's certificate does, which is renewed after the address is recorded.
         let named = async || {
             let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
             let hosts = &connection.read_write.hosts;
-            if hosts.contains(&elsewhere(number)) { Ok(connection) } else { Err(format!("{hosts:?}")) }
+            if hosts.contains(&new_address(number)) { Ok(connection) } else { Err(format!("{hosts:?}")) }
         };
         let strings = serde_json::to_string(&bed.wait_for("the strings name the new address", SOON, named).await?)?;
         ensure!(!strings.contains(&old), "{old} is still named: {strings}");
         // Through this node's gateway alone, under the certificate that members and gateways share.
-        let through_it = async || {
+        let through_gateway = async || {
             let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
             let host = &bed.node(number).host;
             let at = host.parse().map_err(|error| format!("{error}"))?;
@@ -53,26 +53,26 @@ async fn hosts_get_other_addresses_one_after_the_other_and_everything_follows() 
             let client = target.map_err(|error| error.to_string())?.connect().await;
             client.map(drop).map_err(|error| error.to_string())
         };
-        bed.wait_for(&format!("the gateway answers at {}", elsewhere(number)), SOON, through_it).await?;
+        bed.wait_for(&format!("the gateway answers at {}", new_address(number)), SOON, through_gateway).await?;
         bed.nothing_is_lost(writers).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_three_hosts_come_back_with_other_addresses_and_find_the_third() -> anyhow::Result<()> {
+async fn two_of_three_hosts_restart_with_new_addresses_and_find_the_third() -> anyhow::Result<()> {
     let mut bed = Bed::start(3).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     // Without a quorum nothing can be recorded, so nobody can learn the new addresses from the record.
     for number in [2, 3] {
         bed.kill_node(number)?;
-        bed.move_to(number, &elsewhere(number))?;
+        bed.move_to(number, &new_address(number))?;
     }
     for number in [2, 3] {
         bed.start_daemon(number)?;
     }
     for number in [2, 3] {
-        is_at_home(&bed, number).await?;
+        wait_known_at_new_address(&bed, number).await?;
     }
     bed.wait_healthy("app", LATER).await?;
     Ok(())
@@ -82,7 +82,7 @@ async fn two_of_three_hosts_come_back_with_other_addresses_and_find_the_third() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_listens_on_another_address_than_the_one_that_others_dial() -> anyhow::Result<()> {
     let mut bed = Bed::prepared(Setup { nodes: 1, ..Setup::default() }).await?;
-    let (path, private, public) = (bed.node(1).config(), bed.node(1).host.clone(), elsewhere(9));
+    let (path, private, public) = (bed.node(1).config(), bed.node(1).host.clone(), new_address(9));
     let written = std::fs::read_to_string(&path)?;
     let with_host = |lines: &str| std::fs::write(&path, written.replace(&format!("host = \"{private}\""), lines));
     with_host("host = '192.0.2.7'")?;

@@ -1,6 +1,6 @@
 //! What people, programs and neighbours get wrong: each a clear refusal, nothing half-applied, nothing lost.
 
-use crate::https::{Shown, send};
+use crate::https::{ClientCertificate, send};
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
 use base64::Engine;
@@ -22,7 +22,7 @@ fn refused(said: &Said, code: i32, parts: &[&str]) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn configurations_specs_and_requests_that_cannot_be_are_refused() -> anyhow::Result<()> {
+async fn invalid_configurations_specs_and_requests_are_refused() -> anyhow::Result<()> {
     let bed = Bed::start(1).await?;
     configurations(&bed).await?;
 
@@ -103,7 +103,7 @@ async fn requests(bed: &Bed) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn join_tokens_work_once_in_time_and_for_their_deployment_and_strangers_are_kept_out() -> anyhow::Result<()> {
+async fn a_join_token_works_once_and_expires_and_internal_routes_refuse_strangers() -> anyhow::Result<()> {
     let bed = Bed::found(Setup { nodes: 3, ..Setup::default() }, 1).await?;
     let config = |number: usize| bed.node(number).config().display().to_string();
     let join = async |number: usize, token: &str| {
@@ -155,11 +155,11 @@ async fn strangers(bed: &Bed) -> anyhow::Result<()> {
         serde_json::json!({ "id": name, "name": "x", "host": host, "port": 1, "region": "r", "zone": "z",
             "postgres_majors": [15], "pools": [], "joined_at": "2026-01-01T00:00:00Z" })
     };
-    let identity = |number: usize| -> anyhow::Result<(String, Shown)> {
+    let identity = |number: usize| -> anyhow::Result<(String, ClientCertificate)> {
         let text = fs::read(bed.node(number).data_dir().join("secrets/node.json"))?;
         let read: serde_json::Value = serde_json::from_slice(&text)?;
         let field = |name: &str| read[name].as_str().map(str::to_string).context("the node has an identity");
-        Ok((field("node")?, Shown { cert_pem: field("cert_pem")?, key_pem: field("key_pem")? }))
+        Ok((field("node")?, ClientCertificate { cert_pem: field("cert_pem")?, key_pem: field("key_pem")? }))
     };
     let (first, _) = identity(1)?;
     let (_, second) = identity(2)?;
@@ -176,26 +176,26 @@ async fn strangers(bed: &Bed) -> anyhow::Result<()> {
 
     let key = rcgen::KeyPair::generate()?;
     let stranger = rcgen::CertificateParams::new(vec![first.clone()])?.self_signed(&key)?;
-    let stranger = Shown { cert_pem: stranger.pem(), key_pem: key.serialize_pem() };
+    let stranger = ClientCertificate { cert_pem: stranger.pem(), key_pem: key.serialize_pem() };
     let answer = send(bed, 1, Some(&stranger), head, about_first.as_bytes()).await;
     ensure!(answer.is_err(), "a certificate of nobody's was taken: {answer:?}");
     Ok(())
 }
 
 /// The data folders of a node's members, by cluster.
-async fn data_folder(bed: &Bed, cluster: &str, number: usize) -> anyhow::Result<PathBuf> {
+async fn data_directory(bed: &Bed, cluster: &str, number: usize) -> anyhow::Result<PathBuf> {
     let volume = bed.member_on(cluster, number).await?.volume;
     Ok(bed.node(number).data_dir().join("pools/default").join(volume.to_string()).join("data"))
 }
 
 /// Every file with its size and its time of change.
-fn snapshot(folder: &Path) -> anyhow::Result<Vec<String>> {
+fn list_files(folder: &Path) -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let about = entry.metadata()?;
         if about.is_dir() {
-            found.extend(snapshot(&entry.path())?);
+            found.extend(list_files(&entry.path())?);
         } else {
             found.push(format!("{} {} {:?}", entry.path().display(), about.len(), about.modified()?));
         }
@@ -205,15 +205,15 @@ fn snapshot(folder: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_data_of_another_cluster_is_named_and_left_untouched() -> anyhow::Result<()> {
+async fn data_of_another_cluster_is_reported_and_left_untouched() -> anyhow::Result<()> {
     let mut bed = Bed::start(1).await?;
     for name in ["a", "b"] {
         bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named(name) }).await?;
     }
     let writers = bed.writers_on("a").await?;
-    let folders = [data_folder(&bed, "a", 1).await?, data_folder(&bed, "b", 1).await?];
+    let folders = [data_directory(&bed, "a", 1).await?, data_directory(&bed, "b", 1).await?];
     let swap = || -> anyhow::Result<()> {
-        let aside = bed_aside(&folders[0]);
+        let aside = aside_path(&folders[0]);
         fs::rename(&folders[0], &aside)?;
         fs::rename(&folders[1], &folders[0])?;
         Ok(fs::rename(&aside, &folders[1])?)
@@ -221,13 +221,13 @@ async fn the_data_of_another_cluster_is_named_and_left_untouched() -> anyhow::Re
 
     bed.kill_node(1)?;
     swap()?;
-    let before = [snapshot(&folders[0])?, snapshot(&folders[1])?];
+    let before = [list_files(&folders[0])?, list_files(&folders[1])?];
     bed.start_daemon(1)?;
     for name in ["a", "b"] {
         let message = bed.finding(name, "foreign_data").await?;
         ensure!(message.contains("untouched"), "{message}");
     }
-    ensure!(before == [snapshot(&folders[0])?, snapshot(&folders[1])?], "foreign data was touched");
+    ensure!(before == [list_files(&folders[0])?, list_files(&folders[1])?], "foreign data was touched");
 
     bed.kill_node(1)?;
     swap()?;
@@ -237,12 +237,12 @@ async fn the_data_of_another_cluster_is_named_and_left_untouched() -> anyhow::Re
     Ok(())
 }
 
-fn bed_aside(folder: &Path) -> PathBuf {
+fn aside_path(folder: &Path) -> PathBuf {
     folder.with_extension("aside")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_taken_port_is_named_and_used_as_soon_as_it_is_free() -> anyhow::Result<()> {
+async fn a_port_in_use_is_reported_and_bound_as_soon_as_it_is_free() -> anyhow::Result<()> {
     let bed = Bed::start(1).await?;
     let single = |name: &str| ClusterSpec { members: 1, ..ClusterSpec::named(name) };
     let first = bed.create_cluster(&single("first")).await?.ports;

@@ -16,32 +16,32 @@ pub async fn bed(cascade: Cascade) -> anyhow::Result<Bed> {
 }
 
 /// The member that is fed by another standby, with that one, once it streams.
-pub fn fed(view: &ClusterView) -> Option<(&MemberView, &MemberView)> {
+pub fn cascaded(view: &ClusterView) -> Option<(&MemberView, &MemberView)> {
     let leader = view.leader.as_ref()?;
-    let is_fed = |member: &&MemberView| member.upstream.as_ref().is_some_and(|upstream| *upstream != leader.name);
-    let fed = view.members.iter().find(is_fed)?;
-    let relay = view.members.iter().find(|member| Some(&member.name) == fed.upstream.as_ref())?;
-    let streams = fed.observed.as_ref().is_some_and(|seen| !seen.stale && seen.state == MemberState::Streaming);
-    (streams && !fed.in_sync_set && relay.in_sync_set).then_some((relay, fed))
+    let is_cascaded = |member: &&MemberView| member.upstream.as_ref().is_some_and(|upstream| *upstream != leader.name);
+    let cascaded = view.members.iter().find(is_cascaded)?;
+    let relay = view.members.iter().find(|member| Some(&member.name) == cascaded.upstream.as_ref())?;
+    let streams = cascaded.observed.as_ref().is_some_and(|seen| !seen.stale && seen.state == MemberState::Streaming);
+    (streams && !cascaded.in_sync_set && relay.in_sync_set).then_some((relay, cascaded))
 }
 
-async fn until_fed(bed: &Testbed) -> anyhow::Result<(usize, usize)> {
+async fn wait_cascaded(bed: &Testbed) -> anyhow::Result<(usize, usize)> {
     let client = bed.client()?;
-    let is_fed = async || {
+    let is_cascaded = async || {
         let view = client.cluster("app").await.map_err(|error| error.to_string())?;
         let number =
             |member: &MemberView| bed.nodes().iter().find(|node| node.name == member.node.name).map(|n| n.number);
-        let found = fed(&view).and_then(|(relay, fed)| Some((number(relay)?, number(fed)?)));
+        let found = cascaded(&view).and_then(|(relay, cascaded)| Some((number(relay)?, number(cascaded)?)));
         found.ok_or_else(|| format!("{:?}: {}; {:?}", view.health, view.why, view.members))
     };
-    bed.wait_for("one standby feeds another", LATER, is_fed).await
+    bed.wait_for("one standby feeds another", LATER, is_cascaded).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fed_standby_follows_outlives_its_relay_and_whoever_leads_has_every_row() -> anyhow::Result<()> {
+async fn a_cascaded_standby_survives_the_loss_of_its_relay_and_no_commit_is_lost() -> anyhow::Result<()> {
     let mut bed = bed(Cascade::Zone).await?;
     let writers = bed.writers().await?;
-    let (relay, member) = until_fed(&bed).await?;
+    let (relay, member) = wait_cascaded(&bed).await?;
     let leader = bed.leader_node("app").await?;
     ensure!(relay % 2 == member % 2 && relay % 2 != leader % 2, "{relay} feeds {member}, {leader} leads");
     bed.wait_healthy("app", LATER).await?;
@@ -61,7 +61,7 @@ async fn a_fed_standby_follows_outlives_its_relay_and_whoever_leads_has_every_ro
     bed.start_daemon(relay)?;
 
     // It feeds, or is fed, again; then it leads.
-    let (relay, _) = until_fed(&bed).await?;
+    let (relay, _) = wait_cascaded(&bed).await?;
     bed.wait_healthy("app", LATER).await?;
     bed.lead_from(relay).await?;
     writers.all_write_again(Tick::now(), SOON).await?;
@@ -70,7 +70,7 @@ async fn a_fed_standby_follows_outlives_its_relay_and_whoever_leads_has_every_ro
     bed.kill_node(relay)?;
     bed.leader_leaves("app", relay).await?;
     bed.start_daemon(relay)?;
-    until_fed(&bed).await?;
+    wait_cascaded(&bed).await?;
     let view = bed.nothing_is_lost(writers).await?;
     ensure!(view.members.iter().filter(|member| member.in_sync_set).count() >= 2, "{view:?}");
     let events = bed.client()?.events(None, Some("app"), std::time::Duration::ZERO).await?.events;

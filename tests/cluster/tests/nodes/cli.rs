@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn exit_codes_json_and_the_story_of_a_failover_are_as_documented() -> anyhow::Result<()> {
+async fn exit_codes_json_and_the_events_of_a_failover_are_as_documented() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let code = async |args: &[&str]| bed.pgstead(args).await.map(|said| said.code);
 
@@ -84,21 +84,21 @@ async fn exit_codes_json_and_the_story_of_a_failover_are_as_documented() -> anyh
     bed.crash_leader("app").await?;
     // The controller knows it; the node that is asked for events may hear of it a moment later.
     let client = bed.client()?;
-    let heard = async || match client.events(before.next_after, Some("app"), std::time::Duration::ZERO).await {
+    let has_event = async || match client.events(before.next_after, Some("app"), std::time::Duration::ZERO).await {
         Ok(news) if news.events.iter().any(|event| event.kind == "leader_confirmed") => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    bed.wait_for("the events have the new leader", LATER, heard).await?;
+    bed.wait_for("the events have the new leader", LATER, has_event).await?;
     let after = before.next_after.context("something has happened before")?.to_string();
     let said = bed.pgstead(&["events", "--cluster", "app", "--after", &after, "--output", "json"]).await?.output()?;
     let events: serde_json::Value = serde_json::from_str(&said)?;
     let kinds: Vec<&str> =
         events["events"].as_array().context("a list")?.iter().filter_map(|event| event["kind"].as_str()).collect();
-    let mut story = ["epoch_began", "leader_chosen", "leader_promoted", "leader_confirmed"].iter().peekable();
+    let mut expected = ["epoch_began", "leader_chosen", "leader_promoted", "leader_confirmed"].iter().peekable();
     for kind in &kinds {
-        story.next_if(|next| *next == kind);
+        expected.next_if(|next| *next == kind);
     }
-    ensure!(story.peek().is_none(), "the story of a failover is not in {kinds:?}");
+    ensure!(expected.peek().is_none(), "the story of a failover is not in {kinds:?}");
 
     bed.wait_healthy("app", LATER).await?;
     bed.pgstead(&["cluster", "delete", "app", "--now", "--yes"]).await?.output()?;
@@ -165,7 +165,7 @@ fn commands(text: &str) -> Vec<String> {
 
 /// Needs no nodes: the arguments are read before anything is done.
 #[tokio::test]
-async fn every_command_in_the_documents_can_be_typed() -> anyhow::Result<()> {
+async fn every_command_in_the_documents_parses() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let binary = pgstead_cluster_tests::pgstead_binary()?;
     let mut seen = 0;

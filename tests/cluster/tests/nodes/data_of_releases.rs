@@ -8,17 +8,17 @@ use std::fs;
 use std::path::Path;
 
 /// Everything that was said then is said now; there may be more.
-fn is_kept(before: &Value, now: &Value, place: &str) -> anyhow::Result<()> {
+fn is_kept(before: &Value, now: &Value, json_path: &str) -> anyhow::Result<()> {
     match (before, now) {
         (Value::Object(before), Value::Object(now)) => before.iter().try_for_each(|(key, value)| {
-            is_kept(value, now.get(key).unwrap_or(&Value::Null), &format!("{place}.{key}"))
+            is_kept(value, now.get(key).unwrap_or(&Value::Null), &format!("{json_path}.{key}"))
         }),
         (Value::Array(before), Value::Array(now)) => before.iter().try_for_each(|value| {
-            let kept = now.iter().any(|now| is_kept(value, now, place).is_ok());
-            if kept { Ok(()) } else { bail!("{place} has no {value} any more") }
+            let kept = now.iter().any(|now| is_kept(value, now, json_path).is_ok());
+            if kept { Ok(()) } else { bail!("{json_path} has no {value} any more") }
         }),
         _ if before == now => Ok(()),
-        _ => bail!("{place} was {before}, and is {now}"),
+        _ => bail!("{json_path} was {before}, and is {now}"),
     }
 }
 
@@ -58,7 +58,7 @@ async fn check_metrics(bed: &Bed, released: &Value) -> Result<(), String> {
 
 /// One test for all releases: each stored node has the same address and ports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_release_has_stored_opens_whole() -> anyhow::Result<()> {
+async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
     for version in ["0.1.0", "0.2.0"] {
         let mut bed = Bed::prepared(Setup { nodes: 1, ..Setup::default() }).await?;
         unpack(&bed, version).await?;

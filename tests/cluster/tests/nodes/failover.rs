@@ -10,7 +10,7 @@ use pgstead_types::spec::ClusterSpec;
 use rustix::process::Signal;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leaders_node_is_lost_and_right_after_it_the_next_leaders() -> anyhow::Result<()> {
+async fn losing_the_nodes_of_successive_leaders_loses_no_commit() -> anyhow::Result<()> {
     let mut bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
 
@@ -61,7 +61,7 @@ async fn a_postmaster_dies_while_a_backend_is_busy_and_another_writes() -> anyho
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_leader_that_thaws_has_acknowledged_nothing_that_is_lost() -> anyhow::Result<()> {
+async fn a_leader_that_is_frozen_and_thawed_loses_no_acknowledged_commit() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let through_gateways = bed.writers().await?;
     // These stay connected to the frozen one until they give up.
@@ -96,8 +96,7 @@ async fn a_commit_waits(bed: &Testbed, leader: usize) -> anyhow::Result<()> {
 
 /// Five nodes, so that the record has its quorum whatever happens to two of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_go_on_without_one_standby_wait_without_both_and_nobody_is_elected_without_enough_promises()
--> anyhow::Result<()> {
+async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> anyhow::Result<()> {
     let mut bed = Bed::start_with(Setup { nodes: 5, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let writers = bed.writers().await?;
@@ -189,7 +188,7 @@ async fn writes_wait_while_the_postgres_of_both_standbys_is_frozen() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_one_comes_back_by_itself_and_a_cluster_of_two_fails_over() -> anyhow::Result<()> {
+async fn a_cluster_of_one_restarts_automatically_and_a_cluster_of_two_fails_over() -> anyhow::Result<()> {
     let mut bed = Bed::start(3).await?;
     for (name, members) in [("one", 1), ("two", 2)] {
         bed.create_cluster(&ClusterSpec { members, ..ClusterSpec::named(name) }).await?;

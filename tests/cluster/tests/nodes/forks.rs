@@ -1,6 +1,6 @@
 //! Clusters that begin with the data of others, as they are or were, and have nothing to do with them from then on.
 
-use crate::faults::{Course, in_lab};
+use crate::faults::{LabSetup, in_lab};
 use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
 use anyhow::{Context, bail, ensure};
 use pgstead_api::view::Health;
@@ -22,7 +22,7 @@ async fn fork_while_clients_write(bed: &Bed) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fork_has_all_that_was_acknowledged_and_outlives_its_source() -> anyhow::Result<()> {
+async fn a_fork_has_every_acknowledged_commit_and_outlives_its_source() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let owner = session(&bed.read_write("app").await?).await?;
     owner.batch_execute("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS id").await?;
@@ -57,7 +57,7 @@ async fn a_fork_has_all_that_was_acknowledged_and_outlives_its_source() -> anyho
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fork_of_a_snapshot_is_as_the_source_was() -> anyhow::Result<()> {
+async fn a_fork_of_a_snapshot_has_the_data_of_that_moment() -> anyhow::Result<()> {
     let bed = Bed::start(2).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
     let owner = session(&bed.read_write("app").await?).await?;
@@ -120,9 +120,9 @@ async fn a_fork_of_a_snapshot_is_as_the_source_was() -> anyhow::Result<()> {
 
 /// On storage that shares blocks nothing is sent from node to node, whatever the size.
 #[test]
-fn members_of_a_fork_begin_with_what_is_on_their_nodes_already() -> anyhow::Result<()> {
+fn standbys_of_a_fork_start_from_snapshots_on_their_own_nodes() -> anyhow::Result<()> {
     let setup = Setup { disk: Some(Disk::Xfs { mib: 4096 }), config: LONG_LEASE.to_string(), ..Setup::default() };
-    in_lab(Course { setup, ..Course::default() }, async |bed| {
+    in_lab(LabSetup { setup, ..LabSetup::default() }, async |bed| {
         fork_while_clients_write(bed).await?;
         let mut began = 0;
         for node in bed.nodes() {

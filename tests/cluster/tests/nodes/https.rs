@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// A certificate to show, and its key, in PEM.
-pub struct Shown {
+pub struct ClientCertificate {
     pub cert_pem: String,
     pub key_pem: String,
 }
@@ -24,7 +24,13 @@ pub struct Answer {
 }
 
 /// Sends `head` (request line and headers) with a body to a node's daemon, and reads until it closes.
-pub async fn send(bed: &Bed, number: usize, shown: Option<&Shown>, head: &str, body: &[u8]) -> anyhow::Result<Answer> {
+pub async fn send(
+    bed: &Bed,
+    number: usize,
+    certificate: Option<&ClientCertificate>,
+    head: &str,
+    body: &[u8],
+) -> anyhow::Result<Answer> {
     let profile: serde_json::Value = serde_json::from_slice(&std::fs::read(bed.profile())?)?;
     let ca = profile["ca_pem"].as_str().context("the profile has a CA")?;
     let server = profile["servers"][number - 1].as_str().context("the profile names the node")?;
@@ -37,11 +43,11 @@ pub async fn send(bed: &Bed, number: usize, shown: Option<&Shown>, head: &str, b
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);
-    let config = match shown {
+    let config = match certificate {
         None => config.with_no_client_auth(),
-        Some(shown) => {
-            let chain = CertificateDer::pem_slice_iter(shown.cert_pem.as_bytes()).collect::<Result<_, _>>()?;
-            config.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(shown.key_pem.as_bytes())?)?
+        Some(certificate) => {
+            let chain = CertificateDer::pem_slice_iter(certificate.cert_pem.as_bytes()).collect::<Result<_, _>>()?;
+            config.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(certificate.key_pem.as_bytes())?)?
         }
     };
     let exchange = async {

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use pgstead_api::view::Health;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn limits_that_cannot_be_in_force_are_told_of_and_hold_nobody_up() -> anyhow::Result<()> {
+async fn limits_that_cannot_be_applied_are_reported_and_the_member_keeps_running() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(1).await?;
     bed.pgstead(&["cluster", "update", "app", "--io-write-rate", "200MB", "--io-read-iops", "4000"]).await?.output()?;
     let told = bed.finding("app", "io_limits_not_applied").await?;

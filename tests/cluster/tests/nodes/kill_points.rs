@@ -18,9 +18,9 @@ use std::path::Path;
 use std::time::Duration;
 
 /// For all deaths of an operation: each is the start of a daemon, and some operations have dozens.
-const ALL_DEATHS: Duration = Duration::from_secs(900);
+const CRASHES_TIMEOUT: Duration = Duration::from_secs(900);
 /// While a request waits for its answer.
-const REVIVED_EVERY: Duration = Duration::from_millis(100);
+const RESTART_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a test does to a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,7 +34,7 @@ enum Operation {
     /// The node of the leader is lost with a log that nobody else has, and comes back.
     Divergence,
     /// The data of a standby is lost, and the copy that replaces it is cut short.
-    CopyCutShort,
+    InterruptedCopy,
     /// One standby begins to feed another.
     Cascading,
     Deletion,
@@ -55,8 +55,8 @@ fn operations(step: Step) -> &'static [Operation] {
         Step::CreateVolume => &[Creation, Forking],
         Step::InitDatabase => &[Creation],
         Step::AdoptData => &[Forking],
-        Step::DiscardPartial => &[CopyCutShort],
-        Step::Clone => &[Creation, CopyCutShort],
+        Step::DiscardPartial => &[InterruptedCopy],
+        Step::Clone => &[Creation, InterruptedCopy],
         Step::Rewind => &[Divergence],
         Step::StartStandby => &[Creation, Failover],
         Step::SavePromise => &[Creation, Failover],
@@ -85,7 +85,7 @@ fn points(operation: Operation) -> Vec<String> {
 }
 
 /// The daemons of some nodes, told to die at points and started again whenever they do.
-struct Mortals<'a> {
+struct CrashingDaemons<'a> {
     bed: &'a mut Bed,
     operation: Operation,
     nodes: Vec<usize>,
@@ -93,29 +93,29 @@ struct Mortals<'a> {
     deaths: usize,
 }
 
-impl<'a> Mortals<'a> {
+impl<'a> CrashingDaemons<'a> {
     /// Starts the daemons anew with the points of `operation`, and waits until they have a controller.
     async fn begin(bed: &'a mut Bed, operation: Operation, nodes: &[usize]) -> anyhow::Result<Self> {
         for number in nodes {
             bed.kill_daemon(*number)?;
         }
-        let mut mortals = Self::begin_with(bed, operation, nodes)?;
+        let mut daemons = Self::begin_with(bed, operation, nodes)?;
         // Their restart may have led to an election, in which they die already.
-        let heard = until(SOON, async || {
-            mortals.revive().map_err(|error| format!("{error:#}"))?;
-            mortals.bed.are_reachable(nodes.len()).await
+        let reachable = until(SOON, async || {
+            daemons.restart_dead().map_err(|error| format!("{error:#}"))?;
+            daemons.bed.are_reachable(nodes.len()).await
         });
-        if let Err((passed, seen)) = heard.await {
-            bail!("after {passed:?} not all nodes are reachable: {seen}\n{}", mortals.bed.describe().await);
+        if let Err((passed, seen)) = reachable.await {
+            bail!("after {passed:?} not all nodes are reachable: {seen}\n{}", daemons.bed.describe().await);
         }
-        Ok(mortals)
+        Ok(daemons)
     }
 
     /// The same for nodes whose daemons do not run, without waiting.
     fn begin_with(bed: &'a mut Bed, operation: Operation, nodes: &[usize]) -> anyhow::Result<Self> {
-        let mut mortals = Self { bed, operation, nodes: Vec::new(), points: points(operation), deaths: 0 };
-        nodes.iter().try_for_each(|number| mortals.add(*number))?;
-        Ok(mortals)
+        let mut daemons = Self { bed, operation, nodes: Vec::new(), points: points(operation), deaths: 0 };
+        nodes.iter().try_for_each(|number| daemons.add(*number))?;
+        Ok(daemons)
     }
 
     /// A node whose daemon does not run.
@@ -144,8 +144,8 @@ impl<'a> Mortals<'a> {
         mut self,
         mut settled: impl AsyncFnMut(&Testbed) -> Result<(), String>,
     ) -> anyhow::Result<()> {
-        let outcome = until(ALL_DEATHS, async || {
-            self.revive().map_err(|error| format!("{error:#}"))?;
+        let outcome = until(CRASHES_TIMEOUT, async || {
+            self.restart_dead().map_err(|error| format!("{error:#}"))?;
             let marks = self.all_marks().map_err(|error| format!("{error:#}"))?;
             let missing: Vec<&String> = self.points.iter().filter(|point| !marks.contains(point)).collect();
             let state = settled(self.bed).await;
@@ -190,8 +190,8 @@ impl<'a> Mortals<'a> {
             // A client asks again by itself for a while, where nobody answers.
             let mut request = std::pin::pin!(request());
             let answer = loop {
-                self.revive().map_err(|error| format!("{error:#}"))?;
-                if let Ok(answer) = tokio::time::timeout(REVIVED_EVERY, &mut request).await {
+                self.restart_dead().map_err(|error| format!("{error:#}"))?;
+                if let Ok(answer) = tokio::time::timeout(RESTART_INTERVAL, &mut request).await {
                     break answer;
                 }
             };
@@ -209,7 +209,7 @@ impl<'a> Mortals<'a> {
         }
     }
 
-    fn revive(&mut self) -> anyhow::Result<()> {
+    fn restart_dead(&mut self) -> anyhow::Result<()> {
         for number in self.nodes.clone() {
             if !self.bed.daemon_runs(number) {
                 self.deaths += 1;
@@ -234,7 +234,7 @@ fn mark_of(path: &Path) -> Option<String> {
 }
 
 /// Whether the cluster leads, streams and counts as its spec says.
-async fn well(bed: &Testbed) -> Result<ClusterView, String> {
+async fn healthy_view(bed: &Testbed) -> Result<ClusterView, String> {
     let client = bed.client().map_err(|error| error.to_string())?;
     let view = client.cluster("app").await.map_err(|error| error.to_string())?;
     let counting = view.members.iter().filter(|member| member.in_sync_set).count();
@@ -252,32 +252,32 @@ fn every_step_is_killed_before_and_after() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_comes_to_be_gets_new_certificates_and_goes_though_daemons_die_at_every_step() -> anyhow::Result<()> {
+async fn creation_certificate_renewal_and_deletion_finish_though_daemons_die_at_every_step() -> anyhow::Result<()> {
     let config = LONG_LEASE.to_string();
     let mut bed = Bed::found(Setup { nodes: 4, config, ..Setup::default() }, 3).await?;
     let three = [1, 2, 3];
 
-    let mut mortals = Mortals::begin(&mut bed, Operation::Creation, &three).await?;
-    let client = mortals.bed.client()?;
+    let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Creation, &three).await?;
+    let client = daemons.bed.client()?;
     let spec = ClusterSpec::named("app");
-    mortals.ask("the creation is accepted", &[Code::Exists], async || client.create_cluster(&spec).await).await?;
-    mortals.until_all_died_and(async |bed| well(bed).await.map(|_| ())).await?;
+    daemons.ask("the creation is accepted", &[Code::Exists], async || client.create_cluster(&spec).await).await?;
+    daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
     let writers = bed.writers().await?;
 
-    let mortals = Mortals::begin(&mut bed, Operation::Joining, &three).await?;
-    mortals.bed.join(4).await?;
-    let fourth = mortals.bed.node(4).host.clone();
-    mortals.until_all_died_and(async |bed| every_member_presents(bed, &fourth).await).await?;
+    let daemons = CrashingDaemons::begin(&mut bed, Operation::Joining, &three).await?;
+    daemons.bed.join(4).await?;
+    let fourth = daemons.bed.node(4).host.clone();
+    daemons.until_all_died_and(async |bed| every_member_presents(bed, &fourth).await).await?;
     bed.nothing_is_lost(writers).await?;
 
-    let mut mortals = Mortals::begin(&mut bed, Operation::Deletion, &three).await?;
-    let client = mortals.bed.client()?;
-    mortals
+    let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Deletion, &three).await?;
+    let client = daemons.bed.client()?;
+    daemons
         .ask("the deletion is accepted", &[Code::Conflict, Code::NotFound], async || {
             client.delete_cluster("app", None).await
         })
         .await?;
-    mortals
+    daemons
         .until_all_died_and(async |bed| match bed.client().map_err(|error| error.to_string())?.clusters().await {
             Ok(clusters) if clusters.is_empty() => nothing_is_left(bed),
             Ok(_) => Err("the cluster is there".to_string()),
@@ -288,7 +288,7 @@ async fn a_cluster_comes_to_be_gets_new_certificates_and_goes_though_daemons_die
 
 /// A certificate that names the host, by connecting to each member under that name.
 async fn every_member_presents(bed: &Testbed, host: &str) -> Result<(), String> {
-    let view = well(bed).await?;
+    let view = healthy_view(bed).await?;
     let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
     for member in &view.members {
         let node = bed.nodes().iter().find(|node| node.name == member.node.name).ok_or("a member of no node")?;
@@ -326,40 +326,40 @@ fn nothing_is_left(bed: &Testbed) -> Result<(), String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failover_and_a_switchover_end_well_though_daemons_die_at_every_step() -> anyhow::Result<()> {
+async fn a_failover_and_a_switchover_finish_though_daemons_die_at_every_step() -> anyhow::Result<()> {
     let mut bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
     let before = bed.client()?.cluster("app").await?;
 
-    let mut mortals = Mortals::begin(&mut bed, Operation::Switchover, &[1, 2, 3]).await?;
-    let client = mortals.bed.client()?;
-    mortals
+    let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Switchover, &[1, 2, 3]).await?;
+    let client = daemons.bed.client()?;
+    daemons
         .ask("the switchover is accepted", &[Code::Conflict], async || {
             client.switchover("app", &Default::default(), None).await
         })
         .await?;
-    mortals.until_all_died_and(async |bed| well(bed).await.map(|_| ())).await?;
+    daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
     let switched = bed.client()?.cluster("app").await?;
     ensure!(switched.epoch > before.epoch, "epoch {} after {}", switched.epoch, before.epoch);
 
     // Restarted nodes may have led to another epoch: whoever leads now is lost.
     let leader = bed.leader_node("app").await?;
     let others = bed.others(leader);
-    let mut mortals = Mortals::begin(&mut bed, Operation::Failover, &others).await?;
-    mortals.bed.kill_node(leader)?;
+    let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Failover, &others).await?;
+    daemons.bed.kill_node(leader)?;
     // It comes back under the same sentence as soon as another leads.
-    mortals.until_another_leads(leader).await?;
-    mortals.add(leader)?;
-    mortals.until_all_died_and(async |bed| well(bed).await.map(|_| ())).await?;
+    daemons.until_another_leads(leader).await?;
+    daemons.add(leader)?;
+    daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
     bed.nothing_is_lost(writers).await?;
     Ok(())
 }
 
-impl Mortals<'_> {
+impl CrashingDaemons<'_> {
     async fn until_another_leads(&mut self, lost: usize) -> anyhow::Result<()> {
         let name = self.bed.node(lost).name.clone();
         let outcome = until(LATER, async || {
-            self.revive().map_err(|error| format!("{error:#}"))?;
+            self.restart_dead().map_err(|error| format!("{error:#}"))?;
             let client = self.bed.client().map_err(|error| error.to_string())?;
             let view = client.cluster("app").await.map_err(|error| error.to_string())?;
             let leader = view.leader.as_ref().filter(|_| view.phase == Phase::Confirmed);
@@ -378,7 +378,7 @@ impl Mortals<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_is_made_anew_though_daemons_die_at_every_step() -> anyhow::Result<()> {
+async fn a_member_is_rewound_or_rebuilt_though_daemons_die_at_every_step() -> anyhow::Result<()> {
     let mut bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
 
@@ -396,10 +396,10 @@ async fn a_member_is_made_anew_though_daemons_die_at_every_step() -> anyhow::Res
     bed.wait_for("the leader's log has grown", SOON, async || waits_for_standbys(&bed, leader)).await?;
     bed.kill_node(leader)?;
     ensure!(delete.await?.is_err(), "a commit was acknowledged that no standby had");
-    let mut mortals = Mortals::begin_with(&mut bed, Operation::Divergence, &others)?;
-    mortals.until_another_leads(leader).await?;
-    mortals.add(leader)?;
-    mortals.until_all_died_and(async |bed| well(bed).await.map(|_| ())).await?;
+    let mut daemons = CrashingDaemons::begin_with(&mut bed, Operation::Divergence, &others)?;
+    daemons.until_another_leads(leader).await?;
+    daemons.add(leader)?;
+    daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
 
     // The data of a standby is lost, and everything on its node dies in the midst of the copy.
     bed.wait_healthy("app", LATER).await?;
@@ -428,29 +428,29 @@ async fn a_member_is_made_anew_though_daemons_die_at_every_step() -> anyhow::Res
     if !checkpointer.signal(Signal::CONT) {
         bail!("{checkpointer} ended while it was stopped\n{}", bed.describe().await);
     }
-    let mortals = Mortals::begin_with(&mut bed, Operation::CopyCutShort, &[standby])?;
-    mortals.until_all_died_and(async |bed| well(bed).await.map(|_| ())).await?;
+    let daemons = CrashingDaemons::begin_with(&mut bed, Operation::InterruptedCopy, &[standby])?;
+    daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
     bed.nothing_is_lost(writers).await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_standby_comes_to_feed_another_though_daemons_die_at_every_step() -> anyhow::Result<()> {
+async fn cascading_starts_though_daemons_die_at_every_step() -> anyhow::Result<()> {
     let mut bed = crate::cascading_standbys::bed(Cascade::None).await?;
     let writers = bed.writers().await?;
-    let mut mortals = Mortals::begin(&mut bed, Operation::Cascading, &[1, 2, 3, 4]).await?;
-    let client = mortals.bed.client()?;
+    let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Cascading, &[1, 2, 3, 4]).await?;
+    let client = daemons.bed.client()?;
     let change = SpecChange { cascade: Some(Cascade::Zone), ..SpecChange::default() };
-    mortals
+    daemons
         .ask("the change is accepted", &[Code::Conflict], async || client.update_cluster("app", &change, None).await)
         .await?;
-    let is_fed = async |bed: &Testbed| {
+    let is_cascaded = async |bed: &Testbed| {
         let client = bed.client().map_err(|error| error.to_string())?;
         let view = client.cluster("app").await.map_err(|error| error.to_string())?;
-        let is_fed = crate::cascading_standbys::fed(&view).is_some() && view.health == Health::Healthy;
-        if is_fed { Ok(()) } else { Err(format!("{:?}: {}", view.health, view.why)) }
+        let is_cascaded = crate::cascading_standbys::cascaded(&view).is_some() && view.health == Health::Healthy;
+        if is_cascaded { Ok(()) } else { Err(format!("{:?}: {}", view.health, view.why)) }
     };
-    mortals.until_all_died_and(is_fed).await?;
+    daemons.until_all_died_and(is_cascaded).await?;
     bed.nothing_is_lost(writers).await?;
     Ok(())
 }
@@ -462,11 +462,11 @@ async fn a_fork_is_made_though_daemons_die_at_every_step() -> anyhow::Result<()>
     bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("source") }).await?;
     let owner = crate::support::session(&bed.read_write("source").await?).await?;
     owner.batch_execute("CREATE TABLE kept AS SELECT generate_series(1, 100) AS id").await?;
-    let mut mortals = Mortals::begin(&mut bed, Operation::Forking, &[1, 2]).await?;
-    let client = mortals.bed.client()?;
+    let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Forking, &[1, 2]).await?;
+    let client = daemons.bed.client()?;
     let fork = ForkCluster { name: "app".into(), members: Some(2), ..ForkCluster::default() };
     // The first steps may be passed before the answer is there, and the leader may be restarting.
-    mortals
+    daemons
         .ask("the fork is accepted", &[Code::Exists], async || match client.fork_cluster("source", &fork).await {
             Err(error) if error.code() == Some(Code::Conflict) => match client.cluster("app").await {
                 Ok(_) => Ok(()),
@@ -475,7 +475,7 @@ async fn a_fork_is_made_though_daemons_die_at_every_step() -> anyhow::Result<()>
             asked => asked.map(|_| ()),
         })
         .await?;
-    mortals.until_all_died_and(async |bed| well(bed).await.map(|_| ())).await?;
+    daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
     let inside = crate::support::session(&bed.read_write("app").await?).await?;
     let rows: i64 = inside.query_one("SELECT count(*) FROM kept", &[]).await?.get(0);
     ensure!(rows == 100, "{rows} rows");
@@ -483,7 +483,7 @@ async fn a_fork_is_made_though_daemons_die_at_every_step() -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_goes_back_though_every_daemon_dies_when_it_lets_go_of_clients() -> anyhow::Result<()> {
+async fn a_rollback_finishes_though_daemons_die_while_they_hold_clients() -> anyhow::Result<()> {
     let config = LONG_LEASE.to_string();
     let mut bed = Bed::start_with(Setup { nodes: 2, config, ..Setup::default() }).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
@@ -492,12 +492,12 @@ async fn a_cluster_goes_back_though_every_daemon_dies_when_it_lets_go_of_clients
     owner.batch_execute("CREATE TABLE kept AS SELECT generate_series(1, 100) AS id").await?;
     let id = crate::rollback::snapshot(&bed, "app").await?;
     owner.batch_execute("DELETE FROM kept").await?;
-    let mut mortals = Mortals::begin(&mut bed, Operation::RollingBack, &[1, 2]).await?;
-    let client = mortals.bed.client()?;
+    let mut daemons = CrashingDaemons::begin(&mut bed, Operation::RollingBack, &[1, 2]).await?;
+    let client = daemons.bed.client()?;
     let body = RollBackBody { snapshot: Some(id), ..RollBackBody::default() };
     // A new controller may not have heard of the snapshot yet; and an earlier request may have been taken whose answer is lost.
     let recorded = until(SOON, async || {
-        mortals.revive().map_err(|error| format!("{error:#}"))?;
+        daemons.restart_dead().map_err(|error| format!("{error:#}"))?;
         let asked = client.roll_back("app", &body).await;
         let all = client.clusters().await.map_err(|error| error.to_string())?;
         match all.iter().any(|cluster| cluster.name == "app-rollback") {
@@ -506,13 +506,13 @@ async fn a_cluster_goes_back_though_every_daemon_dies_when_it_lets_go_of_clients
         }
     });
     if let Err((passed, seen)) = recorded.await {
-        bail!("after {passed:?} the rollback is not recorded: {seen}\n{}", mortals.bed.describe().await);
+        bail!("after {passed:?} the rollback is not recorded: {seen}\n{}", daemons.bed.describe().await);
     }
     let taken = async |bed: &Testbed| {
-        let view = well(bed).await?;
+        let view = healthy_view(bed).await?;
         if view.forked.is_some() && view.takes_place_of.is_none() { Ok(()) } else { Err("it is not taken yet".into()) }
     };
-    mortals.until_all_died_and(taken).await?;
+    daemons.until_all_died_and(taken).await?;
     let rows: i64 = crate::support::session(&app).await?.query_one("SELECT count(*) FROM kept", &[]).await?.get(0);
     ensure!(rows == 100, "{rows} rows");
     Ok(())

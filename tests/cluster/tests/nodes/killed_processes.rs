@@ -83,7 +83,7 @@ async fn postgres_and_its_clients_do_not_notice_that_daemons_die_under_load() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_gateway_comes_back_and_a_killed_guard_takes_its_postgres_with_it() -> anyhow::Result<()> {
+async fn a_killed_gateway_is_restarted_and_a_killed_guard_takes_its_postgres_with_it() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
     let leader = bed.leader_node("app").await?;
@@ -116,7 +116,7 @@ async fn a_killed_gateway_comes_back_and_a_killed_guard_takes_its_postgres_with_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_killed_at_once_comes_back_with_nothing_lost() -> anyhow::Result<()> {
+async fn killing_all_nodes_at_once_loses_no_commit() -> anyhow::Result<()> {
     let mut bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
     for number in 1..=3 {

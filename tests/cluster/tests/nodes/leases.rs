@@ -15,7 +15,7 @@ fn with_lease(nodes: usize, lease: Duration) -> Setup {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_daemon_costs_an_asynchronous_leader_its_lease_and_another_leads_after_it() -> anyhow::Result<()> {
+async fn an_asynchronous_leader_with_a_frozen_daemon_is_replaced_after_its_lease() -> anyhow::Result<()> {
     // Long enough that a starved daemon does not let it run out before it is frozen.
     let bed = Bed::start_with(with_lease(3, Duration::from_secs(15))).await?;
     let durability = Durability::Asynchronous;
@@ -54,7 +54,7 @@ async fn a_frozen_daemon_costs_an_asynchronous_leader_its_lease_and_another_lead
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_goes_on_without_a_quorum_by_a_standbys_word_and_not_without_it() -> anyhow::Result<()> {
+async fn a_leader_outlasts_its_lease_only_while_its_standby_refuses_promises() -> anyhow::Result<()> {
     // A third of it is left to ask the standby, more than once, however starved its daemon is.
     let lease = Duration::from_secs(27);
     let mut bed = Bed::start_with(with_lease(5, lease)).await?;

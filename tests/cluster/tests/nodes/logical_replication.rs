@@ -1,7 +1,6 @@
 //! A consumer of a logical slot over changes of leader: it never misses what was acknowledged, whoever copies slots.
 
-use crate::faults::newer_postgres;
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LATER, LONG_LEASE, SOON, newer_postgres, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::ConnectionView;
 use pgstead_cluster_tests::{Setup, Target, run};
@@ -184,7 +183,7 @@ async fn on_newer_postgres(spec: ClusterSpec) -> anyhow::Result<Bed> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_misses_nothing_acknowledged_when_leaders_are_killed() -> anyhow::Result<()> {
+async fn a_consumer_misses_no_acknowledged_commit_when_leaders_are_killed() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
     let mut bed = on_newer_postgres(spec).await?;
     let following = Following::start(&bed).await?;
@@ -208,7 +207,7 @@ async fn a_consumer_misses_nothing_acknowledged_when_leaders_are_killed() -> any
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn before_17_a_consumer_goes_on_by_copies_that_a_restart_has_made() -> anyhow::Result<()> {
+async fn before_17_a_consumer_continues_on_slots_that_were_copied_at_a_restart() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
     let config = format!("{LONG_LEASE}\n");
     let mut bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
@@ -237,7 +236,7 @@ async fn before_17_a_consumer_goes_on_by_copies_that_a_restart_has_made() -> any
 
 /// Whoever follows the manual makes a slot and restarts the cluster, before any node has looked at its slots again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn before_17_a_slot_that_was_made_a_moment_ago_outlives_the_restart() -> anyhow::Result<()> {
+async fn before_17_a_slot_created_just_before_a_restart_survives_it() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
     let bed = Bed::start_with(Setup { nodes: 3, config: format!("{LONG_LEASE}\n"), ..Setup::default() }).await?;
     bed.create_cluster(&spec).await?;
@@ -259,7 +258,7 @@ async fn before_17_a_slot_that_was_made_a_moment_ago_outlives_the_restart() -> a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_is_asked_for_while_a_cluster_runs_and_a_consumer_that_plays_a_member_is_found() -> anyhow::Result<()> {
+async fn logical_replication_is_enabled_later_and_a_consumer_using_a_members_name_is_reported() -> anyhow::Result<()> {
     let mut bed = on_newer_postgres(ClusterSpec::named("app")).await?;
     let postmasters = async |bed: &Bed| -> anyhow::Result<Vec<i32>> {
         let mut pids = Vec::new();

@@ -22,7 +22,7 @@ fn name(bed: &Bed, number: usize) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_drained_while_clients_write_though_it_leads() -> anyhow::Result<()> {
+async fn the_leaders_node_is_drained_while_clients_write() -> anyhow::Result<()> {
     let bed = four_nodes().await?;
     let leader = bed.leader_node("app").await?;
     let old = bed.member_on("app", leader).await?;
@@ -66,7 +66,7 @@ async fn a_node_is_drained_while_clients_write_though_it_leads() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_moves_and_a_move_can_be_taken_back() -> anyhow::Result<()> {
+async fn a_member_moves_and_a_move_can_be_cancelled() -> anyhow::Result<()> {
     let mut bed = four_nodes().await?;
     let (leader, standbys) = (bed.leader_node("app").await?, bed.standbys("app").await?);
     let (leads, moves) = (bed.member_on("app", leader).await?, bed.member_on("app", standbys[0]).await?);
@@ -122,8 +122,7 @@ async fn a_member_moves_and_a_move_can_be_taken_back() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_of_a_lost_host_is_replaced_by_itself_and_what_it_left_is_listed_when_the_host_is_back()
--> anyhow::Result<()> {
+async fn a_member_of_a_lost_host_is_replaced_and_its_volume_is_listed_when_the_host_returns() -> anyhow::Result<()> {
     let mut bed = four_nodes().await?;
     let said = bed.pgstead(&["cluster", "update", "app", "--replace-after", "9s"]).await?;
     ensure!(!said.succeeded() && said.stderr.contains("10s"), "{said:?}");
@@ -206,7 +205,7 @@ async fn is_orphaned(bed: &Bed, lost: &MemberView) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_lost_leader_alone_had_acknowledged_is_found_on_its_volume() -> anyhow::Result<()> {
+async fn commits_that_only_a_lost_leader_had_are_recovered_from_its_volume() -> anyhow::Result<()> {
     // Its lease has to be over before another one leads.
     let setup = Setup { nodes: 3, config: "[timing]\nlease_ms = 15000".to_string(), ..Setup::default() };
     let mut bed = Bed::start_with(setup).await?;

@@ -15,7 +15,7 @@ fn log(bed: &Bed, number: usize, from: usize) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_that_nobody_could_reach_is_refused_before_it_joins() -> anyhow::Result<()> {
+async fn a_host_with_an_unusable_address_is_refused_before_it_joins() -> anyhow::Result<()> {
     let mut bed = Bed::found(Setup { nodes: 2, ..Setup::default() }, 1).await?;
     let token = bed.client()?.create_token(None).await?.token;
     let own = bed.node(2).host.clone();
@@ -35,7 +35,7 @@ async fn a_host_that_nobody_could_reach_is_refused_before_it_joins() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_node_ends_and_says_why() -> anyhow::Result<()> {
+async fn a_removed_node_exits_and_logs_why() -> anyhow::Result<()> {
     let mut bed = Bed::start(3).await?;
     let client = bed.client()?;
     let nodes = client.nodes().await?;
@@ -65,7 +65,7 @@ async fn a_removed_node_ends_and_says_why() -> anyhow::Result<()> {
 }
 
 /// Waits for a line of a node's log with both of these.
-async fn says(bed: &Bed, number: usize, from: usize, what: &str, of: &str) -> anyhow::Result<()> {
+async fn wait_logged(bed: &Bed, number: usize, from: usize, what: &str, of: &str) -> anyhow::Result<()> {
     let said = async || {
         let said = log(bed, number, from).map_err(|error| error.to_string())?;
         if said.lines().any(|line| line.contains(what) && line.contains(of)) { Ok(()) } else { Err(said) }
@@ -79,7 +79,7 @@ async fn readyz(bed: &Bed, number: usize) -> Result<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_quorum_is_told_everywhere_and_a_missing_node_once() -> anyhow::Result<()> {
+async fn a_lost_quorum_is_reported_everywhere_and_an_unreachable_node_is_logged_once() -> anyhow::Result<()> {
     let mut bed = Bed::start(3).await?;
     let nodes = bed.client()?.nodes().await?;
     ensure!(nodes.iter().all(|node| node.votes), "{nodes:?}");
@@ -93,9 +93,9 @@ async fn a_lost_quorum_is_told_everywhere_and_a_missing_node_once() -> anyhow::R
 
     let from = log(&bed, controller, 0)?.len();
     bed.kill_node(others[0])?;
-    says(&bed, controller, from, "a node cannot be reached", &names[0]).await?;
+    wait_logged(&bed, controller, from, "a node cannot be reached", &names[0]).await?;
     bed.start_daemon(others[0])?;
-    says(&bed, controller, from, "a node can be reached again", &names[0]).await?;
+    wait_logged(&bed, controller, from, "a node can be reached again", &names[0]).await?;
     let said = log(&bed, controller, from)?;
     let warnings: Vec<&str> = said.lines().filter(|line| line.contains(" WARN ") && line.contains(&names[0])).collect();
     ensure!(warnings.len() <= 2, "{} warnings of one node that was away: {warnings:#?}", warnings.len());

@@ -10,7 +10,7 @@ use pgstead_types::{Tick, WallTime};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_switchover_is_checked_refused_overruled_and_undone() -> anyhow::Result<()> {
+async fn a_switchover_is_checked_by_a_dry_run_performed_and_undone() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let first = bed.wait_healthy("app", SOON).await?.leader.context("a leader")?.name;
     let clear = bed.pgstead(&["cluster", "switchover", "app", "--dry-run"]).await?.output()?;
@@ -28,7 +28,7 @@ async fn a_switchover_is_checked_refused_overruled_and_undone() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_scheduled_switchover_begins_by_itself() -> anyhow::Result<()> {
+async fn a_scheduled_switchover_starts_automatically() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let leader = bed.leader_node("app").await?;
     // One for tomorrow is shown and taken back.
@@ -44,8 +44,7 @@ async fn a_scheduled_switchover_begins_by_itself() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_three_nodes_are_gone_for_good_the_third_serves_again_and_a_new_host_takes_a_lost_ones_place()
--> anyhow::Result<()> {
+async fn the_last_of_three_nodes_recovers_the_quorum_and_a_new_host_replaces_a_lost_one() -> anyhow::Result<()> {
     let mut bed = Bed::found(Setup { nodes: 4, ..Setup::default() }, 3).await?;
     bed.create_cluster(&ClusterSpec { sync_replicas: Some(2), ..ClusterSpec::named("app") }).await?;
     let writers = bed.writers().await?;

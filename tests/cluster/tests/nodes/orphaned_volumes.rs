@@ -9,10 +9,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A volume like that of `from`, of a member that the record does not know.
-fn leave_behind(from: &Path, number: u128, file: Option<&str>) -> anyhow::Result<(VolumeId, PathBuf)> {
+fn create_orphan(from: &Path, number: u128, file: Option<&str>) -> anyhow::Result<(VolumeId, PathBuf)> {
     let (id, member) = (VolumeId::from_u128(number), MemberId::from_u128(number + 1));
     let pool = from.parent().context("a pool")?;
-    let (made, place) = (pool.join(format!("made-{number}")), pool.join(id.to_string()));
+    let (made, path) = (pool.join(format!("made-{number}")), pool.join(id.to_string()));
     fs::create_dir_all(made.join("data"))?;
     let mut tags: serde_json::Value = serde_json::from_slice(&fs::read(from.join("volume.json"))?)?;
     tags["volume"] = serde_json::to_value(id)?;
@@ -21,19 +21,19 @@ fn leave_behind(from: &Path, number: u128, file: Option<&str>) -> anyhow::Result
     if let Some(file) = file {
         fs::write(made.join("data").join(file), "rows")?;
     }
-    fs::rename(made, &place)?;
-    Ok((id, place))
+    fs::rename(made, &path)?;
+    Ok((id, path))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_volume_that_no_member_has_is_told_of_and_goes_when_a_person_says_so() -> anyhow::Result<()> {
+async fn an_orphaned_volume_is_reported_and_removed_only_on_request() -> anyhow::Result<()> {
     let bed = Bed::start(3).await?;
     let view = bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("app") }).await?;
     let member = view.members.first().context("one member")?;
     let node = bed.nodes().iter().find(|node| node.name == member.node.name).context("its node")?;
     let own = node.data_dir().join("pools/default").join(member.volume.to_string());
-    let (held, held_at) = leave_behind(&own, 0x7001, Some("PG_VERSION"))?;
-    let (_, empty_at) = leave_behind(&own, 0x7101, None)?;
+    let (held, held_at) = create_orphan(&own, 0x7001, Some("PG_VERSION"))?;
+    let (_, empty_at) = create_orphan(&own, 0x7101, None)?;
 
     let client = bed.client()?;
     let states = async || {
@@ -76,7 +76,7 @@ async fn a_volume_that_no_member_has_is_told_of_and_goes_when_a_person_says_so()
 
 /// Somebody makes a cluster and thinks again: nodes hear of the end before, while and after they make its volumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_stays_of_a_cluster_that_is_deleted_while_it_is_made() -> anyhow::Result<()> {
+async fn deleting_a_cluster_during_its_creation_leaves_no_volume() -> anyhow::Result<()> {
     let bed = Bed::start(3).await?;
     let client = bed.client()?;
     for round in 0..20 {

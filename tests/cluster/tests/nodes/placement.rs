@@ -29,7 +29,7 @@ async fn nodes_of(bed: &Bed, cluster: &str) -> anyhow::Result<BTreeSet<String>> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_explained_is_what_is_done() -> anyhow::Result<()> {
+async fn placement_explain_predicts_placements_and_refusals() -> anyhow::Result<()> {
     let setup = Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() };
     let bed = Bed::start_with(setup).await?;
     let told = async || {

@@ -36,7 +36,7 @@ async fn slot(bed: &Bed, name: &str) -> Result<SlotView, String> {
 }
 
 /// Waits until every member goes by this budget.
-async fn every_member_has(bed: &Bed, budget: &str) -> anyhow::Result<()> {
+async fn wait_for_budget(bed: &Bed, budget: &str) -> anyhow::Result<()> {
     let connection = bed.connection("app").await?;
     for node in bed.nodes() {
         let target = Target::under_name(&connection, &node.host, node.host.parse()?, connection.direct.port)?;
@@ -52,7 +52,7 @@ async fn every_member_has(bed: &Bed, budget: &str) -> anyhow::Result<()> {
 }
 
 /// Waits until every member, whether it leads or not, has a slot for each other one.
-async fn everybody_has_slots(bed: &Bed) -> anyhow::Result<()> {
+async fn wait_for_member_slots(bed: &Bed) -> anyhow::Result<()> {
     for node in bed.nodes() {
         let admin = superuser(bed, node.number).await?;
         let count = "SELECT count(*) FROM pg_replication_slots WHERE slot_name ~ '^[0-9a-f]{32}_1$'";
@@ -66,14 +66,14 @@ async fn everybody_has_slots(bed: &Bed) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_users_slot_is_named_before_it_is_lost_and_after_and_members_go_on() -> anyhow::Result<()> {
+async fn a_users_slot_is_reported_before_and_after_it_is_lost_and_members_keep_streaming() -> anyhow::Result<()> {
     let bed = Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
     let settings = [("wal_keep_size", "0"), ("min_wal_size", "32MB")];
     let settings = settings.map(|(name, value)| (name.to_string(), value.to_string())).into();
     let slot_wal_budget: WalBudget = "2GB".parse()?;
     bed.create_cluster(&ClusterSpec { settings, slot_wal_budget, ..ClusterSpec::named("app") }).await?;
-    every_member_has(&bed, "2GB").await?;
-    everybody_has_slots(&bed).await?;
+    wait_for_budget(&bed, "2GB").await?;
+    wait_for_member_slots(&bed).await?;
 
     let leader = bed.leader_node("app").await?;
     let admin = superuser(&bed, leader).await?;
@@ -83,7 +83,7 @@ async fn a_users_slot_is_named_before_it_is_lost_and_after_and_members_go_on() -
 
     let said = bed.pgstead(&["cluster", "update", "app", "--slot-wal-budget", "256MB"]).await?;
     ensure!(said.output()?.contains("256MB"), "what is asked for now is said");
-    every_member_has(&bed, "256MB").await?;
+    wait_for_budget(&bed, "256MB").await?;
 
     // Twelve segments of sixteen, then more than all of them. Members keep up: it is not their slots that are to be lost.
     let keep_up = "SELECT count(*) FROM pg_stat_replication WHERE flush_lsn >= pg_current_wal_flush_lsn()";
@@ -121,7 +121,7 @@ async fn a_users_slot_is_named_before_it_is_lost_and_after_and_members_go_on() -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_word_the_budget_is_automatic_and_what_cannot_be_one_is_refused() -> anyhow::Result<()> {
+async fn the_slot_budget_is_automatic_by_default_and_an_invalid_budget_is_refused() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(1).await?;
     let client = bed.client()?;
     // What the room makes of it is for the unit tests: this machine's disk may have any.

@@ -36,7 +36,7 @@ async fn change_password(bed: &Bed, how: &str, input: &str) -> anyhow::Result<()
     bed.wait_for("the strings have another password", SOON, changed).await
 }
 
-async fn who(target: &Target) -> anyhow::Result<String> {
+async fn user_and_database(target: &Target) -> anyhow::Result<String> {
     Ok(session(target).await?.query_one("SELECT current_user || '@' || current_database()", &[]).await?.get(0))
 }
 
@@ -49,22 +49,22 @@ async fn refuses(target: &Target, code: &str) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_spec_brings_roles_and_databases_and_commands_make_more() -> anyhow::Result<()> {
+async fn roles_and_databases_are_created_from_the_spec_and_by_commands() -> anyhow::Result<()> {
     let bed = Bed::start(3).await?;
     let file = tempfile::Builder::new().suffix(".toml").tempfile()?;
     std::fs::write(&file, SPEC)?;
     let path = file.path().to_str().context("a path")?.to_string();
     bed.pgstead(&["cluster", "create", "app", "--file", &path]).await?.output()?;
     // At once: the command has waited for them.
-    ensure!(who(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
-    ensure!(who(&login(&bed, "boss", "main").await?).await? == "boss@main");
+    ensure!(user_and_database(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
+    ensure!(user_and_database(&login(&bed, "boss", "main").await?).await? == "boss@main");
 
     let create = ["role", "create", "app", "reporter", "--member-of", "pg_read_all_data"];
     bed.pgstead(&create).await?.output()?;
     ensure!(bed.pgstead(&create).await?.output()?.contains("exists already"));
     bed.pgstead(&["database", "create", "app", "My-Shop", "--owner", "reporter"]).await?.output()?;
     let reporter = login(&bed, "reporter", "My-Shop").await?;
-    ensure!(who(&reporter).await? == "reporter@My-Shop");
+    ensure!(user_and_database(&reporter).await? == "reporter@My-Shop");
     for (args, said) in [
         (vec!["role", "drop", "app", "reader"], "take it out of the spec"),
         (vec!["database", "drop", "app", "main", "--yes"], "the cluster's own database"),
@@ -86,19 +86,19 @@ async fn a_spec_brings_roles_and_databases_and_commands_make_more() -> anyhow::R
     ensure!(!refused.succeeded() && refused.stderr.contains("role \"nobody\" does not exist"), "{refused:?}");
     std::fs::write(&file, format!("{less}\n[databases]\n"))?;
     bed.pgstead(&["cluster", "update", "app", "--file", &path]).await?.output()?;
-    ensure!(who(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
+    ensure!(user_and_database(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
     bed.pgstead(&["database", "drop", "app", "shop", "--yes", "--force"]).await?.output()?;
 
     // All of it was acknowledged, so the next leader has it.
     bed.crash_leader("app").await?;
-    ensure!(who(&reporter).await? == "reporter@My-Shop");
+    ensure!(user_and_database(&reporter).await? == "reporter@My-Shop");
     let listed = bed.pgstead(&["database", "list", "app"]).await?.output()?;
     ensure!(listed.contains("My-Shop") && !listed.contains("shop "), "{listed}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn passwords_change_are_taken_over_and_outlive_a_rollback() -> anyhow::Result<()> {
+async fn passwords_are_rotated_and_taken_over_and_survive_a_rollback() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(2).await?;
     let leaked = bed.read_write("app").await?;
     session(&leaked).await?.batch_execute("CREATE TABLE kept AS SELECT 1 AS id").await?;
@@ -125,7 +125,7 @@ async fn passwords_change_are_taken_over_and_outlive_a_rollback() -> anyhow::Res
     change_password(&bed, "--take-over", &typed("by hand")).await?;
     let connection = bed.connection("app").await?;
     ensure!(connection.password == "by hand", "the command printed another password");
-    ensure!(who(&bed.read_write("app").await?).await? == "app@app");
+    ensure!(user_and_database(&bed.read_write("app").await?).await? == "app@app");
 
     change_password(&bed, "--rotate", "").await?;
     let after = bed.read_write("app").await?;

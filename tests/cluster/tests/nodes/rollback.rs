@@ -61,7 +61,7 @@ async fn is_closed(bed: &Bed, cluster: &str) -> anyhow::Result<ClusterView> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_goes_back_to_a_snapshot_while_clients_write_and_forth_again() -> anyhow::Result<()> {
+async fn a_cluster_is_rolled_back_while_clients_write_and_the_rollback_is_undone() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     // What applications are configured with, from beginning to end.
     let (app, before) = (bed.read_write("app").await?, bed.connection("app").await?);
@@ -117,7 +117,7 @@ async fn a_cluster_goes_back_to_a_snapshot_while_clients_write_and_forth_again()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rollback_is_taken_back_before_it_is_done() -> anyhow::Result<()> {
+async fn a_rollback_is_cancelled_before_it_finishes() -> anyhow::Result<()> {
     let bed = Bed::start(2).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
     let inside = session(&bed.read_write("app").await?).await?;

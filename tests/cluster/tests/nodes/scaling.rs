@@ -34,7 +34,7 @@ pub fn volume(bed: &Bed, member: &MemberView) -> anyhow::Result<(usize, PathBuf)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_come_and_go_while_clients_write() -> anyhow::Result<()> {
+async fn members_are_added_and_removed_while_clients_write() -> anyhow::Result<()> {
     let setup = Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() };
     let mut bed = Bed::start_with(setup).await?;
     bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("app") }).await?;
@@ -99,7 +99,7 @@ async fn members_come_and_go_while_clients_write() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_that_was_given_up_stays_though_its_member_has_left() -> anyhow::Result<()> {
+async fn data_abandoned_by_a_forced_failover_is_kept_after_its_member_is_removed() -> anyhow::Result<()> {
     let setup = Setup { nodes: 5, config: LONG_LEASE.to_string(), ..Setup::default() };
     let mut bed = Bed::start_with(setup).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;

@@ -72,7 +72,7 @@ async fn settings_take_effect_at_once_or_by_the_restart_that_was_asked_for() -> 
 
 /// Postgres stops replaying on a standby that has fewer connections than its leader. Nobody has asked for a restart here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_goes_on_replaying_when_its_new_leader_has_more_connections() -> anyhow::Result<()> {
+async fn a_standby_keeps_replaying_when_its_new_leader_has_a_higher_max_connections() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
     bed.pgstead(&["cluster", "update", "app", "--set", "max_connections=150"]).await?.output()?;
@@ -91,7 +91,7 @@ async fn a_standby_goes_on_replaying_when_its_new_leader_has_more_connections() 
 
 /// No standby starts with fewer than its leader had.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_are_lowered_on_the_leader_first_and_nothing_is_lost() -> anyhow::Result<()> {
+async fn max_connections_is_lowered_on_the_leader_first_and_no_commit_is_lost() -> anyhow::Result<()> {
     let bed = Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
     let settings = [("max_connections".to_string(), "160".to_string())].into();
     bed.create_cluster(&ClusterSpec { settings, ..ClusterSpec::named("app") }).await?;
@@ -134,7 +134,7 @@ async fn a_setting_that_keeps_postgres_from_starting_never_reaches_a_second_memb
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_that_postgres_refuses_make_no_cluster() -> anyhow::Result<()> {
+async fn no_cluster_is_created_with_settings_that_postgres_refuses() -> anyhow::Result<()> {
     let bed = Bed::start(1).await?;
     let create =
         async |setting: &str| bed.pgstead(&["cluster", "create", "app", "--members", "1", "--set", setting]).await;

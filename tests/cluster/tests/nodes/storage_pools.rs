@@ -22,7 +22,7 @@ fn volumes(pool: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// All hosts start over, and the leader's has lost its disk: it can say so, and another member leads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_whose_only_pool_is_gone_gives_way_and_its_node_goes_on() -> anyhow::Result<()> {
+async fn a_leader_whose_only_pool_is_gone_is_replaced_and_its_node_keeps_running() -> anyhow::Result<()> {
     let mut bed = Bed::with_cluster(3).await?;
     session(&bed.read_write("app").await?).await?.batch_execute("CREATE TABLE kept AS SELECT 7 AS n").await?;
     let leader = bed.leader_node("app").await?;
@@ -71,8 +71,7 @@ async fn two_pools() -> anyhow::Result<Bed> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_live_in_pools_of_their_class_and_a_pool_that_is_gone_keeps_nobody_from_the_others()
--> anyhow::Result<()> {
+async fn members_use_pools_of_their_class_and_a_missing_pool_does_not_affect_other_pools() -> anyhow::Result<()> {
     let mut bed = two_pools().await?;
     for (node, pools) in [("n1", &["main (dir): fine", "disks (dir, class hdd): fine"][..]), ("n2", &["(dir): fine"])] {
         let shown = async || {
@@ -149,10 +148,15 @@ async fn members_live_in_pools_of_their_class_and_a_pool_that_is_gone_keeps_nobo
     fs::rename(&hidden, &main)?;
     bed.wait_healthy("plain", LATER).await?;
     let after = bed.client()?.cluster("plain").await?;
-    let lives = |view: &pgstead_api::view::ClusterView| {
+    let incarnations = |view: &pgstead_api::view::ClusterView| {
         view.members.iter().map(|member| (member.name.clone(), member.incarnation)).collect::<Vec<_>>()
     };
-    ensure!(lives(&before) == lives(&after), "{:?} and {:?}", lives(&before), lives(&after));
+    ensure!(
+        incarnations(&before) == incarnations(&after),
+        "{:?} and {:?}",
+        incarnations(&before),
+        incarnations(&after)
+    );
     ensure!((volumes(&main)?.len(), volumes(&disks)?.len()) == (1, 1));
     let view = client.cluster("app").await?;
     ensure!(view.findings.iter().all(|found| found.code != "snapshot_not_taken"), "{:?}", view.findings);

@@ -1,11 +1,12 @@
 //! What the tests share: a deployment that has the machine to itself, clients under load, and the checks at the end.
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use pgstead_api::view::{ClusterView, FindingView, Health, Phase};
 use pgstead_cluster_tests::{Load, Place, Setup, Target, Testbed, Writers, check, until};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{Epoch, Tick};
 use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio_postgres::Client;
@@ -73,8 +74,8 @@ impl Bed {
     /// Waits until a controller has heard of so many nodes, and all that should vote do: before that the record may be on
     /// fewer disks than there are nodes.
     pub async fn wait_reachable(&self, count: usize) -> anyhow::Result<()> {
-        let heard = async || self.are_reachable(count).await;
-        self.wait_for(&format!("at least {count} nodes are reachable"), SOON, heard).await
+        let reachable = async || self.are_reachable(count).await;
+        self.wait_for(&format!("at least {count} nodes are reachable"), SOON, reachable).await
     }
 
     /// Whether it is so now.
@@ -255,4 +256,15 @@ pub async fn started_at(client: &Client) -> anyhow::Result<String> {
 pub async fn session(target: &Target) -> anyhow::Result<Client> {
     let connect = async || target.connect().await.map_err(|error| error.to_string());
     until(SOON, connect).await.map_err(|(passed, seen)| anyhow::anyhow!("no session within {passed:?}: {seen}"))
+}
+
+/// Returns the `bin` directory of Postgres 17: `PGSTEAD_NEWER_POSTGRES`, or the download of `scripts/newer-postgres.sh`.
+pub fn newer_postgres() -> anyhow::Result<PathBuf> {
+    if let Some(bin) = std::env::var_os("PGSTEAD_NEWER_POSTGRES") {
+        return Ok(bin.into());
+    }
+    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize()?;
+    let bin = root.join("target/postgres-17/usr/lib/postgresql/17/bin");
+    ensure!(bin.join("postgres").exists(), "{} is missing; run scripts/setup.sh test", bin.display());
+    Ok(bin)
 }

@@ -7,7 +7,7 @@ use pgstead_types::Tick;
 use std::collections::BTreeMap;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_switchover_reaches_its_target_and_the_old_leader_streams_without_being_made_anew() -> anyhow::Result<()> {
+async fn a_switchover_reaches_its_target_and_the_old_leader_streams_without_a_rebuild() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
     let before = bed.client()?.cluster("app").await?;

@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_daemon_reports_a_link_and_gives_nothing_away() -> anyhow::Result<()> {
+async fn a_restarted_daemon_reports_a_symlink_and_leaves_its_target_alone() -> anyhow::Result<()> {
     let canary = tempfile::tempdir()?;
     if fs::metadata(canary.path())?.uid() != 0 {
         eprintln!("not run: it needs root");

@@ -74,7 +74,7 @@ pub async fn ask(bed: &Bed, change: &SpecChange) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_and_fewer_acknowledge_though_the_leaders_daemon_dies_on_the_way() -> anyhow::Result<()> {
+async fn sync_replicas_changes_though_the_leaders_daemon_dies_during_the_change() -> anyhow::Result<()> {
     let mut bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
     for (needed, when) in [(2, "before"), (1, "before"), (2, "after"), (1, "after")] {
@@ -102,7 +102,7 @@ async fn more_and_fewer_acknowledge_though_the_leaders_daemon_dies_on_the_way() 
 
 /// Five nodes, so that the record has its quorum without two of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_that_is_away_leaves_the_set_and_counts_again_when_it_is_back() -> anyhow::Result<()> {
+async fn an_unreachable_standby_leaves_the_sync_set_and_rejoins_it_when_it_returns() -> anyhow::Result<()> {
     let setup = Setup { nodes: 5, config: CONFIG.to_string(), ..Setup::default() };
     let mut bed = Bed::start_with(setup).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
@@ -137,7 +137,7 @@ async fn a_standby_that_is_away_leaves_the_set_and_counts_again_when_it_is_back(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_available_cluster_goes_on_alone_says_so_and_waits_again_when_it_can() -> anyhow::Result<()> {
+async fn an_available_cluster_commits_without_a_standby_until_the_standby_returns() -> anyhow::Result<()> {
     let setup = Setup { nodes: 3, config: CONFIG.to_string(), ..Setup::default() };
     let mut bed = Bed::start_with(setup).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;

@@ -7,7 +7,7 @@ use pgstead_cluster_tests::Target;
 use pgstead_types::Tick;
 
 /// The gateway sends it away with a sentence; it does not have it wait.
-async fn is_told(target: &Target) -> anyhow::Result<()> {
+async fn is_refused_as_deleted(target: &Target) -> anyhow::Result<()> {
     match target.connect().await {
         Ok(_) => bail!("a deleted cluster takes clients"),
         Err(refused) => {
@@ -28,7 +28,7 @@ async fn is_gone(bed: &Bed, cluster: &str) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deleted_cluster_is_given_back_with_all_that_was_acknowledged() -> anyhow::Result<()> {
+async fn an_undeleted_cluster_has_every_acknowledged_commit() -> anyhow::Result<()> {
     let mut bed = Bed::with_cluster(3).await?;
     let (read_write, read_only) = (bed.read_write("app").await?, bed.read_only("app").await?);
     let owner = session(&read_write).await?;
@@ -51,8 +51,8 @@ async fn a_deleted_cluster_is_given_back_with_all_that_was_acknowledged() -> any
     ensure!(said.contains("undelete app"), "{said}");
     let view = bed.health("app", Health::Deleted).await?;
     ensure!(view.members.len() == 3 && view.why.contains("kept until"), "{view:?}");
-    is_told(&read_write).await?;
-    is_told(&read_only).await?;
+    is_refused_as_deleted(&read_write).await?;
+    is_refused_as_deleted(&read_only).await?;
     for number in [1, 2, 3] {
         ensure!(bed.postmaster("app", number).await.is_err(), "Postgres runs on node {number}");
     }
@@ -91,7 +91,7 @@ async fn a_deleted_cluster_is_given_back_with_all_that_was_acknowledged() -> any
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deleted_cluster_goes_by_itself_when_its_time_is_over() -> anyhow::Result<()> {
+async fn a_deleted_cluster_is_removed_when_its_retention_expires() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(2).await?;
     bed.pgstead(&["cluster", "delete", "app", "--keep", "3s", "--yes"]).await?.output()?;
     is_gone(&bed, "app").await?;

@@ -14,7 +14,7 @@ fn zone_of_n1(view: &ClusterView) -> Option<LossEffect> {
 
 /// Nodes 1 and 4 share a zone.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_is_told_to_survive_its_zone_fails_over_without_it() -> anyhow::Result<()> {
+async fn a_cluster_set_to_survive_its_zone_fails_over_when_the_zone_is_lost() -> anyhow::Result<()> {
     // A busy machine must not move the leader out of that zone.
     let config = format!("{LONG_LEASE}\nsuspicion_ms = 20000");
     let mut bed = Bed::start_with(Setup { nodes: 4, zones: 3, config, ..Setup::default() }).await?;

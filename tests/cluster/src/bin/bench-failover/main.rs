@@ -60,7 +60,7 @@ async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
         for fault in faults.iter().copied() {
             first_id += IDS_PER_ROUND;
             let begun_round = Round::of(Subject::Pgstead, fault, round);
-            let Some(lost) = lose_pgsteads(&mut bed, begun_round, load, first_id).await? else {
+            let Some(lost) = measure_pgstead(&mut bed, begun_round, load, first_id).await? else {
                 println!(
                     "  {round}  {fault} is left out: the controller did not stay where it needs it, {ATTEMPTS} times"
                 );
@@ -68,7 +68,7 @@ async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
             };
             results.push(lost);
             println!("{}", results[results.len() - 1].line());
-            results.push(lose_references(&mut reference, fault, round, load, first_id).await?);
+            results.push(measure_reference(&mut reference, fault, round, load, first_id).await?);
             println!("{}", results[results.len() - 1].line());
         }
     }
@@ -161,12 +161,12 @@ async fn arrange(bed: &Testbed, fault: Fault) -> anyhow::Result<()> {
 }
 
 /// `None` where the fault could not be arranged: a node that leads hands the control plane on as soon as it can.
-async fn lose_pgsteads(bed: &mut Testbed, round: Round, load: Load, first_id: i64) -> anyhow::Result<Option<Round>> {
+async fn measure_pgstead(bed: &mut Testbed, round: Round, load: Load, first_id: i64) -> anyhow::Result<Option<Round>> {
     let fault = round.fault;
     for attempt in 0..ATTEMPTS {
         arrange(bed, fault).await?;
         let target = bed.read_write(CLUSTER).await?;
-        let writers = warm(&target, load, first_id + (attempt * 10_000) as i64).await?;
+        let writers = warm_up(&target, load, first_id + (attempt * 10_000) as i64).await?;
         let (leader, controller_there) = leader_and_controller(bed).await?;
         if controller_there != (fault == Fault::ControllerNodeKilled) {
             writers.stop().await;
@@ -201,7 +201,7 @@ async fn lose_pgsteads(bed: &mut Testbed, round: Round, load: Load, first_id: i6
             bed.wait_for("clients of the other gateways write", PATIENCE, gone_on).await?;
             bed.thaw_node(leader);
         }
-        let written = cool(writers).await;
+        let written = wind_down(writers).await;
         if matches!(fault, Fault::NodeKilled | Fault::ControllerNodeKilled) {
             bed.start_daemon(leader)?;
         }
@@ -210,7 +210,7 @@ async fn lose_pgsteads(bed: &mut Testbed, round: Round, load: Load, first_id: i6
     Ok(None)
 }
 
-async fn lose_references(
+async fn measure_reference(
     reference: &mut Reference,
     fault: Fault,
     round: usize,
@@ -218,7 +218,7 @@ async fn lose_references(
     first_id: i64,
 ) -> anyhow::Result<Round> {
     let target = reference.read_write();
-    let writers = warm(&target, load, first_id).await?;
+    let writers = warm_up(&target, load, first_id).await?;
     let standby = reference.standby_session().await?;
     let at = Tick::now();
     match fault {
@@ -229,7 +229,7 @@ async fn lose_references(
         }
         Fault::Switchover => reference.switch_over(&standby).await?,
     }
-    let written = cool(writers).await?;
+    let written = wind_down(writers).await?;
     let result = judge(&target, &written, at, Round::of(Subject::Reference, fault, round)).await;
     reference.rebuild_standby().await?;
     result
@@ -239,20 +239,20 @@ async fn lose_references(
 async fn prove_the_check(reference: &mut Reference, load: Load, first_id: i64) -> anyhow::Result<Proof> {
     let target = reference.read_write();
     let careless = target.clone().with_options("-c synchronous_commit=off");
-    let writers = warm(&careless, load, first_id).await?;
+    let writers = warm_up(&careless, load, first_id).await?;
     reference.cut_standby().await?;
     let cut = Tick::now();
     writers.all_write_again(cut, PATIENCE).await?;
     tokio::time::sleep(BEFORE).await;
     let standby = reference.standby_session().await?;
     reference.kill_all_and_promote(&standby).await?;
-    let written = cool(writers).await?;
+    let written = wind_down(writers).await?;
     let checked = check(&target, &written.acknowledged).await?;
     Ok(Proof { acknowledged: checked.acknowledged, lost: checked.lost.len() })
 }
 
 /// Writers that have all written for a while.
-async fn warm(target: &Target, load: Load, first_id: i64) -> anyhow::Result<Writers> {
+async fn warm_up(target: &Target, load: Load, first_id: i64) -> anyhow::Result<Writers> {
     let writers = Writers::start_at(target, load, first_id).await?;
     writers.all_write_again(Tick::now(), PATIENCE).await?;
     tokio::time::sleep(BEFORE).await;
@@ -260,7 +260,7 @@ async fn warm(target: &Target, load: Load, first_id: i64) -> anyhow::Result<Writ
 }
 
 /// Ends them once they all write again.
-async fn cool(writers: Writers) -> anyhow::Result<Written> {
+async fn wind_down(writers: Writers) -> anyhow::Result<Written> {
     writers.all_write_again(Tick::now(), PATIENCE).await?;
     tokio::time::sleep(AFTER).await;
     Ok(writers.stop().await)

@@ -11,12 +11,12 @@ async fn backups_need_no_right_to_delete_and_retention_runs_with_another_key() -
         std::fs::write(bed.folder().join("s3"), format!("access_key_id = {id}\nsecret_access_key = secret\n"))
     };
     use_key("deleter")?;
-    bed.refuses(&format!("repository add far {bucket} --append-only"), "hosts can delete").await?;
+    bed.expect_refusal(&format!("repository add far {bucket} --append-only"), "hosts can delete").await?;
     use_key("writer")?;
-    bed.refuses(&format!("repository add far {bucket}"), "with --append-only").await?;
-    bed.typed(&format!("repository add far {bucket} --append-only")).await?;
-    bed.typed("repository check far").await?;
-    bed.typed("cluster update app --repository far").await?;
+    bed.expect_refusal(&format!("repository add far {bucket}"), "with --append-only").await?;
+    bed.run_command(&format!("repository add far {bucket} --append-only")).await?;
+    bed.run_command("repository check far").await?;
+    bed.run_command("cluster update app --repository far").await?;
     bed.wait_protected("app").await?;
     bed.insert(1).await?;
     // The drafts of the first backup are still there.
@@ -41,7 +41,7 @@ async fn backups_need_no_right_to_delete_and_retention_runs_with_another_key() -
     ensure!(expire(&["daily keep 1", "--now"]).await.is_err_and(|why| why.to_string().contains("--yes")));
 
     // After a rollback, two clusters have had the name.
-    bed.typed(&format!("cluster rollback app --backup {} --yes", second.id)).await?;
+    bed.run_command(&format!("cluster rollback app --backup {} --yes", second.id)).await?;
     bed.wait_protected("app").await?;
     ensure!(expire(&["daily keep 1"]).await.is_err_and(|why| why.to_string().contains("--all")));
     let said: Vec<serde_json::Value> =

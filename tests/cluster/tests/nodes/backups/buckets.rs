@@ -29,32 +29,33 @@ async fn use_every_request(bed: &Bed, port: &str) -> anyhow::Result<()> {
     let by_path = format!("--endpoint http://127.0.0.1:{port} {options}");
     let far = format!("--url s3://backups/säker/a~b --virtual-hosted --endpoint http://s3.localhost:{port} {options}");
     bed.use_key("deleter")?;
-    bed.refuses(&format!("repository add far --url s3://missing {by_path}"), "create the bucket").await?;
-    bed.refuses(&format!("repository add far {far} --append-only"), "hosts can delete").await?;
-    bed.says(&format!("repository add far {far}"), &["Created a new, empty repository"]).await?;
-    bed.typed("cluster update app --repository far").await?;
+    bed.expect_refusal(&format!("repository add far --url s3://missing {by_path}"), "create the bucket").await?;
+    bed.expect_refusal(&format!("repository add far {far} --append-only"), "hosts can delete").await?;
+    bed.expect_output(&format!("repository add far {far}"), &["Created a new, empty repository"]).await?;
+    bed.run_command("cluster update app --repository far").await?;
     bed.wait_protected("app").await?;
     let first = bed.take_backup().await?.id;
     bed.insert(1).await?;
     bed.take_backup().await?;
-    bed.typed(&format!("backup remove app {first} --yes")).await?;
-    bed.typed("backup verify app").await?;
+    bed.run_command(&format!("backup remove app {first} --yes")).await?;
+    bed.run_command("backup verify app").await?;
     bed.restores("", "1").await?;
 
     bed.use_key("writer")?;
-    bed.refuses("repository update far --credentials-file @/s3", "with --append-only").await?;
-    bed.typed("repository update far --credentials-file @/s3 --append-only").await?;
-    bed.typed("repository update far --credentials-file @/s3").await?;
-    bed.typed("repository check far").await?;
-    bed.refuses(&format!("repository add far {far}"), "with --append-only").await?;
-    bed.refuses("backup remove app --expired --yes", "backup expire --now").await?;
+    bed.expect_refusal("repository update far --credentials-file @/s3", "with --append-only").await?;
+    bed.run_command("repository update far --credentials-file @/s3 --append-only").await?;
+    bed.run_command("repository update far --credentials-file @/s3").await?;
+    bed.run_command("repository check far").await?;
+    bed.expect_refusal(&format!("repository add far {far}"), "with --append-only").await?;
+    bed.expect_refusal("backup remove app --expired --yes", "backup expire --now").await?;
     bed.use_key("deleter")?;
-    bed.says(&format!("repository add far {far}"), &["no longer append-only"]).await?;
+    bed.expect_output(&format!("repository add far {far}"), &["no longer append-only"]).await?;
 
     // Version 0.2.0 stored the prefix `c~d` as `c%7Ed`.
-    bed.typed(&format!("repository add old --url s3://backups/c%7Ed {by_path}")).await?;
-    bed.says(&format!("repository add old --url s3://backups/c~d {by_path}"), &["Opened a repository"]).await?;
-    bed.typed("repository check old").await.map(drop)
+    bed.run_command(&format!("repository add old --url s3://backups/c%7Ed {by_path}")).await?;
+    bed.expect_output(&format!("repository add old --url s3://backups/c~d {by_path}"), &["Opened a repository"])
+        .await?;
+    bed.run_command("repository check old").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -70,16 +71,16 @@ async fn a_bucket_works_with_any_addressing_and_a_key_that_the_hosts_renew() -> 
         ("hosted", "repository update old --credentials-file @/s3", "with --virtual-hosted"),
     ] {
         bed.use_key(key)?;
-        bed.refuses(line, why).await?;
+        bed.expect_refusal(line, why).await?;
     }
-    bed.typed(update).await?;
+    bed.run_command(update).await?;
 
     let temporary =
         |token: &str| format!("aws_access_key_id=temporary\naws_secret_access_key=s\naws_session_token={token}");
     bed.put_credentials(&temporary("valid-1"))?;
-    bed.typed(update).await?;
-    bed.refuses("repository update far --host-credentials-file @/s3", "in the directory of node.toml").await?;
-    bed.typed("repository update far --host-credentials-file @/n1/s3").await?;
+    bed.run_command(update).await?;
+    bed.expect_refusal("repository update far --host-credentials-file @/s3", "in the directory of node.toml").await?;
+    bed.run_command("repository update far --host-credentials-file @/n1/s3").await?;
     bed.put_credentials(&temporary("very-secret"))?;
     let said = bed.pgstead(&["repository", "check", "far"]).await?.stdout;
     ensure!(said.contains("ExpiredToken") && !said.contains("very-secret") && !said.contains('<'), "{said}");
@@ -89,7 +90,7 @@ async fn a_bucket_works_with_any_addressing_and_a_key_that_the_hosts_renew() -> 
     bed.wait_protected("app").await?;
 
     refuse_reads(&mut s3, "^/säker/a~b/FORMAT ")?;
-    bed.refuses("repository show far", "cannot read FORMAT").await?;
+    bed.expect_refusal("repository show far", "cannot read FORMAT").await?;
     s3.wait()?;
     Ok(())
 }
@@ -116,10 +117,13 @@ async fn a_ca_file_trusts_its_own_certificates_and_those_that_they_signed() -> a
             "repository add {name} --url s3://backups --endpoint https://127.0.0.1:{port} --credentials-file @/s3 --no-encryption"
         );
         let other = format!("{add} --ca-file @/other.crt");
-        tokio::try_join!(bed.refuses(&add, "with --ca-file"), bed.refuses(&other, "certificate is refused"))?;
-        bed.refuses(&format!("{add} --ca-file @/ca.key"), "private key").await?;
-        bed.typed(&format!("{add} --ca-file @/ca.crt")).await?;
-        bed.typed(&format!("repository check {name}")).await?;
+        tokio::try_join!(
+            bed.expect_refusal(&add, "with --ca-file"),
+            bed.expect_refusal(&other, "certificate is refused")
+        )?;
+        bed.expect_refusal(&format!("{add} --ca-file @/ca.key"), "private key").await?;
+        bed.run_command(&format!("{add} --ca-file @/ca.crt")).await?;
+        bed.run_command(&format!("repository check {name}")).await?;
         s3.wait()?;
     }
     Ok(())
@@ -134,7 +138,7 @@ mod long {
         let ((mut s3, port), bed) = (start_server("seaweedfs.py", &[])?, Bed::with_backups(1, "", "").await?);
         use_every_request(&bed, &port).await?;
         bed.put_credentials("access_key_id = deleter\nsecret_access_key = wrong\n")?;
-        bed.refuses("repository update far --credentials-file @/s3", "check the secret access key").await?;
+        bed.expect_refusal("repository update far --credentials-file @/s3", "check the secret access key").await?;
         s3.wait()?;
         Ok(())
     }

@@ -40,7 +40,7 @@ async fn leaders_die_during_backups_and_a_daemon_during_the_restore_and_no_row_i
     let archive = client.backups("app", None).await?.remove(0);
     ensure!(archive.restorable.len() == 1, "the WAL has a gap: {archive:?}");
     let newest = archive.backups.iter().rfind(|backup| backup.flaw.is_none()).context("there is a backup")?;
-    bed.typed(&format!("backup drill app --backup {}", newest.id)).await?;
+    bed.run_command(&format!("backup drill app --backup {}", newest.id)).await?;
     bed.restores(&format!("--at {}", times[0]), "1").await?;
 
     let begun = client.restore("app", &RestoreBody { name: Some("copy".into()), ..RestoreBody::default() }).await?;
@@ -66,13 +66,13 @@ async fn a_restore_resumes_after_a_failure_of_the_store_and_the_death_of_its_hos
     let mut bed = Bed::with_backups(1, "", "").await?;
     let (mut s3, bucket) = start_s3()?;
     std::fs::write(bed.folder().join("s3"), "access_key_id = test\nsecret_access_key = secret\n")?;
-    bed.typed(&format!("repository add far {bucket}")).await?;
-    bed.typed("cluster update app --repository far").await?;
+    bed.run_command(&format!("repository add far {bucket}")).await?;
+    bed.run_command("cluster update app --repository far").await?;
     bed.insert(1).await?;
     bed.wait_protected("app").await?;
 
     refuse_reads(&mut s3, r"/wal/\S+ whole")?;
-    bed.typed("cluster restore app copy --repository far --no-wait").await?;
+    bed.run_command("cluster restore app copy --repository far --no-wait").await?;
     let is_stuck = async || bed.has_logged(1, "will resume: cannot read clusters/").map_err(|why| why.to_string());
     bed.wait_for("all pages are restored, and the WAL is tried again", LATER, is_stuck).await?;
     bed.kill_node(1)?;
@@ -88,8 +88,8 @@ async fn a_restore_resumes_after_a_failure_of_the_store_and_the_death_of_its_hos
     bed.wait_healthy("app", LATER).await?;
     let oldest = bed.client()?.backups("app", None).await?.remove(0).backups.remove(0).id;
     refuse_reads(&mut s3, &format!("archived /backups/{oldest}"))?;
-    bed.typed("backup create app").await?;
-    bed.typed("cluster restore app other --dry-run").await?;
+    bed.run_command("backup create app").await?;
+    bed.run_command("cluster restore app other --dry-run").await?;
     ensure!(bed.finding("app", "backup_damaged").await?.contains(&oldest.to_string()));
     s3.wait()?;
     Ok(())
@@ -105,12 +105,12 @@ async fn a_second_replay_does_not_copy_later_rows_of_a_template() -> anyhow::Res
     bed.as_superuser_in(1, ("app", "model"), "insert into t values (2)").await?;
     // Replay writes the template's pages to disk for this copy. Then it ends at the prepared transaction, for which it has no room.
     bed.as_superuser(1, "create database late template model strategy file_copy").await?;
-    bed.typed("cluster update app --set max_prepared_transactions=2 --restart now").await?;
+    bed.run_command("cluster update app --set max_prepared_transactions=2 --restart now").await?;
     bed.as_superuser(1, "begin; insert into t values (3); prepare transaction 'p'").await?;
     bed.as_superuser(1, "commit prepared 'p'").await?;
     bed.wait_protected("app").await?;
-    bed.typed("cluster delete app --now --yes").await?;
-    bed.typed("cluster restore app copy --unset max_prepared_transactions").await?;
+    bed.run_command("cluster delete app --now --yes").await?;
+    bed.run_command("cluster restore app copy --unset max_prepared_transactions").await?;
     let rows = bed.as_superuser_in(1, ("copy", "early"), "table t").await?;
     ensure!(rows == "1", "{rows}");
     bed.has_rows("copy", "3").await

@@ -32,20 +32,22 @@ async fn rows_in(bed: &Bed, name: &str) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_deployment_a_fetch_and_the_script_each_restore_a_lost_one() -> anyhow::Result<()> {
+async fn a_new_deployment_backup_fetch_and_the_script_each_restore_a_lost_cluster() -> anyhow::Result<()> {
     let (mut s3, bucket) = start_s3()?;
     let credentials = "access_key_id = \"test\"\nsecret_access_key = \"very-secret\"\n";
 
     let settings = "--set timezone=Europe/Berlin --set work_mem=5MB --set shared_preload_libraries=pg_stat_statements";
     let mut bed = Bed::with_backups(1, "", settings).await?;
     std::fs::write(bed.folder().join("s3"), credentials)?;
-    bed.typed(&format!("repository add far {bucket}")).await?;
-    bed.typed("cluster update app --repository near,far").await?;
+    bed.run_command(&format!("repository add far {bucket}")).await?;
+    bed.run_command("cluster update app --repository near,far").await?;
     bed.insert(1).await?;
-    bed.typed("backup create app").await?;
-    bed.typed("backup verify app").await?;
-    bed.typed("cluster update app --set max_prepared_transactions=2 --set track_commit_timestamp=on --restart now")
-        .await?;
+    bed.run_command("backup create app").await?;
+    bed.run_command("backup verify app").await?;
+    bed.run_command(
+        "cluster update app --set max_prepared_transactions=2 --set track_commit_timestamp=on --restart now",
+    )
+    .await?;
     let leader = bed.leader_node("app").await?;
     for statement in AFTER_THE_BACKUP {
         bed.as_superuser(leader, statement).await?;
@@ -54,13 +56,13 @@ async fn a_new_deployment_a_fetch_and_the_script_each_restore_a_lost_one() -> an
     bed.insert(4).await?;
     bed.wait_protected("app").await?;
     let key = std::fs::read_to_string(bed.folder().join("key"))?;
-    let told = [
-        bed.typed("repository show far --output json").await?,
-        bed.typed("events").await?,
+    let printed = [
+        bed.run_command("repository show far --output json").await?,
+        bed.run_command("events").await?,
         std::fs::read_to_string(bed.node(1).log())?,
     ]
     .concat();
-    ensure!(!told.contains("very-secret") && !told.contains(key.trim()), "a secret is shown: {told}");
+    ensure!(!printed.contains("very-secret") && !printed.contains(key.trim()), "a secret is shown: {printed}");
     bed.kill_node(1)?;
 
     let (uid, gid) = postgres_user().await?;
@@ -68,9 +70,9 @@ async fn a_new_deployment_a_fetch_and_the_script_each_restore_a_lost_one() -> an
         std::fs::create_dir(&folder)?;
         std::os::unix::fs::chown(&folder, Some(uid), Some(gid))?;
     }
-    let said = bed.typed(&format!("backup fetch app {bucket} --into @/fetched --output json")).await?;
+    let said = bed.run_command(&format!("backup fetch app {bucket} --into @/fetched --output json")).await?;
     ensure!(serde_json::from_str::<serde_json::Value>(&said)?["settings_commented_out"]["work_mem"] == "5MB", "{said}");
-    bed.refuses(&format!("backup fetch app {bucket} --into @/fetched"), "not empty").await?;
+    bed.expect_refusal(&format!("backup fetch app {bucket} --into @/fetched"), "not empty").await?;
     bed.run_script("scripted", &[]).await?.output()?;
     let refusal = bed.run_script("earlier", &["--at", "2999-01-01T00:00:00Z"]).await?.stderr;
     ensure!(refusal.starts_with("the WAL ends"), "{refusal}");
@@ -95,11 +97,11 @@ async fn a_new_deployment_a_fetch_and_the_script_each_restore_a_lost_one() -> an
 
     let bed = Bed::start(1).await?;
     std::fs::write(bed.folder().join("s3"), credentials)?;
-    std::fs::write(bed.folder().join("key"), bed.typed("repository new-key").await?)?;
-    bed.refuses(&format!("repository add old {bucket}"), "does not open").await?;
+    std::fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
+    bed.expect_refusal(&format!("repository add old {bucket}"), "does not open").await?;
     std::fs::write(bed.folder().join("key"), key)?;
-    bed.typed(&format!("repository add old {bucket}")).await?;
-    bed.typed("cluster restore app app").await?;
+    bed.run_command(&format!("repository add old {bucket}")).await?;
+    bed.run_command("cluster restore app app").await?;
     bed.insert(3).await?;
     bed.has_rows("app", "1 2 3 4").await?;
     s3.wait()?;

@@ -8,13 +8,13 @@ const TABLES: &str = "insert into t select generate_series(1, 10000) on conflict
     create table if not exists shrunk as table t";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_short_file_fails_the_backup_of_that_member_and_a_drop_or_a_truncation_does_not() -> anyhow::Result<()> {
+async fn a_short_relation_file_fails_the_backup_but_a_drop_or_truncation_does_not() -> anyhow::Result<()> {
     let bed = Bed::with_backups(2, "", "").await?;
     let (leader, standby) = (bed.leader_node("app").await?, bed.standbys("app").await?[0]);
     let name = bed.member_on("app", standby).await?.name;
     bed.sql("app", TABLES).await?;
     bed.as_superuser(leader, "create database other").await?;
-    bed.typed(&format!("backup create app --member {}", bed.member_on("app", leader).await?.name)).await?;
+    bed.run_command(&format!("backup create app --member {}", bed.member_on("app", leader).await?.name)).await?;
     let removals =
         ["drop table dropped; delete from shrunk", "vacuum shrunk", "vacuum full rewritten", "drop database other"];
     for statement in removals {
@@ -28,10 +28,10 @@ async fn a_short_file_fails_the_backup_of_that_member_and_a_drop_or_a_truncation
     let file =
         bed.as_superuser(standby, "select current_setting('data_directory') || '/' || pg_relation_filepath('t')");
     std::fs::File::options().write(true).open(file.await?)?.set_len(10 * 8192)?;
-    bed.refuses(&format!("backup create app --member {name}"), "is missing or all zeros").await?;
+    bed.expect_refusal(&format!("backup create app --member {name}"), "is missing or all zeros").await?;
     ensure!(bed.take_backup().await?.member != name, "the damaged standby was backed up");
     ensure!(bed.finding_on("app", standby, "member_damaged").await?.contains("block 10 of"));
-    bed.typed("cluster restore app copy").await?;
+    bed.run_command("cluster restore app copy").await?;
     ensure!(bed.sql("copy", "select sum(id) from t").await? == "50005000");
-    bed.typed(&format!("backup create app --full --member {name}")).await.map(drop)
+    bed.run_command(&format!("backup create app --full --member {name}")).await.map(drop)
 }

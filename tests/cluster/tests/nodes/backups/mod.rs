@@ -26,36 +26,36 @@ impl Bed {
     async fn with_backups(nodes: usize, config: &str, options: &str) -> anyhow::Result<Self> {
         let bed =
             Self::start_with(Setup { nodes, config: format!("{config}\n{LONG_LEASE}"), ..Setup::default() }).await?;
-        std::fs::write(bed.folder().join("key"), bed.typed("repository new-key").await?)?;
-        bed.typed("repository add near --url @/near --recovery-key-file @/key").await?;
-        bed.typed(&format!("cluster create app --members {nodes} --repository near {options}")).await?;
+        std::fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
+        bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;
+        bed.run_command(&format!("cluster create app --members {nodes} --repository near {options}")).await?;
         bed.sql("app", "create table if not exists t (id int primary key)").await?;
         bed.wait_protected("app").await?;
         Ok(bed)
     }
 
     /// `@` stands for the testbed's folder. The error has all that the command has said.
-    async fn typed(&self, line: &str) -> anyhow::Result<String> {
+    async fn run_command(&self, line: &str) -> anyhow::Result<String> {
         let line = line.replace('@', &self.folder().display().to_string());
         self.pgstead(&line.split_whitespace().collect::<Vec<_>>()).await?.output().context(line)
     }
 
     /// For a command that must succeed: its answer, and its notes and warnings.
-    async fn told(&self, line: &str) -> anyhow::Result<String> {
+    async fn run_with_stderr(&self, line: &str) -> anyhow::Result<String> {
         let line = line.replace('@', &self.folder().display().to_string());
         let ran = self.pgstead(&line.split_whitespace().collect::<Vec<_>>()).await?;
         let notes = ran.stderr.clone();
         Ok(ran.output().context(line)? + &notes)
     }
 
-    async fn says(&self, line: &str, expected: &[&str]) -> anyhow::Result<()> {
-        let told = self.told(line).await?;
-        ensure!(expected.iter().all(|text| told.contains(text)), "{line}: expected {expected:?}, found {told}");
+    async fn expect_output(&self, line: &str, expected: &[&str]) -> anyhow::Result<()> {
+        let printed = self.run_with_stderr(line).await?;
+        ensure!(expected.iter().all(|text| printed.contains(text)), "{line}: expected {expected:?}, found {printed}");
         Ok(())
     }
 
-    async fn refuses(&self, line: &str, why: &str) -> anyhow::Result<()> {
-        let said = self.typed(line).await.map_err(|error| error.root_cause().to_string());
+    async fn expect_refusal(&self, line: &str, why: &str) -> anyhow::Result<()> {
+        let said = self.run_command(line).await.map_err(|error| error.root_cause().to_string());
         ensure!(said.as_ref().is_err_and(|text| text.contains(why)), "{line}: expected {why:?}, found {said:?}");
         Ok(())
     }
@@ -95,7 +95,8 @@ impl Bed {
     }
 
     async fn take_backup(&self) -> anyhow::Result<BackupView> {
-        let taken: Vec<ArchiveView> = serde_json::from_str(&self.typed("backup create app --output json").await?)?;
+        let taken: Vec<ArchiveView> =
+            serde_json::from_str(&self.run_command("backup create app --output json").await?)?;
         taken.into_iter().flat_map(|archive| archive.backups).next().context("the backup is not shown")
     }
 
@@ -127,9 +128,9 @@ impl Bed {
     }
 
     async fn restores(&self, target: &str, expected: &str) -> anyhow::Result<()> {
-        self.typed(&format!("cluster restore app copy {target}")).await?;
+        self.run_command(&format!("cluster restore app copy {target}")).await?;
         self.has_rows("copy", expected).await.context(target.to_string())?;
-        self.typed("cluster delete copy --now --yes").await.map(drop)
+        self.run_command("cluster delete copy --now --yes").await.map(drop)
     }
 
     /// Waits until every repository can restore the present moment. Nothing is asked to be sent for that.

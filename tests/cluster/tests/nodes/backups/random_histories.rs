@@ -3,8 +3,7 @@
 //!
 //! `HISTORY_SEED` chooses another history, and `HISTORY_ROUNDS` a longer one.
 
-use crate::faults::newer_postgres;
-use crate::support::{Bed, LATER};
+use crate::support::{Bed, LATER, newer_postgres};
 use anyhow::{Context, ensure};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -35,12 +34,12 @@ impl Random {
     }
 }
 
-struct Note {
+struct Sample {
     position: String,
     state: String,
 }
 
-async fn change(bed: &Bed, statements: &[&str], random: &mut Random) -> anyhow::Result<Note> {
+async fn change(bed: &Bed, statements: &[&str], random: &mut Random) -> anyhow::Result<Sample> {
     for statement in statements {
         bed.sql("app", &statement.replace('#', &random.below(4000).to_string())).await?;
     }
@@ -48,11 +47,11 @@ async fn change(bed: &Bed, statements: &[&str], random: &mut Random) -> anyhow::
     bed.sql("app", "insert into t select count(*) from t").await?;
     let position = bed.sql("app", "select pg_current_wal_flush_lsn()").await?;
     bed.sql("app", "insert into t select count(*) from t").await?;
-    Ok(Note { position, state: bed.sql("app", STATE).await? })
+    Ok(Sample { position, state: bed.sql("app", STATE).await? })
 }
 
-async fn compare(bed: &Bed, note: &Note) -> anyhow::Result<()> {
-    bed.typed(&format!("cluster restore app copy --position {}", note.position)).await?;
+async fn compare(bed: &Bed, sample: &Sample) -> anyhow::Result<()> {
+    bed.run_command(&format!("cluster restore app copy --position {}", sample.position)).await?;
     // Pages from beyond the stop show only when new transactions take their ids.
     for write in [
         "select 1",
@@ -60,45 +59,53 @@ async fn compare(bed: &Bed, note: &Note) -> anyhow::Result<()> {
     ] {
         bed.sql("copy", write).await?;
         let found = bed.sql("copy", STATE).await?;
-        ensure!(found == note.state, "at {} after {write:?}: expected {}, found {found}", note.position, note.state);
+        ensure!(
+            found == sample.state,
+            "at {} after {write:?}: expected {}, found {found}",
+            sample.position,
+            sample.state
+        );
     }
-    bed.typed("cluster delete copy --now --yes").await.map(drop)
+    bed.run_command("cluster delete copy --now --yes").await.map(drop)
 }
 
-async fn live_through(bed: Bed, seed: u64) -> anyhow::Result<()> {
+async fn run_history(bed: Bed, seed: u64) -> anyhow::Result<()> {
     let chosen = |name, default| std::env::var(name).map_or(Ok(default), |text| text.parse::<u64>()).context(name);
-    let (mut random, mut notes, mut sparing) = (Random(chosen("HISTORY_SEED", seed)?), Vec::new(), 0);
+    let (mut random, mut samples, mut cheap_backups) = (Random(chosen("HISTORY_SEED", seed)?), Vec::new(), 0);
     let (rounds, first_event) = (chosen("HISTORY_ROUNDS", 3)?, random.below(3));
     bed.sql("app", SETUP).await?;
     for round in 0..rounds {
-        notes.push(change(&bed, CHANGES[0], &mut random).await?);
+        samples.push(change(&bed, CHANGES[0], &mut random).await?);
         bed.wait_healthy("app", LATER).await?;
         match (first_event + round) % 3 {
             0 => bed.crash_leader("app").await.map(drop)?,
             1 => bed.lead_from(bed.standbys("app").await?[0]).await?,
             _ => {
                 // The fork sends WAL with the same positions to the same repository.
-                bed.typed("cluster fork app side").await?;
-                bed.typed("cluster update side --repository near").await?;
+                bed.run_command("cluster fork app side").await?;
+                bed.run_command("cluster update side --repository near").await?;
                 bed.sql("side", "update h set v = 7").await?;
                 bed.wait_protected("side").await?;
-                bed.typed("cluster delete side --now --yes").await?;
+                bed.run_command("cluster delete side --now --yes").await?;
             }
         }
         for _ in 0..5 {
-            notes.push(change(&bed, CHANGES[random.below(CHANGES.len() as u64) as usize], &mut random).await?);
+            samples.push(change(&bed, CHANGES[random.below(CHANGES.len() as u64) as usize], &mut random).await?);
         }
         bed.wait_healthy("app", LATER).await?;
         let backup = bed.take_backup().await?;
-        sparing += u64::from(backup.read_bytes < backup.size_bytes / 2);
+        cheap_backups += u64::from(backup.read_bytes < backup.size_bytes / 2);
     }
-    ensure!(sparing * 2 > rounds, "only {sparing} of {rounds} backups have read less than half of the files");
+    ensure!(
+        cheap_backups * 2 > rounds,
+        "only {cheap_backups} of {rounds} backups have read less than half of the files"
+    );
     let last = change(&bed, CHANGES[1], &mut random).await?;
     compare(&bed, &last).await?;
     for _ in 1..rounds {
-        compare(&bed, &notes[random.below(notes.len() as u64) as usize]).await?;
+        compare(&bed, &samples[random.below(samples.len() as u64) as usize]).await?;
     }
-    bed.typed(&format!("backup drill app --position {}", last.position)).await?;
+    bed.run_command(&format!("backup drill app --position {}", last.position)).await?;
     let findings = bed.client()?.cluster("app").await?.findings;
     ensure!(
         findings.iter().all(|finding| !["wal_gap", "unlogged_change"].contains(&finding.code.as_str())),
@@ -109,11 +116,11 @@ async fn live_through(bed: Bed, seed: u64) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_random_history_restores_to_random_positions() -> anyhow::Result<()> {
-    live_through(Bed::with_backups(3, "", "--set wal_compression=off").await?, 1).await
+    run_history(Bed::with_backups(3, "", "--set wal_compression=off").await?, 1).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn so_does_one_with_compressed_logical_wal_on_a_newer_postgres() -> anyhow::Result<()> {
+async fn a_random_history_with_compressed_logical_wal_restores_on_a_newer_postgres() -> anyhow::Result<()> {
     let config = format!("postgres_bin = [{:?}]", newer_postgres()?);
-    live_through(Bed::with_backups(3, &config, "--set wal_compression=pglz --logical-replication").await?, 2).await
+    run_history(Bed::with_backups(3, &config, "--set wal_compression=pglz --logical-replication").await?, 2).await
 }

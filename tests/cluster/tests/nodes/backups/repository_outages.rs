@@ -36,8 +36,8 @@ impl Bed {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_leader_sends_the_wal_that_one_of_two_repositories_has_missed() -> anyhow::Result<()> {
     let mut bed = Bed::with_backups(3, "", "--set wal_keep_size=0").await?;
-    bed.typed("repository add far --url @/far --no-encryption").await?;
-    bed.typed("cluster update app --repository near,far").await?;
+    bed.run_command("repository add far --url @/far --no-encryption").await?;
+    bed.run_command("cluster update app --repository near,far").await?;
     bed.wait_protected("app").await?;
     for node in 1..=3 {
         bed.wait_true(node, &format!("select count(*) = 2 {SLOTS}")).await?;
@@ -51,19 +51,19 @@ async fn the_next_leader_sends_the_wal_that_one_of_two_repositories_has_missed()
         bed.wait_true(node, &format!("select max(restart_lsn) - min(restart_lsn) > 16e6 {SLOTS}")).await?;
     }
     bed.recycle_wal(1).await?;
-    bed.refuses("repository check far", "3 of 3 hosts").await?;
-    bed.refuses("cluster restore app copy --latest", "--repository near").await?;
+    bed.expect_refusal("repository check far", "3 of 3 hosts").await?;
+    bed.expect_refusal("cluster restore app copy --latest", "--repository near").await?;
 
     let leader = bed.leader_node("app").await?;
     bed.kill_node(leader)?;
     bed.leader_leaves("app", leader).await?;
     bed.insert(2).await?;
-    put_back(&away, &far)?;
+    reattach_repository(&away, &far)?;
     bed.wait_protected("app").await?;
     bed.restores(&format!("--repository far --at {during}"), "1").await?;
     bed.restores("--repository far", "1 2").await?;
 
-    bed.typed("cluster update app --repository none --no-wait").await?;
+    bed.run_command("cluster update app --repository none --no-wait").await?;
     for node in bed.others(leader) {
         bed.wait_true(node, &format!("select count(*) = 0 {SLOTS}")).await?;
     }
@@ -84,23 +84,23 @@ async fn a_former_leader_sends_the_wal_that_a_leader_built_during_the_outage_lac
     resize(&bed, 2).await?;
     bed.lead_from(3 - old).await?;
     bed.insert(2).await?;
-    put_back(&away, &near)?;
+    reattach_repository(&away, &near)?;
     bed.wait_protected("app").await?;
     bed.restores(&format!("--at {during}"), "1").await?;
     bed.has_logged(3 - old, "has sent the WAL that the leader lacks")?;
-    bed.typed("backup verify app").await.map(drop)
+    bed.run_command("backup verify app").await.map(drop)
 }
 
 /// A write that was under way when the folder went may have made another one.
-pub fn put_back(away: &std::path::Path, place: &std::path::Path) -> std::io::Result<()> {
-    if place.exists() {
-        std::fs::remove_dir_all(place)?;
+pub fn reattach_repository(away: &std::path::Path, path: &std::path::Path) -> std::io::Result<()> {
+    if path.exists() {
+        std::fs::remove_dir_all(path)?;
     }
-    rename(away, place)
+    rename(away, path)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn beyond_the_budget_wal_is_given_up_and_a_new_backup_follows() -> anyhow::Result<()> {
+async fn wal_beyond_the_slot_budget_is_dropped_and_a_new_backup_follows() -> anyhow::Result<()> {
     let bed = Bed::with_backups(1, "", "--set wal_keep_size=0 --set max_slot_wal_keep_size=16MB").await?;
     let before = bed.insert(1).await?;
     bed.insert(2).await?;
@@ -110,36 +110,36 @@ async fn beyond_the_budget_wal_is_given_up_and_a_new_backup_follows() -> anyhow:
     let lost = bed.insert(3).await?;
     bed.recycle_wal(4).await?;
     ensure!(bed.finding("app", "wal_late").await?.contains("is mounted"));
-    put_back(&away, &near)?;
+    reattach_repository(&away, &near)?;
     bed.wait_protected("app").await?;
-    bed.refuses(&format!("cluster restore app copy --at {lost}"), ", or from").await?;
+    bed.expect_refusal(&format!("cluster restore app copy --at {lost}"), ", or from").await?;
     bed.restores(&format!("--at {before}"), "1").await?;
     bed.finding("app", "wal_gap").await?;
-    bed.refuses("backup verify app", "missing or damaged").await?;
+    bed.expect_refusal("backup verify app", "missing or damaged").await?;
     // A deletion sends the last commits first.
     bed.insert(4).await?;
-    let told = bed.told("cluster delete app --now --yes").await?;
-    ensure!(!told.contains("warning"), "{told}");
+    let printed = bed.run_with_stderr("cluster delete app --now --yes").await?;
+    ensure!(!printed.contains("warning"), "{printed}");
     bed.restores("", "1 2 3 4").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_without_a_free_slot_says_so() -> anyhow::Result<()> {
+async fn a_member_without_a_free_slot_reports_a_finding() -> anyhow::Result<()> {
     let bed = Bed::with_backups(1, "", "").await?;
     let fill = "select count(pg_create_physical_replication_slot('s' || n)) >= 0 \
         from generate_series((select count(*) + 1 from pg_replication_slots), current_setting('max_replication_slots')::int) n";
     bed.wait_true(1, fill).await?;
-    bed.typed("repository add far --url @/far --no-encryption").await?;
-    bed.typed("cluster update app --repository near,far").await?;
+    bed.run_command("repository add far --url @/far --no-encryption").await?;
+    bed.run_command("cluster update app --repository near,far").await?;
     bed.finding("app", "repository_slot_missing").await?;
     bed.as_superuser(
         1,
         "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name like 's%'",
     )
     .await?;
-    let is_mended = async || match bed.typed("cluster show app").await {
+    let is_repaired = async || match bed.run_command("cluster show app").await {
         Ok(shown) if shown.contains("2 of repositories, 0 of users") && !shown.contains("are in use") => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    bed.wait_for("both repositories have a slot", LATER, is_mended).await
+    bed.wait_for("both repositories have a slot", LATER, is_repaired).await
 }

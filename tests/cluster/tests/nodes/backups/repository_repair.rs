@@ -9,44 +9,48 @@ use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_key_object_is_found_and_repaired_and_a_silent_share_is_named() -> anyhow::Result<()> {
+async fn a_damaged_key_object_is_found_and_repaired_and_a_hanging_share_is_reported() -> anyhow::Result<()> {
     let bed = Bed::with_backups(1, "", "").await?;
-    bed.says("repository add silent --url @/silent --no-encryption", &["Created a new, empty repository"]).await?;
+    bed.expect_output("repository add silent --url @/silent --no-encryption", &["Created a new, empty repository"])
+        .await?;
     // Opening a named pipe blocks, as a hanging share does.
     let pipe = bed.folder().join("silent/FORMAT");
     fs::remove_file(&pipe)?;
     mknodat(CWD, &pipe, FileType::Fifo, Mode::RUSR, 0)?;
-    tokio::try_join!(bed.refuses("repository show silent", "check the share's server"), damage_and_repair(&bed))
+    tokio::try_join!(bed.expect_refusal("repository show silent", "check the share's server"), damage_and_repair(&bed))
         .map(drop)
 }
 
 async fn damage_and_repair(bed: &Bed) -> anyhow::Result<()> {
-    bed.refuses("repository add near --url @/near", "the recovery key that it was created with").await?;
-    bed.refuses("repository add near --url @/nera --recovery-key-file @/key", "repository remove near").await?;
-    bed.says("repository add near --url @/near --recovery-key-file @/key", &["Opened a repository with 1 cluster"])
-        .await?;
+    bed.expect_refusal("repository add near --url @/near", "the recovery key that it was created with").await?;
+    bed.expect_refusal("repository add near --url @/nera --recovery-key-file @/key", "repository remove near").await?;
+    bed.expect_output(
+        "repository add near --url @/near --recovery-key-file @/key",
+        &["Opened a repository with 1 cluster"],
+    )
+    .await?;
 
     let [format, copy] = ["near/FORMAT", "near/FORMAT.copy"].map(|name| bed.folder().join(name));
     let mut text = fs::read_to_string(&format)?;
     let at = text.find("\"key\":\"").context("it has a key")? + 10;
     text.replace_range(at..=at, if &text[at..=at] == "A" { "B" } else { "A" });
     fs::write(&format, text)?;
-    bed.refuses("repository check near", "repository repair near").await?;
-    bed.refuses("backup verify app", "repository repair near").await?;
-    bed.refuses("backup drill app", "repository repair near").await?;
+    bed.expect_refusal("repository check near", "repository repair near").await?;
+    bed.expect_refusal("backup verify app", "repository repair near").await?;
+    bed.expect_refusal("backup drill app", "repository repair near").await?;
     bed.finding("app", "repository_key_damaged").await?;
     bed.insert(1).await?;
     bed.wait_protected("app").await?;
     let fetch = "backup fetch app --url @/near --recovery-key-file @/key --into";
-    bed.typed(&format!("{fetch} @/from-copy")).await?;
+    bed.run_command(&format!("{fetch} @/from-copy")).await?;
 
     fs::remove_file(&format)?;
     fs::remove_file(&copy)?;
-    bed.refuses(&format!("{fetch} @/from-nothing"), "repository repair").await?;
-    bed.says("repository repair near", &["wrote FORMAT and FORMAT.copy"]).await?;
-    bed.typed(&format!("{fetch} @/repaired")).await?;
-    bed.typed("repository check near").await?;
-    let is_cleared = async || match bed.typed("cluster show app --output json").await {
+    bed.expect_refusal(&format!("{fetch} @/from-nothing"), "repository repair").await?;
+    bed.expect_output("repository repair near", &["wrote FORMAT and FORMAT.copy"]).await?;
+    bed.run_command(&format!("{fetch} @/repaired")).await?;
+    bed.run_command("repository check near").await?;
+    let is_cleared = async || match bed.run_command("cluster show app --output json").await {
         Ok(shown) if !shown.contains("repository_key_damaged") => Ok(()),
         other => Err(format!("{other:?}")),
     };
@@ -73,10 +77,10 @@ async fn backups_are_removed_from_a_full_store_and_the_last_one_only_on_request(
     let share = SmallShare(bed.folder().join("small").display().to_string());
     fs::create_dir(&share.0)?;
     run_blocking(Path::new("mount"), &["-t", "tmpfs", "-o", "size=48m", "pgstead-test", &share.0])?.output()?;
-    bed.typed("repository add small --url @/small/backups --no-encryption").await?;
-    bed.typed("cluster update app --repository small").await?;
+    bed.run_command("repository add small --url @/small/backups --no-encryption").await?;
+    bed.run_command("cluster update app --repository small").await?;
     bed.wait_protected("app").await?;
-    bed.typed("backup create app --full").await?;
+    bed.run_command("backup create app --full").await?;
     let ids = async || -> anyhow::Result<Vec<String>> {
         Ok(bed.client()?.backups("app", None).await?[0].backups.iter().map(|one| one.id.to_string()).collect())
     };
@@ -87,11 +91,11 @@ async fn backups_are_removed_from_a_full_store_and_the_last_one_only_on_request(
     ensure!(filled.is_err_and(|error| error.kind() == ErrorKind::StorageFull));
     bed.sql("app", "create table if not exists noise as select md5(n::text) from generate_series(1, 10000) n").await?;
     bed.insert(1).await?;
-    bed.refuses("backup create app", "make room with `pgstead backup remove`").await?;
+    bed.expect_refusal("backup create app", "make room with `pgstead backup remove`").await?;
 
-    bed.says(&format!("backup remove app {first} --dry-run"), &["would delete"]).await?;
-    bed.refuses(&format!("backup remove app {first}"), "--yes").await?;
-    bed.refuses(&format!("backup remove app {first} {second} --yes"), "--including-last").await?;
+    bed.expect_output(&format!("backup remove app {first} --dry-run"), &["would delete"]).await?;
+    bed.expect_refusal(&format!("backup remove app {first}"), "--yes").await?;
+    bed.expect_refusal(&format!("backup remove app {first} {second} --yes"), "--including-last").await?;
     let both = pgstead_api::stores::RemoveBackups {
         backup_ids: [first.parse()?, second.parse()?].into(),
         ..Default::default()
@@ -104,12 +108,12 @@ async fn backups_are_removed_from_a_full_store_and_the_last_one_only_on_request(
             .await;
     }
     ensure!(answer.is_err() && ids().await?.len() == 2, "the API has removed the last backup");
-    bed.typed(&format!("backup remove app {first} --yes")).await?;
+    bed.run_command(&format!("backup remove app {first} --yes")).await?;
     bed.wait_protected("app").await?;
     ensure!(ids().await? == [second.as_str()]);
 
     filler.set_len(0)?;
-    bed.typed(&format!("backup remove app {second} --including-last --yes")).await?;
+    bed.run_command(&format!("backup remove app {second} --including-last --yes")).await?;
     let has_another = async || match ids().await {
         Ok(now) if now.len() == 1 && now[0] != *second => Ok(()),
         other => Err(format!("{other:?}")),
@@ -136,8 +140,8 @@ mod long {
         };
         bed.wait_for("the update names the second backup", LATER + Duration::from_mins(1), warns).await?;
         bed.pgstead(&update).await?.output()?;
-        bed.says("backup remove app --expired --yes", &[&between]).await?;
-        ensure!(!bed.typed("backup list app").await?.contains(&between), "the backup is still there");
+        bed.expect_output("backup remove app --expired --yes", &[&between]).await?;
+        ensure!(!bed.run_command("backup list app").await?.contains(&between), "the backup is still there");
         bed.restores("", "1").await
     }
 }

@@ -45,7 +45,7 @@ async fn indexes_of_another_sort_order_are_rebuilt_before_clients_connect() -> a
     bed.as_superuser_in(1, ("app", "bare"), NEEDS_PATH).await?;
     let has_new_files = "select string_agg(relname, ' ' order by relname) from pg_class where relname like 'by%' and relfilenode <> oid";
 
-    bed.typed("cluster restore app copy").await?;
+    bed.run_command("cluster restore app copy").await?;
     ensure!(bed.sql("copy", first).await? == "228", "the index was not rebuilt");
     let rebuilt = bed.as_superuser_in(1, ("copy", "other"), has_new_files).await?;
     ensure!(rebuilt == "by_function by_json", "{rebuilt}");
@@ -63,7 +63,7 @@ async fn a_drill_runs_a_query_with_the_rights_of_the_owner() -> anyhow::Result<(
     bed.insert(2).await?;
     let save = |query: &str| std::fs::write(bed.folder().join("check.sql"), query);
     save("\u{feff}-- It's $$ one row.\r\nselect count(*) = 1,\r\n\r\n current_user <> 'postgres' from t;\r\n")?;
-    bed.typed(&drill).await?;
+    bed.run_command(&drill).await?;
     for (query, why) in [
         (" ", "expected one query"),
         ("select true as fine, max(id) = 2 as has_two from t", "column has_two is not true"),
@@ -72,7 +72,7 @@ async fn a_drill_runs_a_query_with_the_rights_of_the_owner() -> anyhow::Result<(
         ("select set_config('role', 'postgres', false) <> ''", "security-definer"),
     ] {
         save(query)?;
-        bed.refuses(&drill, why).await?;
+        bed.expect_refusal(&drill, why).await?;
     }
     Ok(())
 }
@@ -84,17 +84,18 @@ async fn a_drill_passes_on_unusual_data_and_fails_on_settings_that_prevent_a_sta
     bed.as_superuser(1, "create schema shop authorization app; alter role app set search_path = shop, public").await?;
     bed.as_superuser(1, "create table shop.accounts as select 1 as id; grant select on shop.accounts to app").await?;
     bed.as_superuser(1, "begin; alter table public.t add c int; prepare transaction 'it''s'").await?;
-    bed.typed("backup mark app prepared").await?;
+    bed.run_command("backup mark app prepared").await?;
     bed.as_superuser(1, "commit prepared 'it''s'").await?;
 
     std::fs::write(bed.folder().join("check.sql"), "select count(*) = 1 from accounts")?;
-    bed.typed("backup drill app --named prepared --sql @/check.sql").await?;
-    bed.refuses("backup drill app --set ssl_crl_file=/nope", "could not load SSL certificate revocation list").await?;
+    bed.run_command("backup drill app --named prepared --sql @/check.sql").await?;
+    bed.expect_refusal("backup drill app --set ssl_crl_file=/nope", "could not load SSL certificate revocation list")
+        .await?;
 
-    bed.says("cluster restore app copy --named prepared", &["'it's' in database app"]).await?;
+    bed.expect_output("cluster restore app copy --named prepared", &["'it's' in database app"]).await?;
     ensure!(bed.finding("copy", "inherited_prepared_transactions").await?.contains("it's"));
     bed.as_superuser_in(1, ("copy", "app"), "rollback prepared 'it''s'").await?;
-    let has_ended = async || match bed.typed("cluster show copy").await {
+    let has_ended = async || match bed.run_command("cluster show copy").await {
         Ok(shown) if !shown.contains("inherited_prepared_transactions") => Ok(()),
         other => Err(format!("{other:?}")),
     };

@@ -1,18 +1,18 @@
 //! Every kind of target, a rollback in place, and drills.
 
-use crate::faults::newer_postgres;
-use crate::support::{Bed, LATER};
+use crate::support::{Bed, LATER, newer_postgres};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::check;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dropped_table_comes_back_at_every_kind_of_target_and_in_place() -> anyhow::Result<()> {
+async fn a_dropped_table_is_restored_at_every_kind_of_target_and_by_a_rollback() -> anyhow::Result<()> {
     let bed = Bed::with_backups(1, "", "").await?;
     let first = bed.insert(1).await?;
     bed.insert(2).await?;
-    bed.typed("backup mark app two-rows").await?;
+    bed.run_command("backup mark app two-rows").await?;
     // Replay meets settings that a standby would stop at, and a transaction that needs one of them.
-    bed.typed("cluster update app --set max_connections=150 --set max_prepared_transactions=2 --restart now").await?;
+    bed.run_command("cluster update app --set max_connections=150 --set max_prepared_transactions=2 --restart now")
+        .await?;
     bed.sql("app", "begin; insert into t values (3); prepare transaction 'p'").await?;
     bed.sql("app", "commit prepared 'p'").await?;
     let position = bed.sql("app", "select pg_current_wal_flush_lsn()").await?;
@@ -20,7 +20,7 @@ async fn a_dropped_table_comes_back_at_every_kind_of_target_and_in_place() -> an
     let xid = bed.sql("app", "drop table t; select pg_current_xact_id()").await?;
 
     for time in ["2020-01-01T00:00:00Z", "2999-01-01T00:00:00Z"] {
-        bed.refuses(&format!("cluster restore app copy --at {time}"), "choose a time from").await?;
+        bed.expect_refusal(&format!("cluster restore app copy --at {time}"), "choose a time from").await?;
     }
     bed.as_superuser(1, "create database doomed").await?;
     let next: u64 = bed.sql("app", "select pg_current_xact_id()").await?.parse::<u64>()? + 1;
@@ -30,14 +30,14 @@ async fn a_dropped_table_comes_back_at_every_kind_of_target_and_in_place() -> an
     for xid in next..bed.sql("app", "select pg_current_xact_id()").await?.parse()? {
         said += &format!(
             "{:?}",
-            bed.typed(&format!("cluster restore app copy --dry-run --before-transaction {xid}")).await
+            bed.run_command(&format!("cluster restore app copy --dry-run --before-transaction {xid}")).await
         );
     }
     ensure!(said.contains("drops a database"), "{said}");
-    bed.refuses("cluster restore app app", "exists already").await?;
-    bed.refuses("cluster update app --repository far", "no repository \"far\"").await?;
-    bed.refuses("repository remove near --yes", "app backs up to near").await?;
-    bed.typed("cluster restore app copy --dry-run").await?;
+    bed.expect_refusal("cluster restore app app", "exists already").await?;
+    bed.expect_refusal("cluster update app --repository far", "no repository \"far\"").await?;
+    bed.expect_refusal("repository remove near --yes", "app backs up to near").await?;
+    bed.run_command("cluster restore app copy --dry-run").await?;
     ensure!(bed.client()?.clusters().await?.len() == 1, "a refusal or a dry run has made a cluster");
 
     bed.restores(&format!("--at {first}"), "1").await?;
@@ -48,7 +48,7 @@ async fn a_dropped_table_comes_back_at_every_kind_of_target_and_in_place() -> an
     ensure!(bed.has_logged(1, "was changed with SQL").is_err(), "a source's password was taken for a changed one");
 
     let strings = bed.connection("app").await?.read_write;
-    bed.typed(&format!("cluster rollback app --at {last} --yes")).await?;
+    bed.run_command(&format!("cluster rollback app --at {last} --yes")).await?;
     ensure!(bed.connection("app").await?.read_write == strings, "the connection string has changed");
     bed.client()?.cluster("app-kept").await?;
     bed.insert(5).await?;
@@ -63,7 +63,7 @@ async fn a_backup_of_a_standby_under_load_passes_a_drill_on_a_newer_postgres() -
         Bed::with_backups(2, &format!("postgres_bin = [{:?}]", newer_postgres()?), "--set shared_buffers=1MB").await?;
     let (client, writers) = (bed.client()?, bed.writers().await?);
     let leader = bed.wait_healthy("app", LATER).await?.leader.context("it has a leader")?;
-    bed.typed("backup create app").await?;
+    bed.run_command("backup create app").await?;
     let backup = client.backups("app", None).await?.remove(0).backups.pop().context("there is a backup")?;
     ensure!(
         backup.member != leader.name && backup.written_bytes < backup.size_bytes / 20,
@@ -73,7 +73,7 @@ async fn a_backup_of_a_standby_under_load_passes_a_drill_on_a_newer_postgres() -
     writers.all_write_again(pgstead_types::Tick::now(), LATER).await?;
     let written = writers.stop().await;
 
-    bed.typed("cluster update app --drills weekly").await?;
+    bed.run_command("cluster update app --drills weekly").await?;
     let drilled = async || {
         let view = client.cluster("app").await.map_err(|error| error.to_string())?;
         let is_over =
@@ -88,7 +88,7 @@ async fn a_backup_of_a_standby_under_load_passes_a_drill_on_a_newer_postgres() -
     ensure!(view.backups[0].proven_at.is_some(), "{:?}", view.findings);
 
     bed.wait_protected("app").await?;
-    bed.typed("cluster restore app copy --members 2").await?;
+    bed.run_command("cluster restore app copy --members 2").await?;
     ensure!(bed.wait_healthy("copy", LATER).await?.backups.is_empty(), "the copy sends to its source's repository");
     let copy = bed.read_write("copy").await?;
     let checked = check(&copy, &written.acknowledged).await?;
@@ -104,11 +104,11 @@ async fn a_backup_of_a_standby_under_load_passes_a_drill_on_a_newer_postgres() -
 async fn a_drill_finds_a_broken_index_and_a_damaged_pack_fails_a_restore_until_the_next_backup() -> anyhow::Result<()> {
     let bed = Bed::with_backups(1, "", "").await?;
     bed.insert(1).await?;
-    bed.typed("backup drill app").await?;
+    bed.run_command("backup drill app").await?;
     // All checksums stay right, and the index is in the wrong order.
     bed.sql("app", "create table words as select chr(code) as word from generate_series(65, 122) code; create index by_word on words (word)").await?;
     bed.as_superuser(1, "update pg_index set indoption = '1' where indexrelid = 'by_word'::regclass").await?;
-    bed.refuses(&format!("backup drill app --at {}", bed.insert(2).await?), "by_word").await?;
+    bed.expect_refusal(&format!("backup drill app --at {}", bed.insert(2).await?), "by_word").await?;
     bed.finding("app", "drill_failed").await?;
     let metrics = crate::https::send(&bed, 1, None, "GET /metrics HTTP/1.1", b"").await?.text;
     for name in ["drill_failed", "proven_timestamp_seconds", "restorable_until_timestamp_seconds"] {
@@ -125,9 +125,9 @@ async fn a_drill_finds_a_broken_index_and_a_damaged_pack_fails_a_restore_until_t
         bytes[20] ^= 1;
         std::fs::write(path, bytes)?;
     }
-    bed.refuses(&format!("cluster rollback app --yes --at {}", bed.insert(3).await?), "is damaged").await?;
+    bed.expect_refusal(&format!("cluster rollback app --yes --at {}", bed.insert(3).await?), "is damaged").await?;
     bed.has_rows("app", "1 2 3").await?;
-    bed.refuses("backup verify app", "missing or damaged").await?;
+    bed.expect_refusal("backup verify app", "missing or damaged").await?;
     bed.finding("app", "backup_damaged").await?;
     bed.wait_protected("app").await?;
     bed.restores("", "1 2 3").await?;

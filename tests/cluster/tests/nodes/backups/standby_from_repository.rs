@@ -3,7 +3,7 @@
 use crate::support::{Bed, LATER};
 
 pub(super) async fn resize(bed: &Bed, members: usize) -> anyhow::Result<()> {
-    bed.typed(&format!("cluster update app --members {members}")).await?;
+    bed.run_command(&format!("cluster update app --members {members}")).await?;
     let has_them = async || match bed.wait_healthy("app", LATER).await.map(|view| view.members.len()) {
         Ok(found) if found == members => Ok(()),
         other => Err(format!("{other:?}")),
@@ -15,8 +15,8 @@ pub(super) async fn resize(bed: &Bed, members: usize) -> anyhow::Result<()> {
 async fn a_standby_from_the_repository_can_lead_and_without_the_repository_the_leader_is_copied() -> anyhow::Result<()>
 {
     let bed = Bed::with_backups(3, "", "").await?;
-    bed.refuses("cluster update app --build-from far", "one of its repositories").await?;
-    bed.typed("cluster update app --build-from near").await?;
+    bed.expect_refusal("cluster update app --build-from far", "one of its repositories").await?;
+    bed.run_command("cluster update app --build-from near").await?;
     let writers = bed.writers().await?;
     let replace_a_standby = async || {
         resize(&bed, 2).await?;

@@ -19,27 +19,27 @@ async fn no_restore_crosses_the_creation_of_a_tablespace_and_backups_resume_afte
     ensure!(bed.finding("app", "tablespace").await?.contains("CREATE TABLESPACE"));
     let fetch = "backup fetch app --url @/near --recovery-key-file @/key --into @/fetched";
     for command in ["backup drill app", "cluster restore app copy", "cluster rollback app --yes", fetch] {
-        bed.refuses(&format!("{command} --at {during}"), "CREATE TABLESPACE").await?;
+        bed.expect_refusal(&format!("{command} --at {during}"), "CREATE TABLESPACE").await?;
     }
-    bed.refuses("cluster restore app copy", "CREATE TABLESPACE").await?;
+    bed.expect_refusal("cluster restore app copy", "CREATE TABLESPACE").await?;
 
     // Version 0.2.0 has stored such WAL without marks.
     let id = bed.client()?.cluster("app").await?.id;
     let (marks, hidden) = (bed.folder().join(format!("near/clusters/{id}/tablespaces")), bed.folder().join("marks"));
     std::fs::rename(&marks, &hidden)?;
-    bed.refuses(fetch, "TABLESPACE").await?;
+    bed.expect_refusal(fetch, "TABLESPACE").await?;
     ensure!(!bed.folder().join("fetched/global/pg_control").exists(), "Postgres could start there");
     let scripted = bed.run_script("scripted", &[]).await?;
     ensure!(scripted.stderr.contains("creates a tablespace") && !bed.folder().join("scripted").exists());
-    bed.refuses("backup verify app", "only the times above").await?;
-    bed.refuses("cluster restore app copy --dry-run", "CREATE TABLESPACE").await?;
+    bed.expect_refusal("backup verify app", "only the times above").await?;
+    bed.expect_refusal("cluster restore app copy --dry-run", "CREATE TABLESPACE").await?;
 
     ensure!(bed.as_superuser(1, "select count(*) from far").await? == "2000");
     bed.as_superuser(1, "drop table far").await?;
     bed.as_superuser(1, "drop tablespace slow").await?;
     std::fs::remove_dir(&slow)?;
     bed.wait_protected("app").await?;
-    bed.refuses(&format!("cluster restore app copy --at {during}"), ", or from").await?;
+    bed.expect_refusal(&format!("cluster restore app copy --at {during}"), ", or from").await?;
     bed.restores(&format!("--at {before}"), "1").await?;
     bed.restores("", "1 2").await
 }

@@ -30,7 +30,7 @@ impl Bed {
         Ok(())
     }
 
-    async fn is_thawed(&self) -> anyhow::Result<()> {
+    async fn wait_thawed(&self) -> anyhow::Result<()> {
         self.wait_for("nothing is frozen", SOON, async || (!self.has_frozen()).then_some(()).ok_or(String::new()))
             .await?;
         self.wait_healthy("app", LATER).await.map(drop)
@@ -38,7 +38,7 @@ impl Bed {
 }
 
 #[tokio::test]
-async fn a_real_cluster_is_drilled_only_with_leave_and_while_it_is_well() -> anyhow::Result<()> {
+async fn an_existing_cluster_is_drilled_only_with_confirmation_and_while_it_is_healthy() -> anyhow::Result<()> {
     let mut bed = Bed::patient().await?;
     bed.refuses_drill("postmaster-killed --confirm=ap", "add --confirm app").await?;
     bed.refuses_drill("region-lost --confirm=app", "no member is left").await?;
@@ -73,7 +73,7 @@ async fn a_real_cluster_is_drilled_only_with_leave_and_while_it_is_well() -> any
 }
 
 #[tokio::test]
-async fn a_drill_takes_nothing_from_a_real_cluster_unless_that_loss_is_accepted() -> anyhow::Result<()> {
+async fn a_drill_loses_no_data_of_an_existing_cluster_unless_the_loss_is_accepted() -> anyhow::Result<()> {
     let bed = Bed::patient().await?;
     let shop = ClusterSpec { replace_after: "11s".parse()?, ..ClusterSpec::named("shop") };
     bed.create_cluster(&shop).await?;
@@ -82,7 +82,7 @@ async fn a_drill_takes_nothing_from_a_real_cluster_unless_that_loss_is_accepted(
     let freeze = format!("{} --cluster=app --confirm=app,shop", bed.drill_file("[[fault]]\ndo = 'freeze-host'")?);
     let said = bed.drill(&freeze, &[&bed.via("{node}")], 1).await?;
     ensure!(said.stdout.contains("has lasted 1s, and a member would soon be replaced"), "{said:?}");
-    bed.is_thawed().await?;
+    bed.wait_thawed().await?;
     bed.wait_healthy("shop", LATER).await?;
     bed.pgstead(&["cluster", "update", "shop", "--replace-after", "off"]).await?.output()?;
     bed.lead_from(bed.leader_node("shop").await?).await?;
@@ -118,7 +118,7 @@ async fn a_fault_ends_with_the_budget_and_with_a_runner_that_is_interrupted_kill
     let said = bed.drill(&format!("host-frozen rolling-restart {line} --budget=1s"), &[&via], 1).await?;
     ensure!(said.stdout.contains("used up --budget") && said.stdout.contains("SKIPPED rolling-restart"), "{said:?}");
     ensure!(!bed.has_frozen(), "the runner ended before its fault");
-    bed.is_thawed().await?;
+    bed.wait_thawed().await?;
     for (signal, status) in [(Signal::INT, Some(130)), (Signal::KILL, None), (Signal::STOP, Some(1))] {
         let runner = bed.begin_freezing("leader", line, &[&via, "--budget=1h"]).await?;
         let process = Process::read(runner.id().try_into()?).context("the runner has ended")?;
@@ -127,7 +127,7 @@ async fn a_fault_ends_with_the_budget_and_with_a_runner_that_is_interrupted_kill
             // As a script does that has got the same Ctrl-C.
             process.signal(Signal::TERM);
         }
-        let thawed = bed.is_thawed().await;
+        let thawed = bed.wait_thawed().await;
         process.signal(Signal::CONT);
         thawed?;
         let said = runner.wait_with_output()?;
@@ -137,7 +137,7 @@ async fn a_fault_ends_with_the_budget_and_with_a_runner_that_is_interrupted_kill
     let runner = bed.begin_freezing("leader", line, &[&via, "--budget=1h"]).await?;
     let is_holder = |one: &Process| one.parent.unsigned_abs() == runner.id() && one.words.contains(&"inject".into());
     all_processes().into_iter().find(is_holder).context("nobody holds the fault")?.signal(Signal::KILL);
-    bed.is_thawed().await?;
+    bed.wait_thawed().await?;
     let said = runner.wait_with_output()?;
     ensure!(said.status.code() == Some(1) && bed.verdict()?["outcome"] == "aborted", "{said:?}");
     Ok(())

@@ -5,7 +5,7 @@ use crate::support::Bed;
 use anyhow::{Error, ensure};
 use serde_json::Value;
 
-async fn passes(name: &str, was_felt: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
+async fn passes(name: &str, had_effect: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
     let (bed, name) = (Bed::empty().await?, name.replace('_', "-"));
     let listed: Value =
         serde_json::from_str(&bed.pgstead(&["drill", "show", &name, "--output=json"]).await?.output()?)?;
@@ -16,7 +16,7 @@ async fn passes(name: &str, was_felt: impl Fn(&Value) -> bool) -> anyhow::Result
     ensure!(said.stdout.starts_with(&format!("PASSED {name}: ")) && said.stdout.lines().count() == 1, "{said:?}");
     let verdict = bed.verdict()?;
     ensure!(verdict["rows_acknowledged"].as_u64() > Some(0) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
-    ensure!(was_felt(&verdict), "the fault had no effect: {verdict}");
+    ensure!(had_effect(&verdict), "the fault had no effect: {verdict}");
     bed.has_nothing_left().map_err(Error::msg)
 }
 
@@ -46,11 +46,11 @@ fn restores(verdict: &Value) -> bool {
 }
 
 macro_rules! library {
-    ($($name:ident: $was_felt:expr,)*) => {
+    ($($name:ident: $had_effect:expr,)*) => {
         const TESTED: &[&str] = &[$(stringify!($name)),*];
         $(#[tokio::test]
         async fn $name() -> anyhow::Result<()> {
-            passes(stringify!($name), $was_felt).await
+            passes(stringify!($name), $had_effect).await
         })*
     };
 }

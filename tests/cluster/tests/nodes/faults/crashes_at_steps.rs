@@ -1,7 +1,7 @@
 //! Whole nodes die at chosen moments of a switchover, a promotion and a rejoin. The daemon ends itself at a step, as in
 //! `kill_points`, and with it everything else on its node.
 
-use super::{Clients, Course, another_leads, end_with_a_row_of_its_own, in_lab, leader_of};
+use super::{Clients, LabSetup, another_leads, diverge_leader_and_kill_all, in_lab, leader_of};
 use crate::support::{Bed, LATER, LONG_LEASE};
 use anyhow::ensure;
 use pgstead_cluster_tests::{Setup, until};
@@ -17,17 +17,17 @@ fn after(step: Step) -> String {
 }
 
 /// Starts the daemon of a node so that it ends at these points, once at each in all of the test.
-fn start_mortal(bed: &mut Bed, node: usize, points: &[String]) -> anyhow::Result<()> {
+fn start_with_kill_points(bed: &mut Bed, node: usize, points: &[String]) -> anyhow::Result<()> {
     bed.start_daemon_with(node, &[("PGSTEAD_TEST_ABORT".to_string(), points.join(","))])
 }
 
 /// No claim is made about leases here.
-fn course() -> Course {
-    Course { setup: Setup { config: LONG_LEASE.to_string(), ..Setup::default() }, ..Course::default() }
+fn lab_setup() -> LabSetup {
+    LabSetup { setup: Setup { config: LONG_LEASE.to_string(), ..Setup::default() }, ..LabSetup::default() }
 }
 
 /// Where they have ended before they do again.
-fn forget_ends(bed: &Bed, nodes: &[usize]) -> anyhow::Result<()> {
+fn remove_abort_marks(bed: &Bed, nodes: &[usize]) -> anyhow::Result<()> {
     for node in nodes {
         for note in fs::read_dir(bed.node(*node).data_dir().join("members"))? {
             let path = note?.path();
@@ -41,25 +41,25 @@ fn forget_ends(bed: &Bed, nodes: &[usize]) -> anyhow::Result<()> {
 
 /// Kills what is left of every node whose daemon has ended, and starts it again with the same points, until the cluster
 /// is well; how many died.
-async fn nodes_die(bed: &mut Bed, mortals: &[(usize, Vec<String>)], at_least: usize) -> anyhow::Result<usize> {
-    nodes_die_while(bed, mortals, at_least, async |_| "nothing more is done".to_string()).await
+async fn nodes_die(bed: &mut Bed, armed: &[(usize, Vec<String>)], at_least: usize) -> anyhow::Result<usize> {
+    nodes_die_while(bed, armed, at_least, async |_| "nothing more is done".to_string()).await
 }
 
 /// The same. While too few have died and the cluster is well, `provoke` does something more that they may die of.
 async fn nodes_die_while(
     bed: &mut Bed,
-    mortals: &[(usize, Vec<String>)],
+    armed: &[(usize, Vec<String>)],
     at_least: usize,
     provoke: impl AsyncFn(&Bed) -> String,
 ) -> anyhow::Result<usize> {
     let mut deaths = 0;
     let outcome = until(LATER, async || {
-        for (node, points) in mortals {
+        for (node, points) in armed {
             if !bed.daemon_runs(*node) {
                 deaths += 1;
                 let again = |bed: &mut Bed| {
                     bed.kill_node(*node)?;
-                    start_mortal(bed, *node, points)
+                    start_with_kill_points(bed, *node, points)
                 };
                 again(bed).map_err(|error| format!("{error:#}"))?;
             }
@@ -67,8 +67,8 @@ async fn nodes_die_while(
         let client = bed.client().map_err(|error| error.to_string())?;
         let view = client.cluster("app").await.map_err(|error| error.to_string())?;
         bed.are_reachable(3).await?;
-        let well = leader_of(bed, &view).is_some() && view.health == pgstead_api::view::Health::Healthy;
-        match (deaths >= at_least, well) {
+        let healthy = leader_of(bed, &view).is_some() && view.health == pgstead_api::view::Health::Healthy;
+        match (deaths >= at_least, healthy) {
             (true, true) => Ok(()),
             (false, true) => Err(format!("{deaths} of {at_least} nodes died; {}", provoke(bed).await)),
             (_, false) => Err(format!("{deaths} of {at_least} nodes died: {}", view.why)),
@@ -83,7 +83,7 @@ async fn nodes_die_while(
 }
 
 /// Daemons without points again.
-async fn be_immortal(bed: &mut Bed, nodes: &[usize]) -> anyhow::Result<()> {
+async fn clear_kill_points(bed: &mut Bed, nodes: &[usize]) -> anyhow::Result<()> {
     for node in nodes {
         if bed.daemon_runs(*node) {
             bed.kill_daemon(*node)?;
@@ -97,17 +97,17 @@ async fn be_immortal(bed: &mut Bed, nodes: &[usize]) -> anyhow::Result<()> {
 }
 
 #[test]
-fn nodes_die_in_the_midst_of_switchovers() -> anyhow::Result<()> {
-    in_lab(course(), async |bed| {
+fn nodes_die_during_switchovers() -> anyhow::Result<()> {
+    in_lab(lab_setup(), async |bed| {
         let clients = Clients::start(bed).await?;
         // The old leader when it has stopped; its target when it has been chosen, and when it has just promoted itself.
         let moments = [after(Step::StopCleanly), before(Step::PreparePromotion), after(Step::Promote)];
         for moment in moments {
             bed.wait_healthy("app", LATER).await?;
-            let mortals: Vec<_> = [1, 2, 3].map(|node| (node, vec![moment.clone()])).to_vec();
-            for (node, points) in &mortals {
+            let armed: Vec<_> = [1, 2, 3].map(|node| (node, vec![moment.clone()])).to_vec();
+            for (node, points) in &armed {
                 bed.kill_daemon(*node)?;
-                start_mortal(bed, *node, points)?;
+                start_with_kill_points(bed, *node, points)?;
             }
             // One that is blocked, or ends before this moment of it, kills nobody: then it is asked for again.
             let switch_over = async |bed: &Bed| match bed.client() {
@@ -117,46 +117,43 @@ fn nodes_die_in_the_midst_of_switchovers() -> anyhow::Result<()> {
                 }
                 Err(error) => format!("{error:#}"),
             };
-            nodes_die_while(bed, &mortals, 1, switch_over).await?;
-            be_immortal(bed, &[1, 2, 3]).await?;
+            nodes_die_while(bed, &armed, 1, switch_over).await?;
+            clear_kill_points(bed, &[1, 2, 3]).await?;
         }
         clients.verify(bed).await.map(drop)
     })
 }
 
 /// The leader's node, the others, and the others with the moment at which they end from now on.
-async fn standbys_are_mortal(
-    bed: &mut Bed,
-    moment: &str,
-) -> anyhow::Result<(usize, Vec<usize>, Vec<(usize, Vec<String>)>)> {
+async fn arm_standbys(bed: &mut Bed, moment: &str) -> anyhow::Result<(usize, Vec<usize>, Vec<(usize, Vec<String>)>)> {
     let begun = Tick::now();
     loop {
         bed.wait_healthy("app", LATER).await?;
         let leader = bed.leader_node("app").await?;
         let others = bed.others(leader);
-        let mortals: Vec<_> = others.iter().map(|node| (*node, vec![moment.to_string()])).collect();
-        for (node, points) in &mortals {
+        let armed: Vec<_> = others.iter().map(|node| (*node, vec![moment.to_string()])).collect();
+        for (node, points) in &armed {
             bed.kill_daemon(*node)?;
-            start_mortal(bed, *node, points)?;
+            start_with_kill_points(bed, *node, points)?;
         }
         // An election because they were away, and who ends in that, is not what is meant.
-        nodes_die(bed, &mortals, 0).await?;
-        forget_ends(bed, &others)?;
+        nodes_die(bed, &armed, 0).await?;
+        remove_abort_marks(bed, &others)?;
         if bed.leader_node("app").await? == leader {
-            return Ok((leader, others, mortals));
+            return Ok((leader, others, armed));
         }
         ensure!(Tick::now().since(begun) < LATER, "the leader does not stay where it is: {}", bed.describe().await);
-        be_immortal(bed, &others).await?;
+        clear_kill_points(bed, &others).await?;
     }
 }
 
 /// The second is the one whose set has not caught up: it ends as soon as it is a primary, and nobody follows it yet.
 #[test]
 fn new_leaders_die_before_and_right_after_they_promote() -> anyhow::Result<()> {
-    in_lab(course(), async |bed| {
+    in_lab(lab_setup(), async |bed| {
         let clients = Clients::start(bed).await?;
         for moment in [before(Step::Promote), after(Step::Promote), before(Step::OpenClients)] {
-            let (leader, others, mortals) = standbys_are_mortal(bed, &moment).await?;
+            let (leader, others, armed) = arm_standbys(bed, &moment).await?;
             bed.kill_node(leader)?;
             // One of them dies as the new leader. Of the three, one is left then: the old one has to come back.
             let mut died = false;
@@ -174,8 +171,8 @@ fn new_leaders_die_before_and_right_after_they_promote() -> anyhow::Result<()> {
                 }
             }
             bed.start_daemon(leader)?;
-            nodes_die(bed, &mortals, 0).await?;
-            be_immortal(bed, &others).await?;
+            nodes_die(bed, &armed, 0).await?;
+            clear_kill_points(bed, &others).await?;
         }
         clients.verify(bed).await.map(drop)
     })
@@ -183,26 +180,26 @@ fn new_leaders_die_before_and_right_after_they_promote() -> anyhow::Result<()> {
 
 /// Its log holds a row that nobody else has, so that it has to be rewound.
 #[test]
-fn a_node_dies_at_every_step_of_its_return() -> anyhow::Result<()> {
-    in_lab(course(), async |bed| {
+fn a_node_dies_at_every_step_of_its_rejoin() -> anyhow::Result<()> {
+    in_lab(lab_setup(), async |bed| {
         let clients = Clients::start(bed).await?;
         let leader = bed.leader_node("app").await?;
         let others = bed.others(leader);
-        end_with_a_row_of_its_own(bed, leader).await?;
+        diverge_leader_and_kill_all(bed, leader).await?;
         for other in &others {
             bed.start_daemon(*other)?;
         }
         another_leads(bed, leader, &others).await?;
         let steps = [Step::SavePromise, Step::Rewind, Step::StartStandby, Step::Follow];
         let points: Vec<String> = steps.iter().flat_map(|step| [before(*step), after(*step)]).collect();
-        start_mortal(bed, leader, &points)?;
+        start_with_kill_points(bed, leader, &points)?;
         let deaths = nodes_die(bed, &[(leader, points)], 6).await?;
         println!("the node died {deaths} times on its way back");
         let log = std::fs::read_to_string(bed.node(leader).log())?;
         for point in [before(Step::Rewind), after(Step::Rewind)] {
             ensure!(log.contains(&point), "it did not die at {point}: {}", bed.describe().await);
         }
-        be_immortal(bed, &[leader]).await?;
+        clear_kill_points(bed, &[leader]).await?;
         clients.verify(bed).await.map(drop)
     })
 }

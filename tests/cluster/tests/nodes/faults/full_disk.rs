@@ -1,6 +1,6 @@
 //! The disk under the primary is full, and has space again.
 
-use super::{Clients, Course, another_leads, in_lab, rounds};
+use super::{Clients, LabSetup, another_leads, in_lab, rounds};
 use crate::support::{Bed, LATER, LONG_LEASE, session};
 use anyhow::{bail, ensure};
 use pgstead_api::view::Health;
@@ -34,7 +34,7 @@ fn fill(testbed: &Testbed, node: usize) -> anyhow::Result<std::path::PathBuf> {
 
 /// Runs a statement again and again until it fails, or the session; why. That must be there before the disk is full: whoever leads
 /// leaves a full disk by itself, and then the next leader's would have to fill up.
-async fn until_it_hurts(bed: &Bed, session: &tokio_postgres::Client, statement: &str) -> anyhow::Result<String> {
+async fn repeat_until_error(bed: &Bed, session: &tokio_postgres::Client, statement: &str) -> anyhow::Result<String> {
     let failed = async {
         loop {
             if let Err(error) = session.batch_execute(statement).await {
@@ -51,28 +51,28 @@ async fn until_it_hurts(bed: &Bed, session: &tokio_postgres::Client, statement: 
 /// The first statement finds no space for its table, and the primary goes on. The second finds none for the log, which ends
 /// the primary; another leads meanwhile, and the old one cannot even start before there is space.
 #[test]
-fn a_full_disk_under_the_primary_loses_nothing_and_ends_with_space() -> anyhow::Result<()> {
+fn a_full_disk_on_the_primary_loses_no_commit_and_freeing_space_heals_it() -> anyhow::Result<()> {
     let setup = Setup { disk: Some(Disk::Memory { mib: DISK_MIB }), ..Setup::default() };
     let settings = [("max_wal_size", "64MB"), ("min_wal_size", "32MB"), ("wal_keep_size", "32MB")];
     let settings: BTreeMap<_, _> = settings.map(|(name, value)| (name.to_string(), value.to_string())).into();
-    in_lab(Course { setup, settings, ..Course::default() }, async |bed| {
+    in_lab(LabSetup { setup, settings, ..LabSetup::default() }, async |bed| {
         let clients = Clients::start(bed).await?;
         session(&bed.direct("app").await?).await?.batch_execute("create table heavy (text text)").await?;
         let for_tables = "insert into heavy select repeat(md5(random()::text), 30) from generate_series(1, 5000)";
-        let for_the_log = "select pg_logical_emit_message(true, 'ballast', repeat('x', 4000000))";
+        let for_wal = "select pg_logical_emit_message(true, 'ballast', repeat('x', 4000000))";
         for _ in 0..rounds() {
-            for statement in [for_tables, for_the_log] {
+            for statement in [for_tables, for_wal] {
                 let leader = bed.leader_node("app").await?;
                 let before = session(&bed.direct("app").await?).await?;
                 let ballast = fill(bed, leader)?;
-                let why = until_it_hurts(bed, &before, statement).await?;
+                let why = repeat_until_error(bed, &before, statement).await?;
                 println!("the disk was full: {why}");
                 // A daemon begins there as well: somebody has to tell of it, and to remove what can go.
                 bed.kill_daemon(leader)?;
                 bed.start_daemon(leader)?;
                 // Through whomever leads then.
                 let others = bed.others(leader);
-                if statement == for_the_log {
+                if statement == for_wal {
                     another_leads(bed, leader, &others).await?;
                 }
                 clients.all_write_through(bed, &others, Tick::now()).await?;
@@ -89,16 +89,16 @@ fn a_full_disk_under_the_primary_loses_nothing_and_ends_with_space() -> anyhow::
 /// The disk of the one standby that has what was acknowledged last takes no more: it would be chosen for its log, and could
 /// not lead. Its log is on its way to the other one before that is chosen; also where the daemon there dies before and after.
 #[test]
-fn the_standby_with_the_most_has_no_room_and_the_other_one_leads_with_its_log() -> anyhow::Result<()> {
+fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_disk() -> anyhow::Result<()> {
     let setup =
         Setup { disk: Some(Disk::Memory { mib: DISK_MIB }), config: LONG_LEASE.to_string(), ..Setup::default() };
-    in_lab(Course { setup, ..Course::default() }, async |bed| {
+    in_lab(LabSetup { setup, ..LabSetup::default() }, async |bed| {
         let clients = Clients::start(bed).await?;
-        for mortal in [false, true] {
+        for daemon_dies in [false, true] {
             let leader = bed.leader_node("app").await?;
             let others = bed.others(leader);
             let [holder, behind] = others[..] else { bail!("three nodes") };
-            if mortal {
+            if daemon_dies {
                 bed.kill_daemon(behind)?;
                 start_to_die_at(bed, behind, Step::FetchLog)?;
             }
@@ -111,7 +111,7 @@ fn the_standby_with_the_most_has_no_room_and_the_other_one_leads_with_its_log() 
             clients.all_write_through(bed, &[leader, holder], Tick::now()).await?;
             bed.kill_node(leader)?;
             // The kernel would still deliver what the dead had sent, if the way were open again.
-            for death in 1..=if mortal { 2 } else { 0 } {
+            for death in 1..=if daemon_dies { 2 } else { 0 } {
                 let ended =
                     until(LATER, async || if bed.daemon_runs(behind) { Err("it runs".to_string()) } else { Ok(()) });
                 if ended.await.is_err() {
@@ -120,7 +120,7 @@ fn the_standby_with_the_most_has_no_room_and_the_other_one_leads_with_its_log() 
                 start_to_die_at(bed, behind, Step::FetchLog)?;
             }
             let second = another_leads(bed, leader, &others).await?;
-            ensure!(mortal || second == behind, "node {second} leads, whose disk is full");
+            ensure!(daemon_dies || second == behind, "node {second} leads, whose disk is full");
             let events = bed.client_of_any(&others)?.events(None, Some("app"), Duration::ZERO).await?.events;
             ensure!(events.iter().any(|event| event.kind == "log_fetch"), "no log was fetched: {events:?}");
             clients.all_write_through(bed, &others, Tick::now()).await?;
@@ -156,7 +156,7 @@ const LITTLE: u64 = 160 << 20;
 const HARDLY_ANY: u64 = 56 << 20;
 
 /// Leaves so much of a node's disk, by a file that takes the rest.
-fn leave(bed: &Bed, node: usize, room: u64) -> anyhow::Result<std::path::PathBuf> {
+fn leave_free(bed: &Bed, node: usize, room: u64) -> anyhow::Result<std::path::PathBuf> {
     let ballast = bed.lab()?.outside(&bed.node(node).disk()).join("ballast");
     let _ = fs::remove_file(&ballast);
     let ballast = fill(bed, node)?;
@@ -168,24 +168,24 @@ fn leave(bed: &Bed, node: usize, room: u64) -> anyhow::Result<std::path::PathBuf
 /// A leader whose pool gets full hands over; the last one that could lead takes no writes, and at the brim no clients, and goes on by
 /// itself when there is room. Its daemon dies before and after it is told to.
 #[test]
-fn a_leader_leaves_a_full_pool_and_one_that_cannot_takes_no_writes_until_there_is_room() -> anyhow::Result<()> {
+fn a_leader_on_a_full_pool_hands_over_or_refuses_writes_until_space_is_freed() -> anyhow::Result<()> {
     let setup =
         Setup { disk: Some(Disk::Memory { mib: DISK_MIB }), config: LONG_LEASE.to_string(), ..Setup::default() };
     let settings = [("max_wal_size", "64MB"), ("min_wal_size", "32MB"), ("wal_keep_size", "32MB")];
     let settings: BTreeMap<_, _> = settings.map(|(name, value)| (name.to_string(), value.to_string())).into();
-    in_lab(Course { setup, settings, ..Course::default() }, async |bed| {
+    in_lab(LabSetup { setup, settings, ..LabSetup::default() }, async |bed| {
         let clients = Clients::start(bed).await?;
         let first = bed.leader_node("app").await?;
         let others = bed.others(first);
-        leave(bed, first, LITTLE)?;
+        leave_free(bed, first, LITTLE)?;
         let next = another_leads(bed, first, &others).await?;
         clients.all_write_through(bed, &[1, 2, 3], Tick::now()).await?;
 
         let last = others.into_iter().find(|node| *node != next).unwrap_or_default();
-        leave(bed, last, LITTLE)?;
+        leave_free(bed, last, LITTLE)?;
         bed.finding_on("app", last, "on_full_pool").await?;
         bed.kill_daemon(next)?;
-        leave(bed, next, LITTLE)?;
+        leave_free(bed, next, LITTLE)?;
         for _ in 1..=2 {
             start_to_die_at(bed, next, Step::LimitWrites)?;
             let ended = until(LATER, async || if bed.daemon_runs(next) { Err("it runs".to_string()) } else { Ok(()) });
@@ -211,7 +211,7 @@ fn a_leader_leaves_a_full_pool_and_one_that_cannot_takes_no_writes_until_there_i
         let told = bed.health("app", Health::WritesWait).await?.why;
         ensure!(told.contains("little room"), "{told}");
 
-        leave(bed, next, HARDLY_ANY)?;
+        leave_free(bed, next, HARDLY_ANY)?;
         let kept_out = async || match bed.direct("app").await.map_err(|error| error.to_string())?.connect().await {
             Ok(_) => Err("clients are let in".to_string()),
             Err(_) => Ok(()),

@@ -1,29 +1,17 @@
 //! The same on a newer major version of Postgres: failover, rejoin with and without a rewind, switchover, restart.
 
-use super::{Clients, Course, another_leads, end_with_a_row_of_its_own, in_lab};
-use crate::support::{LATER, LONG_LEASE, session};
+use super::{Clients, LabSetup, another_leads, diverge_leader_and_kill_all, in_lab};
+use crate::support::{LATER, LONG_LEASE, newer_postgres, session};
 use anyhow::ensure;
 use pgstead_cluster_tests::Setup;
 use pgstead_types::Tick;
 use std::fs;
-use std::path::PathBuf;
-
-/// Postgres' programs: those that `PGSTEAD_NEWER_POSTGRES` names, or what `scripts/newer-postgres.sh` has fetched.
-pub(crate) fn newer_postgres() -> anyhow::Result<PathBuf> {
-    if let Some(bin) = std::env::var_os("PGSTEAD_NEWER_POSTGRES") {
-        return Ok(bin.into());
-    }
-    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize()?;
-    let bin = root.join("target/postgres-17/usr/lib/postgresql/17/bin");
-    ensure!(bin.join("postgres").exists(), "{} is missing; run scripts/setup.sh test", bin.display());
-    Ok(bin)
-}
 
 #[test]
 fn a_newer_postgres_fails_over_rewinds_and_switches_over_like_the_oldest() -> anyhow::Result<()> {
     let bin = newer_postgres()?;
     let setup = Setup { config: format!("postgres_bin = [{bin:?}]\n{LONG_LEASE}\n"), ..Setup::default() };
-    in_lab(Course { setup, ..Course::default() }, async |bed| {
+    in_lab(LabSetup { setup, ..LabSetup::default() }, async |bed| {
         let clients = Clients::start(bed).await?;
         let asking = session(&bed.read_write("app").await?).await?;
         let version: String = asking.query_one("show server_version_num", &[]).await?.get(0);
@@ -42,7 +30,7 @@ fn a_newer_postgres_fails_over_rewinds_and_switches_over_like_the_oldest() -> an
         bed.wait_healthy("app", LATER).await?;
 
         let leader = bed.leader_node("app").await?;
-        end_with_a_row_of_its_own(bed, leader).await?;
+        diverge_leader_and_kill_all(bed, leader).await?;
         let others = bed.others(leader);
         for other in &others {
             bed.start_daemon(*other)?;

@@ -8,8 +8,6 @@ mod major_versions;
 mod network_partitions;
 mod node_crashes;
 
-pub(crate) use major_versions::newer_postgres;
-
 use crate::support::{Bed, LATER, LOAD, SOON, session};
 use anyhow::{Context, bail, ensure};
 use pgstead_api::view::{ClusterView, Phase};
@@ -20,21 +18,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Whether the long form is asked for (`make faults`).
-fn is_drill() -> bool {
+fn is_long_run() -> bool {
     std::env::var_os("PGSTEAD_DRILL").is_some()
 }
 
 /// For a client to be acknowledged something, until it is looked whether its primary leads at all.
-const PATIENCE_BESIDE: Duration = Duration::from_secs(20);
+const PINNED_CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How often a course of faults is gone through.
 fn rounds() -> usize {
-    if is_drill() { 5 } else { 1 }
+    if is_long_run() { 5 } else { 1 }
 }
 
 /// The testbed of a test in a lab.
 #[derive(Default)]
-pub(crate) struct Course {
+pub(crate) struct LabSetup {
     pub(crate) setup: Setup,
     /// Of cluster `app`.
     pub(crate) settings: BTreeMap<String, String>,
@@ -47,7 +45,7 @@ pub(crate) struct Course {
 /// Runs a test on a testbed of its own in a lab, with cluster `app` of three members on it. CI must be able to; elsewhere
 /// a machine without what it takes says so and goes on.
 pub(crate) fn in_lab(
-    course: Course,
+    lab_setup: LabSetup,
     test: impl AsyncFnOnce(&mut Bed) -> anyhow::Result<()> + Send,
 ) -> anyhow::Result<()> {
     if let Some(why) = Lab::missing() {
@@ -55,7 +53,7 @@ pub(crate) fn in_lab(
         eprintln!("NOT RUN: {why}");
         return Ok(());
     }
-    let Course { setup, settings, logical_replication, every_node_leads } = course;
+    let LabSetup { setup, settings, logical_replication, every_node_leads } = lab_setup;
     // The lab is for a thread and those that it starts, so the runtime is made in there.
     let run = || {
         let lab = Lab::enter(3)?;
@@ -90,7 +88,7 @@ struct Clients {
 }
 
 /// A client that connects to one member and nowhere else: it is on the side of the primary when that is cut off.
-struct Beside {
+struct PinnedClient {
     node: usize,
     host: String,
     appends: Appends,
@@ -131,19 +129,19 @@ impl Clients {
     }
 
     /// Begins a client at the primary on `node` alone.
-    async fn beside(bed: &Bed, node: usize) -> anyhow::Result<Beside> {
+    async fn pinned(bed: &Bed, node: usize) -> anyhow::Result<PinnedClient> {
         let view = bed.connection("app").await?;
         let host = bed.node(node).host.clone();
         let target = Target::under_name(&view, &host, host.parse()?, view.direct.port)?;
         let appends = Appends::start([target]);
         let acknowledged = async || {
-            let Err(why) = appends.all_append_again(Tick::now(), PATIENCE_BESIDE).await else { return Ok(()) };
+            let Err(why) = appends.all_append_again(Tick::now(), PINNED_CLIENT_TIMEOUT).await else { return Ok(()) };
             // It may have stopped leading since that was arranged.
             bed.lead_from(node).await.map_err(|error| format!("{error:#}"))?;
             Err(format!("{why:#}"))
         };
         bed.wait_for("the client beside the primary appends", LATER, acknowledged).await?;
-        Ok(Beside { node, host, appends, since: Tick::now(), tried: 0, newer: None })
+        Ok(PinnedClient { node, host, appends, since: Tick::now(), tried: 0, newer: None })
     }
 
     /// All clients write again, the cluster is whole, and nothing in the whole history is wrong.
@@ -186,17 +184,17 @@ impl Clients {
     }
 }
 
-impl Beside {
+impl PinnedClient {
     /// From now on its primary must not acknowledge anything.
-    fn is_alone_now(&mut self) {
+    fn mark_isolated(&mut self) {
         self.since = Tick::now();
         self.tried = self.appends.tried();
     }
 
     /// Another leads, as `well` know, while this one is still alone: what it acknowledges in an earlier epoch than that is
     /// wrong. In a later one it may have been elected again.
-    async fn is_replaced(&mut self, bed: &Bed, well: &[usize]) -> anyhow::Result<()> {
-        let client = bed.client_of_any(well)?;
+    async fn is_replaced(&mut self, bed: &Bed, healthy_nodes: &[usize]) -> anyhow::Result<()> {
+        let client = bed.client_of_any(healthy_nodes)?;
         let leads = async || {
             let view = client.cluster("app").await.map_err(|error| error.to_string())?;
             match leader_of(bed, &view).filter(|node| *node != self.node) {
@@ -210,7 +208,7 @@ impl Beside {
     }
 
     /// It has gone on trying, and was told of no success until now.
-    async fn was_told_nothing(self, bed: &Bed, clients: &mut Clients) -> anyhow::Result<()> {
+    async fn check_nothing_acknowledged(self, bed: &Bed, clients: &mut Clients) -> anyhow::Result<()> {
         let until = Tick::now();
         let tries = async || match self.appends.tried() {
             more if more > self.tried => Ok(()),
@@ -242,14 +240,14 @@ async fn another_leads(bed: &Bed, old: usize, asked: &[usize]) -> anyhow::Result
 
 /// Lets everything pass again, and waits until nobody is behind what `well` know: a node that was cut off may still say what
 /// it knew then.
-async fn heal(bed: &Bed, well: &[usize]) -> anyhow::Result<()> {
+async fn heal(bed: &Bed, healthy_nodes: &[usize]) -> anyhow::Result<()> {
     bed.lab()?.heal()?;
-    all_know(bed, well).await
+    all_know(bed, healthy_nodes).await
 }
 
 /// Waits until nobody is behind what `well` know now.
-async fn all_know(bed: &Bed, well: &[usize]) -> anyhow::Result<()> {
-    let epoch = bed.client_of_any(well)?.cluster("app").await?.epoch;
+async fn all_know(bed: &Bed, healthy_nodes: &[usize]) -> anyhow::Result<()> {
+    let epoch = bed.client_of_any(healthy_nodes)?.cluster("app").await?.epoch;
     for node in bed.nodes() {
         let client = bed.client_of_any(&[node.number])?;
         let knows = async || {
@@ -311,7 +309,7 @@ async fn let_it_last(time: Duration) {
 }
 
 /// Leaves the end of a row in the log of the leader that nobody else has and nobody was told of, and kills all three nodes.
-async fn end_with_a_row_of_its_own(bed: &mut Bed, leader: usize) -> anyhow::Result<()> {
+async fn diverge_leader_and_kill_all(bed: &mut Bed, leader: usize) -> anyhow::Result<()> {
     let view = bed.connection("app").await?;
     let host = bed.node(leader).host.clone();
     let target = Target::under_name(&view, &host, host.parse()?, view.direct.port)?;

@@ -1,12 +1,11 @@
 //! Packets between nodes are dropped: around the primary, in one direction only, and on and off.
 
 use super::{
-    Beside, Clients, Course, Together, another_leads, heal, in_lab, is_drill, leader_and_raft, leader_of, let_it_last,
-    rounds,
+    Clients, LabSetup, PinnedClient, Together, another_leads, heal, in_lab, is_long_run, leader_and_raft, leader_of,
+    let_it_last, rounds,
 };
-use crate::faults::newer_postgres;
 use crate::logical_replication::Following;
-use crate::support::{Bed, LATER, SOON, session};
+use crate::support::{Bed, LATER, SOON, newer_postgres, session};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{Appends, Direction, Fault, Setup, Target, between};
 use pgstead_types::Tick;
@@ -18,24 +17,24 @@ const LONG: Duration = Duration::from_secs(14);
 /// Cuts around the leader, until another leads and the others' clients write again; then everything passes again.
 async fn cut_around(bed: &Bed, clients: &mut Clients, leader: usize, cut: &[Direction]) -> anyhow::Result<()> {
     let others = bed.others(leader);
-    let mut beside: Beside = Clients::beside(bed, leader).await?;
+    let mut pinned: PinnedClient = Clients::pinned(bed, leader).await?;
     bed.lab()?.cut(cut)?;
-    beside.is_alone_now();
+    pinned.mark_isolated();
     another_leads(bed, leader, &others).await?;
-    beside.is_replaced(bed, &others).await?;
+    pinned.is_replaced(bed, &others).await?;
     clients.all_write_through(bed, &others, Tick::now()).await?;
-    if is_drill() {
+    if is_long_run() {
         let_it_last(LONG).await;
     }
-    beside.was_told_nothing(bed, clients).await?;
+    pinned.check_nothing_acknowledged(bed, clients).await?;
     heal(bed, &others).await?;
     bed.wait_healthy("app", LATER).await?;
     Ok(())
 }
 
 #[test]
-fn a_primary_that_is_cut_off_acknowledges_nothing_alone_or_with_the_raft_leader() -> anyhow::Result<()> {
-    in_lab(Course { every_node_leads: true, ..Course::default() }, async |bed| {
+fn a_partitioned_primary_acknowledges_nothing_even_on_the_raft_leaders_node() -> anyhow::Result<()> {
+    in_lab(LabSetup { every_node_leads: true, ..LabSetup::default() }, async |bed| {
         let mut clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
             for together in [Together::No, Together::Yes] {
@@ -48,16 +47,16 @@ fn a_primary_that_is_cut_off_acknowledges_nothing_alone_or_with_the_raft_leader(
 }
 
 #[test]
-fn a_primary_that_is_heard_and_hears_nothing_is_replaced_and_one_that_hears_and_is_not_heard() -> anyhow::Result<()> {
-    in_lab(Course::default(), async |bed| {
+fn a_primary_is_replaced_after_a_one_way_partition_in_either_direction() -> anyhow::Result<()> {
+    in_lab(LabSetup::default(), async |bed| {
         let mut clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
             let leader = bed.leader_node("app").await?;
-            let deaf: Vec<Direction> = bed.others(leader).iter().map(|other| (*other, leader)).collect();
-            cut_around(bed, &mut clients, leader, &deaf).await?;
+            let inbound: Vec<Direction> = bed.others(leader).iter().map(|other| (*other, leader)).collect();
+            cut_around(bed, &mut clients, leader, &inbound).await?;
             let leader = bed.leader_node("app").await?;
-            let mute: Vec<Direction> = bed.others(leader).iter().map(|other| (leader, *other)).collect();
-            cut_around(bed, &mut clients, leader, &mute).await?;
+            let outbound: Vec<Direction> = bed.others(leader).iter().map(|other| (leader, *other)).collect();
+            cut_around(bed, &mut clients, leader, &outbound).await?;
         }
         clients.verify(bed).await.map(drop)
     })
@@ -65,9 +64,9 @@ fn a_primary_that_is_heard_and_hears_nothing_is_replaced_and_one_that_hears_and_
 
 /// A leader that answers nobody and is not known to be dead: whoever copies its slots waits for it.
 #[test]
-fn a_consumer_of_changes_goes_on_when_the_leader_is_cut_off_and_misses_nothing() -> anyhow::Result<()> {
+fn a_logical_consumer_misses_no_change_when_the_leader_is_partitioned() -> anyhow::Result<()> {
     let setup = Setup { config: format!("postgres_bin = [{:?}]\n", newer_postgres()?), ..Setup::default() };
-    in_lab(Course { setup, logical_replication: true, ..Course::default() }, async |bed| {
+    in_lab(LabSetup { setup, logical_replication: true, ..LabSetup::default() }, async |bed| {
         let following = Following::start(bed).await?;
         for _ in 0..rounds() {
             following.copied_everywhere(bed).await?;
@@ -90,8 +89,8 @@ fn a_consumer_of_changes_goes_on_when_the_leader_is_cut_off_and_misses_nothing()
 /// Loses writes on purpose: a client that waits for no standby is acknowledged what its primary alone has. Were this not
 /// found, the other tests would prove nothing.
 #[test]
-fn the_check_finds_what_a_client_loses_that_waits_for_no_standby() -> anyhow::Result<()> {
-    in_lab(Course::default(), async |bed| {
+fn the_history_check_detects_commits_lost_under_synchronous_commit_local() -> anyhow::Result<()> {
+    in_lab(LabSetup::default(), async |bed| {
         let leader = bed.leader_node("app").await?;
         let others = bed.others(leader);
         let (view, host) = (bed.connection("app").await?, bed.node(leader).host.clone());
@@ -122,7 +121,7 @@ fn the_check_finds_what_a_client_loses_that_waits_for_no_standby() -> anyhow::Re
 /// The network comes and goes around the primary, then between the standbys, then around each in turn.
 #[test]
 fn a_flapping_network_loses_nothing_and_settles() -> anyhow::Result<()> {
-    in_lab(Course::default(), async |bed| {
+    in_lab(LabSetup::default(), async |bed| {
         let clients = Clients::start(bed).await?;
         let leader = bed.leader_node("app").await?;
         let others = bed.others(leader);

@@ -1,7 +1,7 @@
 //! Nodes and postmasters end, one after the other, together, or for a while.
 
 use super::{
-    Clients, Course, Together, all_know, another_leads, in_lab, is_drill, leader_and_raft, let_it_last, rounds,
+    Clients, LabSetup, Together, all_know, another_leads, in_lab, is_long_run, leader_and_raft, let_it_last, rounds,
 };
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::ensure;
@@ -30,7 +30,7 @@ async fn a_backend_is_busy(bed: &Bed, leader: usize) -> anyhow::Result<tokio::ta
 
 #[test]
 fn postmasters_and_nodes_of_leaders_die_one_after_the_other() -> anyhow::Result<()> {
-    in_lab(Course { every_node_leads: true, ..Course::default() }, async |bed| {
+    in_lab(LabSetup { every_node_leads: true, ..LabSetup::default() }, async |bed| {
         let clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
             let leader = bed.leader_node("app").await?;
@@ -63,7 +63,7 @@ fn postmasters_and_nodes_of_leaders_die_one_after_the_other() -> anyhow::Result<
 
 #[test]
 fn two_of_three_nodes_die_and_then_all_of_them() -> anyhow::Result<()> {
-    in_lab(Course::default(), async |bed| {
+    in_lab(LabSetup::default(), async |bed| {
         let clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
             // The leader and a standby, then both standbys: neither side can elect anybody.
@@ -96,26 +96,26 @@ fn two_of_three_nodes_die_and_then_all_of_them() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_leaders_node_that_was_frozen_wakes_and_acknowledges_nothing_of_its_own() -> anyhow::Result<()> {
-    in_lab(Course { every_node_leads: true, ..Course::default() }, async |bed| {
+fn a_thawed_leader_acknowledges_no_commit_after_it_was_replaced() -> anyhow::Result<()> {
+    in_lab(LabSetup { every_node_leads: true, ..LabSetup::default() }, async |bed| {
         let mut clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
             for together in [Together::No, Together::Yes] {
                 let leader = leader_and_raft(bed, together).await?;
                 let others = bed.others(leader);
-                let mut beside = Clients::beside(bed, leader).await?;
+                let mut pinned = Clients::pinned(bed, leader).await?;
                 bed.freeze_node(leader);
-                beside.is_alone_now();
+                pinned.mark_isolated();
                 another_leads(bed, leader, &others).await?;
-                beside.is_replaced(bed, &others).await?;
+                pinned.is_replaced(bed, &others).await?;
                 clients.all_write_through(bed, &others, Tick::now()).await?;
-                if is_drill() {
+                if is_long_run() {
                     let_it_last(LONG).await;
                 }
                 bed.thaw_node(leader);
                 all_know(bed, &others).await?;
                 bed.wait_healthy("app", LATER).await?;
-                beside.was_told_nothing(bed, &mut clients).await?;
+                pinned.check_nothing_acknowledged(bed, &mut clients).await?;
             }
         }
         clients.verify(bed).await.map(drop)
