@@ -1,10 +1,10 @@
-//! A stopped standby takes log that another one has, and goes on from its end.
+//! Tests copying WAL segments from one standby to a stopped standby, which then replays to the end of that WAL.
 
 use crate::support::*;
 use pgstead_replication::instance::InstanceError;
 use pgstead_types::{Lsn, Position, Timeline};
 
-/// A leader, one standby that has all of its log, and one that was cut while more than a segment was written after it.
+/// Returns a fenced leader, a standby with all its WAL, and a standby that was disconnected before the last WAL segment switch.
 async fn one_ahead_of_the_other(cluster: &Cluster) -> (Member, Member, Member) {
     let (ahead, behind) = (cluster.member(2).await, cluster.member(3).await);
     let leader = cluster.leader(1, &[&ahead, &behind], 1).await;
@@ -47,7 +47,7 @@ async fn a_standby_copies_wal_from_another_standby_and_is_promoted_with_it() {
     assert!(matches!(refused, InstanceError::StillRunning), "{refused}");
     behind.stop().await;
     assert_eq!(take_all(&ahead, &behind, own, upto).await.unwrap(), 2, "the rest of one, and the next");
-    // Once more, as after a daemon that died on the way.
+    // Copy the same segments again, as a daemon does that died during the first attempt.
     assert_eq!(take_all(&ahead, &behind, own, upto).await.unwrap(), 2);
     behind.start().await;
     assert_eq!(behind.until_position().await, upto);

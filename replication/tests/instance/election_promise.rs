@@ -1,4 +1,5 @@
-//! Promises on a real Postgres: after a cut, nothing that was acknowledged lies beyond the reported position.
+//! Tests election promises on a real Postgres. After a standby has cut its replication connection, the position that it reports covers
+//! every acknowledged commit.
 
 use crate::support::*;
 use pgstead_replication::instance::{CutStep, InstanceError};
@@ -7,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Inserts rows one by one, and keeps what was acknowledged: the row and a position just before its commit record.
+/// Inserts rows one by one. For each acknowledged row it saves the id and an LSN just before the commit record.
 #[derive(Clone, Default)]
 struct Writer {
     acknowledged: Arc<Mutex<Vec<(i64, Lsn)>>>,
@@ -77,7 +78,7 @@ async fn the_position_covers_every_acknowledged_commit_if_any_step_of_the_cut_is
             let writer = inner.clone();
             Box::pin(async move {
                 if step == held_up {
-                    // While the receiver lives commits go on; once it has ended none can.
+                    // Delay the cut at this step. Commits continue while the WAL receiver runs, and must stop once it has exited.
                     let wanted = writer.count() + 20;
                     let more = async {
                         while writer.count() < wanted {
@@ -93,7 +94,7 @@ async fn the_position_covers_every_acknowledged_commit_if_any_step_of_the_cut_is
         assert!(writer.newest() < position.lsn, "{held_up:?}: {} is not below {position}", writer.newest());
         let count = writer.count();
         assert_eq!(standby.instance.receiver_pid().await, None);
-        // The same request gets the same answer, and none was acknowledged meanwhile.
+        // Repeating the cut gives the same position, and no further commit was acknowledged in between.
         standby.instance.cut_upstream().await.unwrap();
         assert_eq!(standby.until_position().await, position);
         assert!(writer.count() <= count + 1, "{held_up:?}: at most the answer that was under way");
@@ -120,7 +121,7 @@ async fn a_wal_receiver_that_reconnects_during_a_cut_is_refused() {
             if step != CutStep::CertificatesRemoved {
                 return;
             }
-            // Postgres still has the old configuration, so it starts another receiver at once.
+            // Postgres still has the old `primary_conninfo`, so it starts another WAL receiver as soon as this one exits.
             let receiver = instance.receiver_process().await.unwrap().expect("it streams");
             receiver.signal(rustix::process::Signal::TERM).unwrap();
             let begun = pgstead_types::Tick::now();
@@ -149,7 +150,8 @@ async fn the_position_is_the_received_wal_while_replay_lags() {
         let (instance, writer) = (instance.clone(), inner.clone());
         Box::pin(async move {
             if step == CutStep::ConfigurationLoaded {
-                // Why ending the receiver is work: the setting alone has not ended it.
+                // Emptying `primary_conninfo` has not stopped the WAL receiver while replay is paused. That is why the cut must terminate
+                // it explicitly.
                 assert!(instance.receiver_pid().await.is_some());
                 let wanted = writer.count() + 10;
                 while writer.count() < wanted {
@@ -178,7 +180,7 @@ async fn after_a_restart_the_position_is_unknown_until_the_wal_on_disk_is_replay
     let writer = Writer::begin(&leader).await;
     writer.until_more().await;
     let received = lsn(&standby.admin().await, "pg_last_wal_receive_lsn()").await;
-    // Killed with replay behind; what comes back delays its replay for as long as it is not promoted.
+    // Kill the standby while its replay lags. After the restart, `recovery_min_apply_delay` keeps it from replaying the WAL on its disk.
     standby.instance.fence().await.unwrap();
     let newest = writer.newest();
     standby.settings(&[("recovery_min_apply_delay", "1h")]);
@@ -237,7 +239,7 @@ async fn an_abandoned_promotion_leaves_no_history_files_of_skipped_timelines() {
     one.start().await;
     assert!(!pg_wal.join("00000006.history").exists() && pg_wal.join("00000002.history").exists());
 
-    // Another one is chosen, and the one that was prepared follows, once without a restart in between.
+    // Another member is promoted instead. The member that was prepared for promotion must be able to follow it without a restart.
     one.prepared(Epoch(3), Timeline(8), &set, &set.members).await;
     two.lead(4, 9, &[&one], 1).await;
     one.instance.follow(&cluster.source(&two, &one, 4)).await.unwrap();
@@ -257,7 +259,7 @@ async fn preparing_keeps_out_every_client_also_one_in_the_middle_of_its_login() 
     cluster.join(&leader, &standby, 1).await;
     standby.instance.open_clients().await.unwrap();
     let reader = standby.app().await.unwrap();
-    // Has a backend, forked under the open rules, that waits for the rest of the login.
+    // Send only an SSLRequest. Its backend was forked under the open `pg_hba.conf` and now waits for the rest of the login.
     let mut halfway = std::net::TcpStream::connect(("127.0.0.1", standby.port())).unwrap();
     halfway.write_all(&[0, 0, 0, 8, 4, 210, 22, 47]).unwrap();
     let mut answer = [0];

@@ -1,4 +1,4 @@
-//! What a change of leader would cost, as a real primary tells it.
+//! Tests that a primary reports data that a failover would lose: commits with a weak `synchronous_commit`, and unlogged tables.
 
 use crate::support::*;
 

@@ -1,4 +1,5 @@
-//! Data of one cluster that becomes another's: copied while it is written to, adopted, and cut off from what its source is connected to.
+//! Tests forks at the level of one Postgres: copying a running member, adopting the copy, and removing the source's slots, subscriptions
+//! and passwords.
 
 use crate::support::*;
 use pgstead_replication::instance::{Isolation, copy_directory};
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 const PLENTY: Bytes = Bytes(u64::MAX);
 
-/// A volume for `member` with a copy of what `source` has, as a driver makes it.
+/// Copies the data of the running `source` into the volume of `member`, as a volume driver does for a fork.
 async fn forked(source: &Member, member: &Member) {
     let config = member.instance.config();
     let volume = config.data_dir.parent().unwrap();
@@ -41,7 +42,7 @@ async fn a_fork_has_every_acknowledged_row_and_is_isolated_from_its_source() {
                  SELECT pg_create_physical_replication_slot('of_somebody', true); CREATE TABLE mine AS SELECT 1 AS n; \
                  CREATE SUBSCRIPTION sub CONNECTION 'host=127.0.0.1 port=1' PUBLICATION pub WITH (connect = false)";
     admin.batch_execute(roles).await.unwrap();
-    // Pages change while they are copied.
+    // Keep inserting rows, so that pages change while they are copied.
     let writer = tokio::spawn(async move {
         for n in 0.. {
             if app.execute("INSERT INTO rows SELECT $1 + generate_series(1, 100)", &[&(n * 100)]).await.is_err() {
@@ -54,7 +55,7 @@ async fn a_fork_has_every_acknowledged_row_and_is_isolated_from_its_source() {
     until("there are rows", async || (value(&in_app, rows).await.parse::<u32>().unwrap() > 1000).then_some(())).await;
     for (number, source) in [(3, &leader), (4, &standby)] {
         let before: u32 = value(&in_app, rows).await.parse().unwrap();
-        // What a standby has replayed is what it can give.
+        // A copy of a standby contains only the WAL that the standby has replayed, so wait for the replay.
         let written = lsn(&admin, "pg_current_wal_flush_lsn()").await;
         if number == 4 {
             standby.until_replayed(written).await;
@@ -91,7 +92,7 @@ async fn a_fork_has_every_acknowledged_row_and_is_isolated_from_its_source() {
         let quiet = "SELECT subenabled::text || coalesce(subslotname, '-') FROM pg_subscription";
         assert_eq!(value(&admin, quiet).await, "false-");
         assert_eq!(value(&admin, "SHOW max_logical_replication_workers").await, "0");
-        // Pages and their checksums are whole.
+        // `pg_checksums` must find no torn or damaged page in the fork.
         fork.stop().await;
         assert!(checksums_are_right(&fork), "pages are damaged");
         fork.start().await;
@@ -134,7 +135,8 @@ async fn a_fork_can_have_its_own_system_identifier() {
     }
 }
 
-/// Its host lost power when it had followed a new leader and written nothing but log since.
+/// The source is a standby that lost power after it followed a new leader. Since that timeline switch it has written only WAL and no
+/// restartpoint.
 #[tokio::test]
 async fn a_standbys_fork_with_its_own_system_identifier_replays_the_wal_of_all_timelines() {
     let cluster = Cluster::new();
@@ -158,7 +160,7 @@ async fn a_standbys_fork_with_its_own_system_identifier_replays_the_wal_of_all_t
     let (from, into) = (other.instance.config(), fork.instance.config());
     copy_directory(from.data_dir.parent().unwrap(), into.data_dir.parent().unwrap(), PLENTY, &|_| ()).await.unwrap();
     let of = other.incarnation().member;
-    // Cut short while it recovers, and begun anew.
+    // Interrupt the adoption while Postgres runs crash recovery, and then start the adoption again.
     tokio::select! {
         ended = fork.instance.adopt_data(of, Some(77)) => panic!("it ended before Postgres was seen: {ended:?}"),
         () = until("it recovers", async || (!postgres_in(&into.data_dir).unwrap().is_empty()).then_some(())) => {}

@@ -1,4 +1,4 @@
-//! The guard and a real Postgres below it: who dies with whom, and when nothing is left.
+//! Tests the guard with a real Postgres: which processes die when the guard or the postmaster dies, and that a fence leaves no process.
 
 use crate::support::*;
 use pgstead_replication::guard::{GuardEvent, GuardPaths};
@@ -6,14 +6,14 @@ use pgstead_replication::proc::{self, ProcessId};
 use pgstead_types::report::PostgresSeen;
 use rustix::process::Signal;
 
-/// A backend that computes and looks at nothing, with its own process.
+/// Starts a long query and returns its backend's process. That backend does not notice the postmaster's death while it computes.
 async fn busy_backend(member: &Member) -> ProcessId {
     let app = member.app().await.unwrap();
     let pid: i32 = value(&app, "SELECT pg_backend_pid()").await.parse().unwrap();
     tokio::spawn(async move {
         let _ = app.batch_execute("SELECT count(*) FROM generate_series(1, 100000000000)").await;
     });
-    // Until then it would notice by itself that its postmaster is gone.
+    // Wait until the query runs, because an idle backend would notice the postmaster's death and exit.
     let admin = member.admin().await;
     let text = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid} AND state = 'active'");
     let computes = async || (value(&admin, &text).await == "1").then_some(());
@@ -21,7 +21,7 @@ async fn busy_backend(member: &Member) -> ProcessId {
     ProcessId::of(pid).expect("the backend runs")
 }
 
-/// SIGSTOP to everything below a guard, until a look finds nobody who has not had it.
+/// Sends SIGSTOP to all descendants of the guard, and repeats until a scan finds no new process.
 fn freeze_below(guard: ProcessId) {
     let mut told = Vec::new();
     loop {
@@ -51,11 +51,11 @@ async fn when_the_guard_is_killed_its_postgres_ends_with_a_busy_backend() {
     member.start().await;
 }
 
-/// What the kernel goes by when memory is short: a greater score is ended first.
+/// The kernel's OOM killer prefers processes with a higher `oom_score_adj`, so backends must not inherit the daemon's low value.
 #[tokio::test]
 async fn only_the_guard_and_the_postmaster_are_protected_from_the_oom_killer() {
     let score = |pid: i32| std::fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).unwrap().trim().to_string();
-    // As the service manager gives it to the daemon; without its rights a process can only give itself more.
+    // Set the value that the service manager gives the daemon. An unprivileged process can only raise its value, so fall back to 100.
     let given = |score: &&str| std::fs::write("/proc/self/oom_score_adj", score).is_ok();
     let daemons = ["-900", "100"].into_iter().find(given).unwrap();
     let cluster = Cluster::new();
@@ -150,7 +150,8 @@ async fn a_process_seen_in_the_data_directory_is_tracked_after_it_leaves_the_dir
     let member = cluster.member(1).await;
     let data_dir = member.instance.config().data_dir.clone();
     std::fs::create_dir(&data_dir).unwrap();
-    // A process that is ending leaves its folder first, too fast to be caught at it; this one stays between the two.
+    // An exiting process loses its working directory just before it disappears, too briefly to test. This fake postgres stays in that
+    // state.
     let program = cluster.folder.join("postgres");
     std::fs::copy("/bin/sh", &program).unwrap();
     let user = postgres_user();

@@ -1,4 +1,4 @@
-//! Log that is gone, streams that are refused, pages with wrong checksums: what a single probe does not show.
+//! Tests problems that a single probe of Postgres does not show: removed WAL, refused replication connections, and checksum failures.
 
 use crate::support::*;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -17,7 +17,7 @@ async fn a_standby_whose_wal_was_removed_is_refused_and_its_slot_no_longer_count
     leader.instance.reload().await.unwrap();
     let admin = leader.admin().await;
     for _ in 0..6 {
-        // As a session that waits for nobody: no standby is there.
+        // Use `synchronous_commit = local`, because the only standby is stopped.
         let text = "SET synchronous_commit = local; CREATE TABLE more (id int); DROP TABLE more; SELECT pg_switch_wal(); CHECKPOINT";
         for text in text.split("; ") {
             admin.batch_execute(text).await.unwrap();
@@ -34,15 +34,15 @@ async fn a_standby_whose_wal_was_removed_is_refused_and_its_slot_no_longer_count
     let source = cluster.source(&leader, &standby, 1);
     let gone = async || (leader.instance.oldest_wal().await.unwrap() > position.lsn).then_some(());
     until("the log beyond the standby's is gone", gone).await;
-    // The slot is made anew, and what is refused then is the log itself.
+    // Recreate the standby's slot, so that the leader refuses the stream for the missing WAL and not for the lost slot.
     let set = set_of(&[&standby], 1);
     leader.instance.update_sync_set(pgstead_types::Epoch(1), &set, &set.members).await.unwrap();
     assert_eq!(leader.primary().await.slots, set.members);
     standby.instance.follow(&source).await.unwrap();
-    // Whatever language the leader says it in.
+    // The removed WAL must be recognized in whatever language the leader reports the error.
     let why = standby.instance.stream_refusal(&source, position).await.unwrap();
     assert!(why.as_ref().is_some_and(|why| why.contains("has been removed")), "{why:?}");
-    // One that has just been copied from there goes on.
+    // A standby that was just copied from the same leader is not refused.
     let other = cluster.member(3).await;
     leader.instance.update_sync_set(pgstead_types::Epoch(1), &set, &incarnations(&[&standby, &other])).await.unwrap();
     cluster.join(&leader, &other, 1).await;
@@ -59,7 +59,7 @@ async fn a_page_with_a_wrong_checksum_is_counted() {
     let app = leader.app().await.unwrap();
     app.batch_execute("CREATE TABLE pages AS SELECT generate_series(1, 1000) AS id").await.unwrap();
     let file: String = app.query_one("SELECT pg_relation_filepath('pages')", &[]).await.unwrap().get(0);
-    // The standby restarts beyond the records that made the page: replaying them would make it whole again.
+    // Make the standby's restartpoint pass the WAL that created the page. Otherwise replay after the restart would repair the damage.
     let admin = leader.admin().await;
     admin.batch_execute("CHECKPOINT").await.unwrap();
     let written = lsn(&admin, "pg_current_wal_flush_lsn()").await;

@@ -1,4 +1,4 @@
-//! A guard counts the lease of its Postgres by itself: at its end every process is ended, whatever the daemon does.
+//! Tests that the guard enforces the lease without the daemon: when the lease expires, it kills every process of its Postgres.
 
 use crate::support::*;
 use pgstead_replication::guard::{GuardEvent, GuardPaths};
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 const LONG: Duration = Duration::from_secs(3600);
 
-/// A strict lease that the guard counts, and its end. One that was over when it reached the guard is refused and changes
-/// nothing.
+/// Gives the guard a short strict lease and returns its end. It retries, because the guard refuses a lease that has already expired on
+/// arrival.
 async fn short_lease(member: &Member, length: Duration) -> Tick {
     let counts = async || {
         let end = Tick::now() + length;
@@ -26,7 +26,7 @@ async fn the_guard_stops_postgres_when_the_lease_expires_without_a_daemon() {
     let postmaster = member.postmaster().await;
     let config = (*member.instance.config()).clone();
     let end = short_lease(&member, Duration::from_millis(700)).await;
-    // Nobody is connected to the guard any more, as when the daemon is dead or frozen.
+    // Disconnect from the guard, as happens when the daemon is dead or frozen.
     drop(member);
     until("the guard ends Postgres", async || (!postmaster.is_alive()).then_some(())).await;
     assert!(Tick::now() >= end, "not before its end");
@@ -42,16 +42,16 @@ async fn a_renewed_lease_keeps_postgres_running_and_a_restarted_daemon_reads_it(
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let postmaster = member.postmaster().await;
-    // Short enough to wait for, and long enough to be renewed in time on a busy machine.
+    // The first lease is short enough to wait for, and long enough to be renewed in time on a busy machine.
     let short = Tick::now() + Duration::from_secs(6);
     assert_eq!(member.instance.set_lease(short, false).await.unwrap(), LeaseEnforcement::Enforced);
     let long = Tick::now() + LONG;
     assert_eq!(member.instance.set_lease(long, false).await.unwrap(), LeaseEnforcement::Enforced);
     until("the first end is over", async || (Tick::now() > short).then_some(())).await;
-    // The guard has been asked after that end, so it has looked at its timer.
+    // The guard answers this request after the first lease's end, so it has checked its timer by then.
     assert!(member.instance.guard_status().await.unwrap().unwrap().postmaster.is_some());
     assert!(postmaster.is_alive());
-    // A restarted daemon goes on from what the guard says.
+    // A restarted daemon reads the end of the lease from the guard.
     let again = member.reopened().await;
     assert_eq!(again.instance.lease_end(), Some(long));
     again.instance.forget_lease().await.unwrap();

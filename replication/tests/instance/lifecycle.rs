@@ -1,4 +1,4 @@
-//! A member's life on a real Postgres: made, started, promoted, watched, stopped, found again.
+//! Tests the lifecycle of one member on a real Postgres: initdb, start, promotion, probes, stop, and adoption by a restarted daemon.
 
 use crate::support::*;
 use pgstead_replication::instance::{InstanceError, Started};
@@ -148,7 +148,7 @@ async fn a_refused_setting_is_reported_with_the_message_of_postgres() {
     assert_eq!(value(&member.admin().await, "SHOW work_mem").await, "6MB");
 }
 
-/// `initdb` writes them into a file of the data directory, which the server does not read here.
+/// `initdb` writes these settings into the data directory's `postgresql.conf`, which a pgstead member does not read.
 #[tokio::test]
 async fn the_settings_that_initdb_chooses_are_in_effect() {
     let cluster = Cluster::new();
@@ -163,7 +163,7 @@ async fn the_settings_that_initdb_chooses_are_in_effect() {
     }
     let app = member.app().await.unwrap();
     assert_eq!(value(&app, "SELECT to_tsvector('the searches')").await, "'search':2");
-    // A cluster that was made without keeps what its rows were written by.
+    // A cluster that was created without this file keeps Postgres' built-in defaults, under which its existing rows were written.
     std::fs::remove_file(member.instance.config().data_dir.join("pgstead.defaults.conf")).unwrap();
     member.instance.reload().await.unwrap();
     assert_eq!(value(&member.admin().await, "SHOW default_text_search_config").await, "pg_catalog.simple");
@@ -178,7 +178,7 @@ async fn a_certificate_that_postgres_refuses_does_not_count_as_loaded() {
     let mut config = (*member.instance.config()).clone();
     let key = rcgen::KeyPair::generate().unwrap();
     let renewed = rcgen::CertificateParams::new(["localhost".to_string()]).unwrap().self_signed(&key).unwrap();
-    // Without its key, Postgres goes on with the old one.
+    // The new certificate does not match the old key, so Postgres keeps presenting the old certificate after a reload.
     config.tls.cert_pem = renewed.pem();
     member.instance.set_config(config.clone());
     let error = member.instance.reload().await.unwrap_err().to_string();
@@ -278,10 +278,10 @@ async fn a_primary_that_is_being_shut_down_does_not_look_like_a_standby_that_sta
     let cluster = Cluster::new();
     let member = cluster.leader(1, &[], 0).await;
     let session = member.admin().await;
-    // As somebody on the host would: it waits for the sessions that there are and lets no other in.
+    // Request a smart shutdown, as an administrator on the host might. Postgres waits for existing sessions and refuses new connections.
     member.postmaster().await.signal(rustix::process::Signal::TERM).unwrap();
     until("no other session is let in", async || {
-        // Found anew, so without the session that its probes keep.
+        // Reopen the member, so that the probe needs a new connection instead of reusing its session.
         match member.reopened().await.instance.probe().await {
             PostgresSeen::Unresponsive { why } => why.contains("takes no connections").then_some(()),
             PostgresSeen::Primary(_) => None,

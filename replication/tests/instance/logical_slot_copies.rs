@@ -1,5 +1,5 @@
-//! Logical slots over a change of leader, on a Postgres that does not copy them itself: a consumer that goes on misses no change, and
-//! one that would finds no slot.
+//! Tests logical slots across a change of leader before Postgres 17, where pgstead copies the slots to standbys.
+//! A consumer that finds its slot on the new leader misses no change. A slot copy that could miss changes is dropped.
 
 use crate::support::*;
 use pgstead_replication::instance::Consumer;
@@ -29,7 +29,7 @@ async fn leader(cluster: &Cluster, standbys: &[&Member]) -> Member {
     leader
 }
 
-/// With a standby that streams.
+/// Starts a leader and a streaming standby, and creates the table `rows`.
 async fn two_members(cluster: &Cluster) -> (Member, Member) {
     let two = member(cluster, 2).await;
     let one = leader(cluster, &[&two]).await;
@@ -47,14 +47,14 @@ async fn make_slot(reader: &Client, name: &str) {
     reader.batch_execute(&made).await.unwrap();
 }
 
-/// Reads what there is and says so to the slot afterwards, as a consumer does that keeps what it is sent.
+/// Peeks at the slot's pending changes, saves their ids, and only then advances the slot, as a careful consumer does.
 async fn consume(reader: &Client, got: &mut BTreeSet<i32>) -> Result<(), tokio_postgres::Error> {
     let peek =
         "SELECT lsn::text, data FROM pg_logical_slot_peek_changes('warehouse', NULL, NULL, 'skip-empty-xacts', '1')";
     let mut end: Option<String> = None;
     for row in reader.query(peek, &[]).await? {
         let data: String = row.get(1);
-        // `table public.rows: INSERT: id[integer]:7`, and more of other columns.
+        // A line of `test_decoding` looks like `table public.rows: INSERT: id[integer]:7`, possibly followed by more columns.
         if let Some((_, id)) = data.split_once("INSERT: id[integer]:") {
             got.insert(id.split(' ').next().unwrap().parse().unwrap());
         }
@@ -76,7 +76,7 @@ async fn slots(member: &Member) -> Vec<SlotSeen> {
     seen.slots.into_iter().filter(|slot| slot.database.is_some()).collect()
 }
 
-/// As its node does: slots are copied before it is started.
+/// Restarts a standby as the daemon does, copying the leader's logical slots while it is stopped. Returns the names of the copied slots.
 async fn restart(cluster: &Cluster, leader: &Member, standby: &Member, epoch: u64) -> Vec<String> {
     let source = cluster.source(leader, standby, epoch);
     standby.stop().await;
@@ -87,7 +87,7 @@ async fn restart(cluster: &Cluster, leader: &Member, standby: &Member, epoch: u6
     copied
 }
 
-/// While the consumer goes on.
+/// Keeps writing and consuming on the leader until the standby's copy of the slot is ready for a failover.
 async fn until_ready(
     cluster: &Cluster,
     (leader, epoch): (&Member, u64),
@@ -106,11 +106,11 @@ async fn until_ready(
     until("the copy is ready", ready).await;
 }
 
-/// The standby has everything, and leads.
+/// Waits until the standby `to` has replayed all WAL, promotes it, and makes the old leader follow it.
 async fn change_leader(cluster: &Cluster, from: &Member, to: &Member, epoch: u64) {
     let end = lsn(&from.admin().await, "pg_current_wal_insert_lsn()").await;
     to.until_replayed(end).await;
-    // What it still sends arrives before the cut.
+    // Fence the old leader first, so that its last WAL arrives before the standby disconnects.
     from.instance.fence().await.unwrap();
     to.instance.cut_upstream().await.unwrap();
     to.lead(epoch, epoch as u32 + 1, &[from], 1).await;
@@ -126,7 +126,7 @@ async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     let (one, two) = two_members(&cluster).await;
     let (app, reader) = (one.app().await.unwrap(), reader_of(&one).await);
     let (mut got, mut next) = (BTreeSet::new(), 0);
-    // Open before there is a slot, and all the time that it is copied: decoding goes on from what was known of it.
+    // This transaction stays open for the whole time in which the slot is copied. Decoding on the new leader must still return its row.
     let open = one.app().await.unwrap();
     make_slot(&reader, "warehouse").await;
     open.batch_execute("BEGIN; INSERT INTO rows VALUES (1000000)").await.unwrap();
@@ -139,11 +139,12 @@ async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     let seen = slots(&two).await;
     assert!(seen.iter().all(|slot| slot.synced && slot.temporary), "nobody has looked at it yet: {seen:?}");
     until_ready(&cluster, (&one, 1), &two, &mut got, &mut next).await;
-    // A restart keeps what is known to be good.
+    // A restart keeps a slot copy that is already verified, and copies nothing.
     assert_eq!(restart(&cluster, &one, &two, 1).await, Vec::<String>::new());
     assert!(slots(&two).await.iter().any(SlotSeen::is_ready_copy));
 
-    // Acknowledged, and not consumed before the leader is gone; and the rows that say what the table was like are removed.
+    // These commits are acknowledged but not consumed before the failover. The DDL makes the catalog rows obsolete that are needed to
+    // decode them.
     for _ in 0..10 {
         insert(&app, &mut next).await;
     }
@@ -160,7 +161,7 @@ async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     let all = |next: i32| (0..next).chain([1_000_000]).collect::<BTreeSet<_>>();
     assert_eq!(got, all(next), "a change was missed");
 
-    // The former leader has the slot still: it serves as a copy as soon as it is known to be good.
+    // The former leader still has its old slot, which serves as a copy once it has been verified.
     let seen = slots(&one).await;
     assert!(!seen.iter().any(SlotSeen::is_ready_copy), "{seen:?}");
     until_ready(&cluster, (&two, 2), &one, &mut got, &mut next).await;
@@ -181,7 +182,7 @@ async fn an_unverified_slot_copy_is_dropped_before_consumers_are_admitted() {
     let refused = consume(&reader_of(&two).await, &mut BTreeSet::new()).await.unwrap_err();
     assert_eq!(refused.code(), Some(&SqlState::UNDEFINED_OBJECT), "{refused:?}");
 
-    // Its own slots stay over a restart after which it leads again, and the former leader's do not vouch for it.
+    // A leader keeps its own slots when it restarts and leads again. The former leader's old slot does not count as a verified copy.
     make_slot(&reader_of(&two).await, "mine").await;
     two.stop().await;
     two.start().await;
@@ -203,7 +204,7 @@ async fn a_leader_verifies_no_slot_copy_until_its_own_unverified_copies_are_drop
     two.until_replayed(end).await;
     one.instance.fence().await.unwrap();
     two.instance.cut_upstream().await.unwrap();
-    // It has the slot, as the former leader does, and nobody knows whether it lacks something.
+    // The new leader has an unverified copy of the slot, which may miss changes. The former leader still has the original.
     two.lead(2, 3, &[&one], 1).await;
     let source = cluster.source(&two, &one, 2);
     let told = one.instance.copy_slots(&source).await.unwrap_err();
@@ -218,7 +219,7 @@ async fn a_leader_verifies_no_slot_copy_until_its_own_unverified_copies_are_drop
     }
     two.open_settled().await;
     assert_eq!(slots(&two).await, vec![]);
-    // Nobody else could have made it on a standby, and nobody could go on with it.
+    // The former leader's slot is dropped too: no user can create a logical slot on this standby, and no consumer could continue from it.
     let gone = async || {
         one.instance.sync_slot_copies(&source).await.unwrap();
         slots(&one).await.is_empty().then_some(())
@@ -235,7 +236,7 @@ async fn a_copy_is_dropped_with_its_slot_and_an_unreachable_leader_blocks_no_sta
         make_slot(&reader, name).await;
     }
     assert_eq!(restart(&cluster, &one, &two, 1).await, ["other", "warehouse"]);
-    // A slot of its own that the leader does not have may be the last of its kind.
+    // Dropping a slot on the leader drops its copy. This differs from a standby's own slot, which may be the last one left.
     reader.batch_execute("SELECT pg_drop_replication_slot('other')").await.unwrap();
     let source = cluster.source(&one, &two, 1);
     let gone = async || {
@@ -261,7 +262,7 @@ async fn a_slot_copy_is_verified_again_after_its_catalog_rows_were_unprotected()
     assert_eq!(restart(&cluster, &one, &two, 1).await, ["warehouse"]);
     until_ready(&cluster, (&one, 1), &two, &mut got, &mut next).await;
 
-    // The leader keeps nothing for the copy while its own slot goes on.
+    // Drop the standby's physical slot. The leader then retains no catalog rows for the slot copy, while the original slot advances.
     let (admin, incarnation) = (one.admin().await, two.incarnation());
     let catalog_xmin = "(SELECT catalog_xmin FROM pg_replication_slots WHERE slot_name = 'warehouse')";
     let before = value(&admin, catalog_xmin).await;
@@ -293,7 +294,7 @@ async fn a_slot_copy_is_verified_again_after_its_catalog_rows_were_unprotected()
     );
     let told = async || (value(&admin, &kept).await == before).then_some(());
     until("it is told again to keep what may be gone", told).await;
-    // It cannot be moved to where the leader's is.
+    // Pause replay, so that the slot copy cannot advance to the position of the leader's slot.
     two.admin().await.batch_execute("SELECT pg_wal_replay_pause()").await.unwrap();
     goes_on().await;
     two.instance.sync_slot_copies(&cluster.source(&one, &two, 1)).await.unwrap();
@@ -304,7 +305,7 @@ async fn a_slot_copy_is_verified_again_after_its_catalog_rows_were_unprotected()
     until_ready(&cluster, (&one, 1), &two, &mut got, &mut next).await;
 }
 
-/// With a copy that is ready, and the file in which that is noted. The leader is gone, and the copy's member has everything.
+/// Returns a fenced leader, its caught-up standby with a verified slot copy, and the state file that records the verification.
 async fn with_a_ready_copy(cluster: &Cluster) -> (Member, Member, PathBuf) {
     let (one, two) = two_members(cluster).await;
     make_slot(&reader_of(&one).await, "warehouse").await;
@@ -323,7 +324,7 @@ async fn only_consumers_wait_while_the_slot_copies_cannot_be_settled() {
     let cluster = Cluster::new();
     let (one, two, note) = with_a_ready_copy(&cluster).await;
     two.lead(2, 3, &[&one], 1).await;
-    // What cannot be understood vouches for nothing, and this cannot be removed.
+    // Replace the state file with a directory. An unreadable state file verifies no slot copy, and pgstead cannot remove this one.
     std::fs::remove_file(&note).unwrap();
     std::fs::create_dir(&note).unwrap();
     two.instance.open_clients().await.unwrap();
@@ -348,7 +349,7 @@ async fn only_consumers_wait_while_the_slot_copies_cannot_be_settled() {
 async fn a_slot_copy_that_fell_behind_its_verified_position_is_dropped() {
     let cluster = Cluster::new();
     let (one, two, note) = with_a_ready_copy(&cluster).await;
-    // As after a crash: where it was is not on disk.
+    // Simulate a crash that lost the slot's latest position: the state file now names a position that the slot has not reached.
     let held = std::fs::read_to_string(&note).unwrap();
     let mut held: serde_json::Value = serde_json::from_str(&held).unwrap();
     held["copies"]["warehouse"]["passes"] = "F/0".into();

@@ -1,4 +1,5 @@
-//! Logical slots over a change of leader, on a Postgres that copies them: a consumer never misses a change and is never ahead.
+//! Tests logical slots across a change of leader on Postgres 17, which synchronizes slots to standbys. A consumer never misses a change,
+//! and never receives a change that a failover could lose.
 
 use crate::support::*;
 use pgstead_replication::instance::Consumer;
@@ -42,7 +43,7 @@ async fn leader(cluster: &Cluster, standbys: &[&Member]) -> Member {
     leader
 }
 
-/// A leader and its standby.
+/// Starts a cluster with a leader and a streaming standby on Postgres 17.
 async fn pair() -> (Cluster, Member, Member) {
     let cluster = Cluster::new();
     let two = member(&cluster, 2).await;
@@ -51,7 +52,7 @@ async fn pair() -> (Cluster, Member, Member) {
     (cluster, one, two)
 }
 
-/// As a consumer, who makes a slot, in the application's database.
+/// Connects to the application's database as the consumer role, which may create logical slots.
 async fn consumer_of(member: &Member) -> tokio_postgres::Client {
     member.login(ROLE, "consumers", "app").await.unwrap()
 }
@@ -68,14 +69,14 @@ async fn make_slot(reader: &tokio_postgres::Client, name: &str) {
     reader.batch_execute(&made).await.unwrap();
 }
 
-/// Reads what there is and says so to the slot afterwards, as a consumer does that keeps what it is sent.
+/// Peeks at the slot's pending changes, saves their ids, and only then advances the slot, as a careful consumer does.
 async fn consume(app: &tokio_postgres::Client, got: &mut BTreeSet<i32>) -> Result<(), tokio_postgres::Error> {
     let peek =
         "SELECT lsn::text, data FROM pg_logical_slot_peek_changes('warehouse', NULL, NULL, 'skip-empty-xacts', '1')";
     let mut end: Option<String> = None;
     for row in app.query(peek, &[]).await? {
         let data: String = row.get(1);
-        // `table public.rows: INSERT: id[integer]:7`
+        // A line of `test_decoding` looks like `table public.rows: INSERT: id[integer]:7`.
         if let Some((_, id)) = data.split_once("INSERT: id[integer]:") {
             got.insert(id.parse().unwrap());
         }
@@ -92,11 +93,13 @@ async fn copy_on(member: &Member) -> Option<SlotSeen> {
     seen.slots.into_iter().find(|slot| slot.name == "warehouse" && slot.is_ready_copy())
 }
 
-/// A worker that has failed is started again after 10 s. It needs a record of running transactions, of which there is one in
-/// 15 s, and another one where a transaction was open just then, and it looks again after up to 30 s.
+/// Deadline for synchronizing a slot. Postgres restarts a failed slotsync worker after 10 s, and the worker sleeps up to 30 s between
+/// rounds.
+/// It needs a running-transactions WAL record, written every 15 s, and a second record if a transaction was open at the first.
 const COPY_TIME_MAX: Duration = Duration::from_secs(150);
 
-/// A copy is complete once the leader's slot has moved past where the copy began.
+/// Writes and consumes until the standby's slot copy is ready. That happens once the leader's slot has passed the position where the copy
+/// started.
 async fn until_copied(
     (app, reader): &(tokio_postgres::Client, tokio_postgres::Client),
     got: &mut BTreeSet<i32>,
@@ -106,7 +109,8 @@ async fn until_copied(
     let copied = async || {
         insert(app, next).await;
         consume(reader, got).await.unwrap();
-        // A postmaster at rest sees to its worker once a minute; a connection wakes it, as those of its node do.
+        // An idle postmaster restarts the slotsync worker only once a minute. A connection wakes it, as the daemon's connections do in
+        // production.
         drop(standby.admin().await);
         copy_on(standby).await
     };
@@ -136,7 +140,7 @@ async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     let clients = with_slot(&one).await;
     let (mut got, mut next) = (BTreeSet::new(), 0);
     until_copied(&clients, &mut got, &two, &mut next).await;
-    // Acknowledged, and not consumed before the leader is gone.
+    // These commits are acknowledged, but the consumer does not read them before the failover.
     for _ in 0..20 {
         insert(&clients.0, &mut next).await;
     }
@@ -147,11 +151,11 @@ async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     one.instance.fence().await.unwrap();
     two.instance.cut_upstream().await.unwrap();
     two.lead(2, 3, &[&one], 1).await;
-    // As if it had come too late to be copied.
+    // Drop the slot `late` on the new leader, as if it had been created too late to be synchronized.
     let drop_it = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = 'late'";
     two.admin().await.batch_execute(drop_it).await.unwrap();
     assert!(!two.log().contains("invalid value for parameter"), "a slot was named that was not there: {}", two.log());
-    // The former leader has everything, and its own slots of those names.
+    // The former leader rejoins without a rewind, and still has its original slots with the same names.
     let source = cluster.source(&two, &one, 2);
     one.start().await;
     one.instance.follow(&source).await.unwrap();
@@ -160,12 +164,12 @@ async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     let clients = (two.app().await.unwrap(), consumer_of(&two).await);
     assert_eq!(own_slots(&one).await, ["late", "warehouse"]);
     retry_if_slow(async || one.instance.drop_slots_left_over(&source).await).await;
-    // What the leader does not have is the last of its kind.
+    // A leftover slot is kept if the new leader has no slot of that name, because it is the last one left.
     assert_eq!(own_slots(&one).await, ["late"]);
     consume(&clients.1, &mut got).await.unwrap();
     assert_eq!(got, (0..next).collect(), "a change was missed");
     until_copied(&clients, &mut got, &one, &mut next).await;
-    // A copy is never dropped for a leftover.
+    // A synchronized copy of a slot must never be dropped as a leftover.
     retry_if_slow(async || one.instance.drop_slots_left_over(&source).await).await;
     assert!(copy_on(&one).await.is_some());
 
@@ -189,7 +193,7 @@ async fn a_consumer_receives_no_change_that_a_failover_could_lose() {
     until_copied(&clients, &mut got, &two, &mut next).await;
     let before = got.clone();
 
-    // On one disk only, and not acknowledged.
+    // Disconnect the standby, so that the next commit exists only on the leader.
     two.instance.cut_upstream().await.unwrap();
     let (app, reader) = clients;
     app.batch_execute("SET synchronous_commit = local; INSERT INTO rows VALUES (1000000)").await.unwrap();
@@ -198,7 +202,7 @@ async fn a_consumer_receives_no_change_that_a_failover_could_lose() {
     assert_eq!(refused.code(), Some(&tokio_postgres::error::SqlState::QUERY_CANCELED), "{refused:?}");
     assert_eq!(got, before, "it was sent what only the leader has");
 
-    // With another standby as the set it goes on: the list follows the set.
+    // Decoding resumes once another standby forms the sync set, because `synchronized_standby_slots` follows the sync set.
     let three = member(&cluster, 3).await;
     let set = set_of(&[&three], 1);
     let admitted = incarnations(&[&two, &three]);
@@ -209,7 +213,7 @@ async fn a_consumer_receives_no_change_that_a_failover_could_lose() {
     assert!(got.contains(&1_000_000));
 }
 
-/// It rests between two looks at the leader's slots.
+/// The slotsync worker's session on the leader is idle between two rounds of synchronization.
 #[tokio::test]
 async fn the_slotsync_worker_ignores_idle_session_timeout() {
     let (cluster, one, two) = pair().await;
@@ -233,7 +237,8 @@ async fn the_slotsync_worker_ignores_idle_session_timeout() {
     assert!(!one.log().contains("due to idle-session timeout"), "{}", one.log());
 }
 
-/// What was asked for while Postgres runs waits for its next start: an early 17 ends its postmaster otherwise.
+/// Settings for slot synchronization wait for the next start. Early releases of Postgres 17 shut down the postmaster if a reload enables
+/// them.
 #[tokio::test]
 async fn slot_sync_settings_are_loaded_only_after_a_restart() {
     let cluster = Cluster::new();
@@ -261,7 +266,7 @@ async fn slot_sync_settings_are_loaded_only_after_a_restart() {
     }
     assert!(!shown(&two, "primary_conninfo").await.contains("dbname"));
     assert_eq!(two.instance.receiver_pid().await, receiver, "its stream was begun anew for nothing");
-    // A daemon that was restarted knows it as well.
+    // A restarted daemon must also know that this Postgres was started without slot synchronization.
     let two = two.reopened().await;
     two.instance.reload().await.unwrap();
     assert_eq!(shown(&two, "sync_replication_slots").await, "off");
@@ -279,7 +284,8 @@ async fn slot_sync_settings_are_loaded_only_after_a_restart() {
     {
         assert_eq!(shown(&two, setting).await, expected, "{setting}");
     }
-    // Asked for no more, or by an order from before: with a logical slot left Postgres would not start.
+    // `wal_level` stays `logical` when logical replication is turned off, also by an outdated record. With a logical slot left, Postgres
+    // would not start otherwise.
     set_logical_replication(&two, false);
     let two = two.reopened().await;
     restart(&two).await;
@@ -296,7 +302,7 @@ async fn a_start_never_lowers_wal_level_below_that_of_the_control_file() {
     assert_eq!(shown(&two, "wal_level").await, "logical", "the leader's data needs it");
 }
 
-/// A leader that neither answers nor ends leaves whoever asks it in the middle of that.
+/// A frozen leader neither answers nor closes its connections, so the standby's slotsync worker blocks in the middle of a query.
 #[tokio::test]
 async fn a_promotion_does_not_wait_for_a_slotsync_worker_stuck_on_a_frozen_leader() {
     let (_cluster, one, two) = pair().await;
@@ -322,7 +328,7 @@ async fn a_promotion_does_not_wait_for_a_slotsync_worker_stuck_on_a_frozen_leade
     for process in &frozen {
         let _ = process.id().signal(Signal::KILL);
     }
-    // Postgres itself would wait for the worker for as long as the leader is silent.
+    // Without pgstead's intervention, Postgres would wait for the slotsync worker for as long as the leader is frozen.
     assert!(took < Duration::from_secs(60), "{took:?}");
 }
 
@@ -342,7 +348,7 @@ async fn the_consumer_role_can_be_disabled_and_the_owner_never_replicates() {
     };
     tend(&one.instance, Some("first")).await;
     assert!(replicates(ROLE).await && !replicates("app").await);
-    // Before it was asked for and started for, the rules let nobody in.
+    // `pg_hba.conf` rejects the consumer role until logical replication is enabled and Postgres has restarted.
     assert!(one.login(ROLE, "first", "app").await.is_err());
     set_logical_replication(&one, true);
     one.stop().await;
@@ -355,7 +361,8 @@ async fn the_consumer_role_can_be_disabled_and_the_owner_never_replicates() {
     let refused = owner.batch_execute("SELECT pg_create_logical_replication_slot('mine', 'test_decoding')").await;
     assert_eq!(refused.unwrap_err().code(), Some(&tokio_postgres::error::SqlState::INSUFFICIENT_PRIVILEGE));
 
-    // What a person has taken stays taken, until there is another password; the old one is of no use then.
+    // pgstead does not grant REPLICATION again after a user has revoked it, until the consumer's password changes. The old password then
+    // stops working.
     one.admin().await.batch_execute(&format!("ALTER ROLE {ROLE} NOREPLICATION")).await.unwrap();
     tend(&one.instance, Some("first")).await;
     assert!(!replicates(ROLE).await);
@@ -371,14 +378,14 @@ async fn the_consumer_role_can_be_disabled_and_the_owner_never_replicates() {
     assert!(one.login(ROLE, "second", "app").await.is_err());
     tend(&one.instance, Some("second")).await;
     drop(one.login(ROLE, "second", "app").await.unwrap());
-    // The file refuses before the role is seen to.
+    // `pg_hba.conf` rejects the consumer right after the reload, before the role itself is disabled.
     set_logical_replication(&one, false);
     one.instance.reload().await.unwrap();
     assert!(one.login(ROLE, "second", "app").await.is_err());
     assert!(!one.log().contains("SCRAM-SHA-256$"), "the log has what the password is checked by");
 }
 
-/// Every acknowledgement counts by a name that anybody may take who may replicate.
+/// Postgres counts acknowledgements by `application_name`, which any role with REPLICATION can choose freely.
 #[tokio::test]
 async fn a_wal_sender_whose_name_does_not_match_its_certificate_is_terminated() {
     let cluster = Cluster::new();
@@ -400,7 +407,7 @@ async fn a_wal_sender_whose_name_does_not_match_its_certificate_is_terminated() 
     assert_eq!(until("it is seen", seen).await, name);
     let ended = async || one.log().contains("terminating connection due to administrator command").then_some(());
     until("it was ended", ended).await;
-    // Who is what its certificate says stays.
+    // A standby whose `application_name` matches its certificate stays connected.
     three.instance.cut_upstream().await.unwrap();
     one.primary().await;
     one.instance.take_false_sender();
@@ -431,7 +438,7 @@ async fn placeholder_slots_are_reserved_for_members_and_a_promotion_needs_no_fre
     };
     update(&[&two, &three]).await.unwrap();
     assert_eq!(one.primary().await.slots, incarnations(&[&two, &three]));
-    // The last places are taken away, and filled.
+    // A user drops the remaining placeholder slots and creates slots of their own, so no slot is free for the next member.
     let give =
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name LIKE 'pgstead_place_%'";
     admin.batch_execute(give).await.unwrap();
@@ -444,7 +451,7 @@ async fn placeholder_slots_are_reserved_for_members_and_a_promotion_needs_no_fre
     let seen = one.primary().await;
     assert_eq!(seen.admitted, incarnations(&[&two, &three, &four]), "all the rest is done");
     assert_eq!(seen.slots, incarnations(&[&two, &three]));
-    // And so is a promotion.
+    // A promotion also succeeds although one member's slot cannot be created.
     one.stop().await;
     one.start().await;
     one.lead(2, 3, &[&two, &three, &four], 0).await;

@@ -1,4 +1,4 @@
-//! Real Postgres instances: one program for all of them, since each program is linked for itself.
+//! Tests of `Instance` on real Postgres servers. They form one test binary, because each additional binary costs a separate link.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 

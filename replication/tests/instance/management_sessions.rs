@@ -1,20 +1,21 @@
-//! Whatever people set for roles, databases or the server: pgstead's own sessions get through and see what is there.
+//! Tests that pgstead's own management sessions work and see the true state, whatever users set for roles, databases or the server.
 
 use crate::support::*;
 use pgstead_types::report::PostgresSeen;
 
-/// What sets each setting that a database can have, to each of its words or to its bounds; to what does harm where it is a text. No two in a row
-/// set the same.
+/// Generates `ALTER DATABASE ... SET` statements for every setting that a database can have: each enum value, each numeric bound, and
+/// harmful strings. Consecutive statements change different settings.
 const CHANGES: &str = "SELECT format('ALTER DATABASE postgres SET %I = %L', name, value) FROM (\
       SELECT name, value, row_number() OVER (PARTITION BY name ORDER BY value) AS round FROM (\
         SELECT name, unnest(CASE vartype WHEN 'bool' THEN ARRAY['on', 'off'] WHEN 'enum' THEN enumvals \
           WHEN 'string' THEN ARRAY['missing', 'app', 'LATIN1', 'SQL, DMY'] ELSE ARRAY[min_val, max_val, '1'] END) AS value \
         FROM pg_settings WHERE context IN ('user', 'superuser') \
         UNION ALL VALUES ('role', 'app'), ('session_authorization', 'app')) AS values) AS changes ORDER BY round, name";
-/// So many at a time: a look takes some milliseconds, and who reads a failure can tell which it was.
+/// How many settings are changed before each check. A check takes milliseconds, and a small batch keeps the culprit of a failure easy to
+/// find.
 const TOGETHER: usize = 8;
 
-/// By sessions of their own, as the superuser on both and as a member on the leader. `None`: all is as it should be.
+/// Probes both members with new superuser sessions, and logs in to the leader as a member. Returns the first problem, or `None`.
 async fn disturbed(
     leader: &Member,
     standby: &Member,
@@ -52,7 +53,7 @@ async fn is_undisturbed(newer: bool) {
     for together in changes.chunks(TOGETHER) {
         let mut made = Vec::new();
         for change in together {
-            // Not every value is one, and some settings are not for this.
+            // Ignore errors: some generated values are invalid, and some settings cannot be set per database.
             if admin.batch_execute(change).await.is_ok() {
                 made.push(change);
             }
@@ -77,7 +78,7 @@ async fn no_setting_of_a_database_disturbs_a_management_session_on_a_newer_postg
     is_undisturbed(true).await;
 }
 
-/// Postgres 17 and later run them when somebody logs in.
+/// Postgres 17 and later run login event triggers for every new session.
 #[tokio::test]
 async fn a_login_trigger_does_not_refuse_management_sessions() {
     let cluster = Cluster::new();
@@ -96,13 +97,13 @@ async fn a_login_trigger_does_not_refuse_management_sessions() {
     assert_eq!(disturbed(&leader, &standby, &source).await, None);
 }
 
-/// As people do who harden a server.
+/// Administrators revoke these privileges when they harden a server.
 #[tokio::test]
 async fn revoked_privileges_that_members_need_are_granted_again() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
     let leader = cluster.leader(1, &[&standby], 0).await;
-    // Nobody streams yet whom a commit could wait for.
+    // Use `synchronous_commit = local`, because no standby streams yet.
     let revoke = "SET synchronous_commit = local; REVOKE CONNECT ON DATABASE postgres FROM PUBLIC; ALTER ROLE pgstead_rewind NOLOGIN CONNECTION LIMIT 0; \
                   ALTER ROLE pgstead_replication NOREPLICATION; REVOKE pg_checkpoint FROM pgstead_rewind; \
                   REVOKE EXECUTE ON FUNCTION pg_read_binary_file(text, bigint, bigint, boolean) FROM pgstead_rewind";
@@ -115,7 +116,7 @@ async fn revoked_privileges_that_members_need_are_granted_again() {
     assert_eq!(standby.instance.stream_refusal(&source, position).await.unwrap(), None);
 }
 
-/// One statement of a person's, and nobody could look at the cluster any more.
+/// If pgstead depended on the role `postgres`, a single `ALTER ROLE` could stop it from monitoring the cluster.
 #[tokio::test]
 async fn locking_renaming_or_demoting_the_superuser_does_not_lock_pgstead_out() {
     let cluster = Cluster::new();
@@ -155,7 +156,7 @@ async fn a_cluster_with_serializable_sessions_is_created_and_changes_its_leader(
     superuser.batch_execute("ALTER ROLE postgres SET default_transaction_isolation = 'serializable'").await.unwrap();
     two.until_replayed(lsn(&superuser, "pg_current_wal_flush_lsn()").await).await;
     one.stop().await;
-    // As a daemon that has no session there yet.
+    // Reopen the member, so that the promotion uses a new session that gets the role's new default.
     let two = two.reopened().await;
     two.instance.cut_upstream().await.unwrap();
     two.lead(2, 3, &[&one], 1).await;

@@ -1,11 +1,12 @@
-//! What else streams from a leader, or to it: consumers and subscriptions have Postgres' own patience, and leave members their places.
+//! Tests replication connections that are not members. Consumers and subscriptions keep Postgres' default timeouts, and cannot take the WAL
+//! senders that members need.
 
 use crate::support::*;
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
-/// A connection that replicates from a database, as consumers have it, and says nothing more than it is told to.
+/// A raw replication connection to a database, as a consumer opens it. It never sends status updates.
 struct Consumer(UnixStream);
 
 impl Consumer {
@@ -14,7 +15,7 @@ impl Consumer {
         let socket = config.run_dir.join(format!(".s.PGSQL.{}", config.port));
         let mut consumer = Self(UnixStream::connect(socket).unwrap());
         let words = b"user\0postgres\0database\0postgres\0replication\0database\0application_name\0consumer\0\0";
-        // Version 3.0 of the protocol.
+        // 196608 in the startup message means version 3.0 of the Postgres protocol.
         consumer.send(&[&196_608_i32.to_be_bytes()[..], words].concat());
         consumer.read_until(b'Z');
         consumer
@@ -96,7 +97,7 @@ async fn consumers_that_take_every_wal_sender_keep_no_member_out() {
     let left = async || (senders(&leader).await.len() <= 60).then_some(());
     until("there is room for members", left).await;
     cluster.join(&leader, &standby, 1).await;
-    // Those that were left behind went first.
+    // pgstead must have terminated idle replication connections first, so the streaming consumer is still connected.
     let streaming =
         "SELECT count(*) FROM pg_stat_replication WHERE application_name = 'consumer' AND state <> 'startup'";
     assert_eq!(value(&leader.admin().await, streaming).await, "1");

@@ -1,4 +1,4 @@
-//! `pg_dumpall` of a pgstead cluster restores, which `pg_upgrade` needs too.
+//! Tests that a `pg_dumpall` of a pgstead cluster can be restored, which `pg_upgrade` also requires.
 
 use crate::support::*;
 

@@ -1,4 +1,4 @@
-//! Coming back: a diverged member is rewound, or says that it cannot be.
+//! Tests the rejoin of a diverged member: `pg_rewind` succeeds, or fails with an error that leads to a new base backup.
 
 use crate::support::*;
 use pgstead_replication::instance::{Divergence, InstanceError, SafetyCopy};
@@ -6,15 +6,15 @@ use pgstead_types::Bytes;
 use pgstead_types::report::DataSeen;
 use pgstead_types::{Epoch, Tick, Timeline};
 
-/// What the storage below the file system can take.
+/// Unlimited free space in the storage pool below the file system.
 const EMPTY_POOL: Bytes = Bytes(u64::MAX);
 
-/// A leader that has written what nobody acknowledged, and the one that took over from it.
+/// Returns a leader with unacknowledged WAL, and its disconnected standby, which will take over.
 async fn diverged(cluster: &Cluster) -> (Member, Member) {
     let new = cluster.member(2).await;
     let old = cluster.leader(1, &[&new], 1).await;
     cluster.join(&old, &new, 1).await;
-    // Enough pages that Postgres takes the better part of a minute over a checkpoint that it spreads.
+    // Dirty enough pages that a spread checkpoint takes most of a minute.
     let pages = "CREATE TABLE pages AS SELECT generate_series(1, 100000) AS id";
     let rows = format!("{pages}; CREATE TABLE rows (id int); INSERT INTO rows VALUES (1)");
     old.app().await.unwrap().batch_execute(&rows).await.unwrap();
@@ -32,7 +32,7 @@ async fn take_over(old: &Member, new: &Member) -> Divergence {
 }
 
 async fn take_over_in(old: &Member, new: &Member, epoch: u64) -> Divergence {
-    // The old leader is gone for good as this incarnation; the next one is admitted.
+    // A rewound member returns as a new incarnation, so the new leader admits incarnation 2 of the old leader.
     old.become_incarnation(2);
     let (set, timeline) = (set_of(&[old], 1), Timeline(epoch as u32 + 1));
     new.instance.prepare_promotion(Epoch(epoch), timeline, &set, &set.members).await.unwrap();
@@ -53,7 +53,7 @@ async fn rewind_and_follow_in(
     expected: &str,
 ) {
     let source = cluster.source(new, old, epoch);
-    // Right after the promotion, with no checkpoint in between but the one that the rewind asks for.
+    // Rewind right after the promotion. The test runs no checkpoint, so the rewind must request its own.
     let identity = old.instance.rewind_from(&source, divergence, &|_| ()).await.unwrap();
     assert_eq!(identity.incarnation.number, 2);
     old.instance.start_standby(HOLDING).await.unwrap();
@@ -149,8 +149,8 @@ async fn a_leader_that_is_lost_right_after_its_own_promotion_is_rewound_too() {
     first.instance.fence().await.unwrap();
     let divergence = take_over(&first, &second).await;
     second.instance.open_clients().await.unwrap();
-    // Postgres takes minutes over its own checkpoint after a promotion, and until then a rewind would go by the timeline before.
-    // Here before the first one's rewind, which asks for one as well.
+    // Postgres spreads its checkpoint after a promotion over minutes, and until it ends `pg_rewind` sees the previous timeline.
+    // Check for pgstead's fast checkpoint before the first rewind, because that rewind requests a checkpoint too.
     let admin = second.admin().await;
     let begun = Tick::now();
     while value(&admin, "SELECT timeline_id::text FROM pg_control_checkpoint()").await != "3" {
@@ -174,7 +174,7 @@ async fn a_rewind_fails_if_the_leader_has_recycled_the_common_wal_and_a_base_bac
     old.instance.fence().await.unwrap();
     let divergence = take_over(&old, &new).await;
     let admin = new.admin().await;
-    // As a leader that was itself made anew: nothing from before.
+    // Remove the new leader's older WAL segments, as if that leader had been rebuilt recently.
     admin.batch_execute("SELECT pg_switch_wal(); CHECKPOINT").await.unwrap();
     let needed = lsn(&admin, "pg_current_wal_flush_lsn()").await.0 / (16 << 20);
     for entry in std::fs::read_dir(new.instance.config().data_dir.join("pg_wal")).unwrap().flatten() {
@@ -190,7 +190,7 @@ async fn a_rewind_fails_if_the_leader_has_recycled_the_common_wal_and_a_base_bac
     let before = std::fs::read(old.instance.config().data_dir.join("global/pg_control")).unwrap();
     let error = old.instance.rewind_from(&source, divergence, &|_| ()).await.unwrap_err();
     assert!(matches!(error, InstanceError::RewindLacksWal { .. }), "{error}");
-    // What the rewind has begun to change is still there as it was.
+    // The failed rewind has changed the data directory, but the safety copy still has the original control file.
     let kept = old.instance.kept_data();
     assert_eq!(std::fs::read(kept.join("global/pg_control")).unwrap(), before);
     assert_eq!(old.instance.data_seen(None).await, DataSeen::Partial);
@@ -221,7 +221,7 @@ async fn no_rewind_required_is_not_believed_of_data_beyond_the_fork() {
     let error = member.instance.rewind_from(&source, divergence, &|_| ()).await.unwrap_err();
     assert!(matches!(error, InstanceError::RewindSkipped { .. }), "{error}");
     assert_eq!(member.instance.data_seen(None).await, DataSeen::Partial);
-    // What remains is a copy.
+    // After the failed rewind, only a new base backup can bring the member back.
     assert!(member.instance.discard_partial().await.unwrap());
     member.instance.copy_from(&source, &|_| ()).await.unwrap();
     member.start().await;

@@ -1,4 +1,4 @@
-//! Replication slots: what they keep, whose they are, and the one that is lost.
+//! Tests replication slots: their owners, the WAL that they retain, the loss of a slot, and the slots that standbys keep for other members.
 
 use crate::support::*;
 use pgstead_types::slots::{SlotKind, SlotSeen};
@@ -45,7 +45,7 @@ async fn a_slot_is_listed_with_its_retained_wal_until_it_is_lost() {
     assert!(!half.lost, "{half:?}");
     let lost = until("it is lost", async || kept().await.filter(|slot| slot.lost)).await;
     assert_eq!(lost.retained, None);
-    // The standby has kept up and goes on.
+    // The standby has kept up, so its slot is still active and not lost.
     let slot = of(&leader.instance.slots().await.unwrap().slots, &incarnation.to_string()).unwrap();
     assert!(slot.active && !slot.lost, "{slot:?}");
 }
@@ -58,7 +58,7 @@ async fn a_standby_advances_slots_for_other_members_and_keeps_them_when_promoted
     cluster.join(&leader, &standby, 1).await;
     let others = incarnations(&[&leader, &third]);
     let none = incarnations(&[]);
-    // On the leader it does nothing: it neither makes nor drops any.
+    // On the leader, `keep_slots` neither creates nor drops a slot.
     retry_if_slow(async || {
         leader.instance.keep_slots(&[Incarnation { number: 2, ..third.incarnation() }].into(), &none).await
     })
@@ -83,7 +83,7 @@ async fn a_standby_advances_slots_for_other_members_and_keeps_them_when_promoted
     retry_if_slow(async || standby.instance.keep_slots(&others, &none).await).await;
     assert_eq!(value(&admin, &restart).await, redo);
 
-    // Somebody who streams from here is told nothing else, another life gets its own, and what people made is theirs.
+    // The slot of a cascaded standby is not advanced, a new incarnation gets its own slot, and a user's slot is left alone.
     admin.batch_execute("SELECT pg_create_physical_replication_slot('barman', true)").await.unwrap();
     let rebuilt = Incarnation { number: 2, ..leader.incarnation() };
     let (others, relayed) = ([rebuilt, third.incarnation()].into(), incarnations(&[&third]));
@@ -91,7 +91,7 @@ async fn a_standby_advances_slots_for_other_members_and_keeps_them_when_promoted
     assert_eq!(standby.try_standby().await.unwrap().slots, others);
     assert_eq!(value(&admin, "SELECT count(*)::text FROM pg_replication_slots").await, "3");
 
-    // It leads with the slot that it had.
+    // After its promotion, the former standby still has the third member's slot at the same position.
     standby.instance.cut_upstream().await.unwrap();
     leader.instance.fence().await.unwrap();
     standby.lead(2, 3, &[&third], 1).await;

@@ -1,4 +1,5 @@
-//! Who takes every connection, or none of them: members and pgstead itself get in, and workers of Postgres live.
+//! Tests that members and pgstead can still connect when clients use up all connection slots, and that holding clients spares background
+//! workers.
 
 use crate::support::*;
 use pgstead_replication::proc;
@@ -7,7 +8,7 @@ use std::net::TcpStream;
 async fn members_get_in(leader: Member, cluster: &Cluster, standby: &Member, clients_max: usize) {
     cluster.begin(&leader, &[standby], 1).await;
     retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
-    // A session that is just ending has its place for a moment longer, and so has one that was refused.
+    // A session that is exiting or was just refused holds its connection slot for a moment, so retry until all slots are taken.
     let mut clients = Vec::new();
     let all_taken = async || {
         clients.extend(leader.take_every_connection().await);
@@ -24,7 +25,7 @@ async fn members_get_in(leader: Member, cluster: &Cluster, standby: &Member, cli
 async fn an_application_that_takes_every_connection_keeps_no_new_member_out() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;
-    // Thirty, less three for the superuser and four for members.
+    // The application gets 23 connections: `max_connections` is 30, less three for superusers and four for members.
     members_get_in(cluster.member(1).await, &cluster, &standby, 23).await;
 }
 
@@ -34,7 +35,7 @@ async fn reserved_connections_of_postgres_17_keep_room_for_a_new_member() {
     let (leader, standby) = (cluster.member(1).await, cluster.member(2).await);
     leader.use_newer_postgres();
     standby.use_newer_postgres();
-    // Postgres counts the session of pgstead with the others.
+    // The application gets only 22 connections, because this Postgres counts pgstead's own session against the same limit.
     members_get_in(leader, &cluster, &standby, 22).await;
 }
 
@@ -58,7 +59,8 @@ async fn a_users_connection_limit_stays_and_pgsteads_limit_follows_max_connectio
     assert_eq!(value(&superuser, limits).await, "app 43, postgres -1, small 5, template0 -1, template1 -1");
 }
 
-/// Each holds a process of Postgres for a minute, and there can be twice as many as there are connections of every kind.
+/// Each connection that never logs in holds a Postgres process for a minute. Postgres allows twice as many such processes as it has
+/// connections of all kinds.
 #[tokio::test]
 async fn connections_that_never_log_in_do_not_keep_pgstead_out() {
     let cluster = Cluster::new();
@@ -73,7 +75,7 @@ async fn connections_that_never_log_in_do_not_keep_pgstead_out() {
     drop(silent);
 }
 
-/// No view lists it, and Postgres starts it once.
+/// The autoprewarm worker appears in no statistics view, and Postgres starts it only once.
 #[tokio::test]
 async fn a_background_worker_without_a_database_is_not_terminated_with_the_clients() {
     let cluster = Cluster::new();

@@ -1,4 +1,4 @@
-//! Roles, databases, extensions and passwords on a real leader.
+//! Tests creating and changing roles, databases, extensions and passwords on a real leader.
 
 use crate::support::*;
 use pgstead_replication::instance::{ObjectsWanted, PasswordsSeen};
@@ -73,7 +73,7 @@ async fn are_made_once(newer: bool) {
     assert_eq!(ensure(&leader, &wanted).await, nothing_odd);
     assert_eq!(one_value(&leader, state).await, before, "what was there already has been changed");
 
-    // What a person has done beside it stays, and what the spec says otherwise now is changed.
+    // Roles and grants that a user added with SQL stay, while changed options of the spec are applied.
     leader.admin().await.batch_execute("CREATE ROLE other; GRANT other TO team").await.unwrap();
     let mut other = wanted.clone();
     other.roles.get_mut(ODD).unwrap().connection_limit = Some(6);

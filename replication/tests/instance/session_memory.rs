@@ -1,11 +1,11 @@
-//! A member's memory limit makes one oversized query fail, and leaves all else running.
+//! Tests that a member's memory limit fails one oversized query, and leaves its session and the other processes running.
 
 use crate::support::*;
 use pgstead_replication::proc;
 use pgstead_types::Bytes;
 use tokio_postgres::error::SqlState;
 
-/// Holds 200 MB, and twice that at its end.
+/// A query that allocates 200 MB, and twice as much at its end.
 const LARGE: &str = "SELECT cardinality(array_agg(repeat('x', 1000000))) FROM generate_series(1, 200)";
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Copying, following, synchronous commits, and who may do so.
+//! Tests base backups, streaming replication, synchronous commits, cascading, and the certificates that admit a standby.
 
 use crate::support::*;
 use pgstead_replication::instance::{CutStep, InstanceError, UpstreamSource};
@@ -31,7 +31,7 @@ async fn a_new_standby_streams_and_acknowledges_commits() {
     assert!(standby.instance.receiver_pid().await.is_some());
     assert_eq!(seen.position.unwrap().timeline, Timeline(2));
 
-    // Without it nothing is acknowledged.
+    // While the only synchronous standby is stopped, a commit must wait.
     standby.stop().await;
     let waiting = tokio::spawn(async move { app.batch_execute("INSERT INTO rows VALUES (2)").await.map(|()| app) });
     let waits = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
@@ -57,7 +57,7 @@ async fn a_certificate_of_another_epoch_or_an_unknown_member_is_refused() {
     assert!(stranger.instance.copy_from(&source, &|_| ()).await.is_err());
 
     cluster.join(&leader, &standby, 1).await;
-    // The leader of a newer epoch lets nobody of the old one in.
+    // Once the leader is in a newer epoch, it refuses certificates of the old epoch.
     standby.instance.cut_upstream().await.unwrap();
     let (epoch, set) = (Epoch(2), set_of(&[&standby], 1));
     leader.instance.update_sync_set(epoch, &set, &set.members).await.unwrap();
@@ -88,7 +88,7 @@ async fn a_member_that_leaves_the_sync_set_is_disconnected_and_its_slot_is_dropp
         (leader.primary().await.slots == set.members).then_some(())
     };
     until("its slot is dropped", dropped).await;
-    // And back, with more acknowledgements needed than before.
+    // Add the member to the sync set again, and require two acknowledgements instead of one.
     let both = set_of(&[&one, &two], 2);
     leader.instance.update_sync_set(Epoch(1), &both, &both.members).await.unwrap();
     two.until_streaming().await;
@@ -108,10 +108,11 @@ async fn commits_wait_as_soon_as_an_empty_sync_set_gains_a_standby() {
     for _ in 0..3 {
         standby.stop().await;
         leader.instance.update_sync_set(Epoch(1), &empty_set, &both.members).await.unwrap();
-        // The leader acknowledges alone.
+        // With an empty sync set, the leader commits without a standby.
         leader.app().await.unwrap().batch_execute("INSERT INTO rows VALUES (1)").await.unwrap();
         assert_eq!(leader.primary().await.sync_set, Some(empty_set.clone()));
-        // Looked at while the checkpoints are written: not in effect, whatever the files say.
+        // The new sync set is in effect only after its checkpoints finish. Until then the probe reports no set, whatever the configuration
+        // files say.
         let at_once = Duration::ZERO;
         let under_way = leader.instance.update_sync_set_within(Epoch(1), &both, &both.members, at_once).await;
         assert!(matches!(under_way, Err(InstanceError::Checkpointing)), "{under_way:?}");
@@ -179,18 +180,18 @@ async fn a_changed_upstream_ends_the_stream_of_the_old_one() {
     new.app().await.unwrap().batch_execute("CREATE TABLE rows (id int)").await.unwrap();
     let moved = async || (other.instance.position().await.unwrap()?.timeline == Timeline(5)).then_some(());
     until("the standby is on the new timeline", moved).await;
-    // Across the gap it also starts again.
+    // The standby must also restart although timelines 3 and 4 were skipped.
     other.stop().await;
     other.start().await;
     assert_eq!(other.until_position().await.timeline, Timeline(5));
-    // And a third promotion, on the member that followed.
+    // Promote the standby that followed the timeline switch, as the cluster's third promotion.
     let set = set_of(&[new], 0);
     other.prepared(Epoch(3), Timeline(9), &set, &set.members).await;
     let promoted = other.instance.promote(Epoch(3), Timeline(9)).await.unwrap();
     assert_eq!(promoted.parent, Timeline(5));
 }
 
-/// As when a leader dies right after its promotion: its history came, and nothing of its log.
+/// Simulates a leader that died right after its promotion: the standby received its timeline history file, but no WAL of that timeline.
 #[tokio::test]
 async fn a_standby_follows_again_after_it_forgets_the_timeline_of_a_lost_leader() {
     let cluster = Cluster::new();
@@ -225,7 +226,7 @@ async fn a_standby_follows_again_after_it_forgets_the_timeline_of_a_lost_leader(
     standby.until_streaming().await;
 }
 
-/// How `member` reaches what `relay` passes on of `leader`.
+/// Returns the address and the client certificate with which `member` streams the WAL of `leader` through `relay`.
 fn through(cluster: &Cluster, leader: &Member, relay: &Member, member: &Member, epoch: u64) -> UpstreamSource {
     let of =
         Upstream { relay: Some(relay.incarnation().member), ..Upstream::of(leader.incarnation().member, Epoch(epoch)) };
@@ -240,7 +241,7 @@ async fn a_standby_relays_wal_until_it_promises() {
     cluster.join(&leader, &relay, 1).await;
     cluster.join(&leader, &cascaded, 1).await;
 
-    // The leader lets go of it, and keeps no log for it.
+    // Remove the cascaded standby from the leader, which drops its slot and retains no more WAL for it.
     let (one, both) = (set_of(&[&relay], 1), incarnations(&[&relay]));
     leader.instance.update_sync_set(Epoch(1), &one, &both).await.unwrap();
     assert_eq!(leader.primary().await.slots, incarnations(&[&relay]));
@@ -255,16 +256,17 @@ async fn a_standby_relays_wal_until_it_promises() {
     leader.app().await.unwrap().batch_execute("CREATE TABLE rows (id int)").await.unwrap();
     let written = lsn(&leader.admin().await, "pg_current_wal_flush_lsn()").await;
     cascaded.until_replayed(written).await;
-    // Its slot is the relay's, and holds log there.
+    // The cascaded standby's slot is on the relay and retains WAL there.
     let slot = format!("SELECT active::text FROM pg_replication_slots WHERE slot_name = '{}'", cascaded.incarnation());
     assert_eq!(value(&relay.admin().await, &slot).await, "true");
 
-    // A daemon that was started again finds it so, and does it again without harm.
+    // A restarted daemon sees that the standby relays, and can repeat the step without harm.
     let again = relay.reopened().await;
     assert_eq!(again.try_standby().await.unwrap().relays_to, incarnations(&[&cascaded]));
     again.instance.relay(Epoch(1), &incarnations(&[&cascaded])).await.unwrap();
 
-    // To admit nobody ends the sender; the slot is one of those that every standby keeps from then on, until nobody is of that life.
+    // An empty list of cascaded standbys terminates the WAL sender. The slot stays as one of the slots that every standby keeps, until that
+    // incarnation leaves the cluster.
     let none = incarnations(&[]);
     again.instance.relay(Epoch(1), &none).await.unwrap();
     let seen = again.try_standby().await.unwrap();
@@ -274,7 +276,7 @@ async fn a_standby_relays_wal_until_it_promises() {
     again.instance.relay(Epoch(1), &incarnations(&[&cascaded])).await.unwrap();
     cascaded.until_streaming().await;
 
-    // Its promise ends what it passes on, and nobody gets in again with that certificate.
+    // The relay's promise also disconnects its cascaded standby, whose certificate is refused from then on.
     again.instance.cut_upstream().await.unwrap();
     let seen = again.try_standby().await.unwrap();
     assert_eq!((seen.upstream, seen.relays_to.len()), (None, 0));
@@ -297,14 +299,14 @@ async fn a_promoted_relay_does_not_carry_its_cascaded_standby_to_the_new_timelin
     cascaded.instance.follow(&through(&cluster, &leader, &relay, &cascaded, 1)).await.unwrap();
     cascaded.until_streaming().await;
 
-    // The member that is fed has not heard of the new epoch; Postgres would send it the new timeline by itself.
+    // The cascaded standby does not know the new epoch. Plain Postgres would stream the new timeline to it automatically.
     leader.stop().await;
     relay.instance.cut_upstream().await.unwrap();
     relay.until_position().await;
     relay.lead(2, 3, &[&cascaded], 1).await;
     assert!(relay.primary().await.senders.is_empty());
     assert_eq!(cascaded.try_standby().await.unwrap().position.unwrap().timeline, Timeline(2));
-    // Told so, it follows.
+    // The cascaded standby moves to the new timeline only when it is told to follow in the new epoch.
     cascaded.instance.cut_upstream().await.unwrap();
     cascaded.instance.follow(&cluster.source(&relay, &cascaded, 2)).await.unwrap();
     cascaded.until_streaming().await;
@@ -322,7 +324,7 @@ async fn an_interrupted_cut_is_reported_and_repeated() {
     let told = standby.try_standby().await.unwrap();
     assert_eq!((told.upstream, told.unfinished), (Some(source.of), None));
     for last in [CutStep::ConfigurationLoaded, CutStep::ReceiverEnded] {
-        // The daemon dies after this step.
+        // Simulate a daemon that dies after this step of the cut.
         let instance = standby.instance.clone();
         let hook = move |step: CutStep| -> std::pin::Pin<Box<dyn Future<Output = ()> + Send>> {
             let dies = step == last;
@@ -337,7 +339,7 @@ async fn an_interrupted_cut_is_reported_and_repeated() {
         standby = standby.reopened().await;
         let seen = standby.try_standby().await.unwrap();
         assert_eq!((seen.upstream, seen.unfinished), (Some(source.of), Some(Unfinished::Cut)), "{last:?}");
-        // Who may connect says nothing of it.
+        // Admitting clients must not clear the mark of the unfinished cut.
         standby.instance.open_clients().await.unwrap();
         assert_eq!(standby.try_standby().await.unwrap().unfinished, Some(Unfinished::Cut), "{last:?}");
         standby.instance.cut_upstream().await.unwrap();
@@ -360,7 +362,8 @@ async fn a_standby_with_too_low_max_connections_is_promoted_after_a_restart() {
     leader.settings(&[("max_connections", "150")]);
     leader.start().await;
     leader.lead(2, 3, &[&standby], 1).await;
-    // It began with more than its control file had, and that counts when they are to be fewer again.
+    // The leader started with a higher `max_connections` than its control file had. Lowering the setting must be compared with the running
+    // value.
     assert!(leader.instance.settings_above_spec().await.unwrap().is_empty());
     leader.settings(&[("max_connections", "100")]);
     assert_eq!(leader.instance.settings_above_spec().await.unwrap(), ["max_connections".to_string()].into());
@@ -372,7 +375,7 @@ async fn a_standby_with_too_low_max_connections_is_promoted_after_a_restart() {
     standby.instance.cut_upstream().await.unwrap();
     let (epoch, timeline) = (Epoch(3), Timeline(4));
     standby.prepared(epoch, timeline, &SyncSet::default(), &Default::default()).await;
-    // Postgres ends itself instead.
+    // Postgres shuts down instead of promoting, because replay is paused for the too low `max_connections`.
     standby.instance.promote(epoch, timeline).await.unwrap_err();
     standby.stop().await;
     standby.start().await;

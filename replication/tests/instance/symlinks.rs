@@ -1,4 +1,5 @@
-//! Postgres' user puts links into a member's directories. Root must neither read, change nor give away their targets.
+//! Tests symlinks that the Postgres user puts into a member's directories. The daemon, as root, must not read, change or chown their
+//! targets.
 
 use crate::support::*;
 use pgstead_types::report::{DataSeen, PostgresSeen};
@@ -6,10 +7,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 
-/// Its sixth line is the address in a `postmaster.pid`.
+/// Content of the symlinks' target. It has six lines, because `postmaster.pid` holds the listen address in line 6.
 const CANARY: &str = "canary\ncanary\ncanary\ncanary\ncanary\ncanary\n";
 
-/// Replaces `path` with a link for as long as `check` runs.
+/// Replaces `path` with a symlink to `target` while `check` runs.
 async fn with_link(path: &Path, target: &Path, check: impl AsyncFnOnce()) {
     let aside = path.with_extension("aside");
     let was_there = fs::rename(path, &aside).is_ok();
@@ -35,7 +36,7 @@ async fn root_follows_no_symlink_in_a_members_directories() {
     let config = member.instance.config();
     let (run, data) = (&config.run_dir, &config.data_dir);
 
-    // A restarted daemon still manages the member, and reports the link.
+    // A restarted daemon still manages the member, and reports the symlink.
     for target in [directory, &file] {
         with_link(&run.join("tls"), target, async || {
             let again = member.reopened().await;
@@ -67,7 +68,7 @@ async fn root_follows_no_symlink_in_a_members_directories() {
     })
     .await;
 
-    // Without the links it starts again.
+    // With the symlinks removed, the member starts again.
     member.start().await;
     assert!(member.instance.refused_links().is_empty());
     assert_eq!(fs::read_dir(directory).unwrap().count(), 1);

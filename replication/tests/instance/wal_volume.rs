@@ -1,4 +1,5 @@
-//! Members whose volume has another file system for the log: through copies, a rewind, a fork, and snapshots of one after the other.
+//! Tests members with `pg_wal` on a separate file system, through base backups, a rewind, a fork, and snapshots of the two file systems in
+//! turn.
 
 use crate::support::*;
 use pgstead_replication::instance::{Divergence, InstanceError, SafetyCopy};
@@ -68,7 +69,7 @@ async fn each_incarnation_has_its_own_wal_directory_and_none_is_left_over() {
     let fork = Some(new.instance.promote(Epoch(2), Timeline(3)).await.unwrap().fork_lsn);
     let made = old.instance.make_safety_copy(PLENTY, &|_| ()).await.unwrap();
     assert!(matches!(made, SafetyCopy::Made { .. }), "{made:?}");
-    // A rewind changes the log in place: the copy has its own.
+    // `pg_rewind` changes the WAL in place, so the safety copy must have its own `pg_wal` instead of a symlink.
     let kept = old.instance.kept_data().join("pg_wal");
     assert!(fs::symlink_metadata(&kept).unwrap().is_dir() && fs::read_dir(&kept).unwrap().count() > 1);
     let source = cluster.source(&new, &old, 2);
@@ -83,7 +84,8 @@ async fn each_incarnation_has_its_own_wal_directory_and_none_is_left_over() {
     old.until_replayed(lsn(&admin, "pg_current_wal_flush_lsn()").await).await;
     old.stop().await;
 
-    // What takes the place of data that is kept has another log beside that one's; and a copy that was cut short leaves none.
+    // Rebuild the member while its old data is kept. The new incarnation must get its own WAL directory, and no other WAL directory may
+    // remain.
     old.become_incarnation(3);
     let data_dir = old.instance.config().data_dir.clone();
     old.instance.discard_kept_data().await.unwrap();
@@ -100,7 +102,7 @@ async fn each_incarnation_has_its_own_wal_directory_and_none_is_left_over() {
     };
     let before = segments();
     old.instance.copy_from(&source, &|_| ()).await.unwrap();
-    // What is kept has its own log with it, as much as its recovery reads.
+    // The kept data now contains its own `pg_wal`, with only the segments that its crash recovery needs.
     assert_eq!(wal_directories(&old), [old.incarnation().to_string()]);
     let kept = old.instance.kept_data();
     assert!(fs::symlink_metadata(kept.join("pg_wal")).unwrap().is_dir() && !kept.join("pg_wal.new").exists());
@@ -120,7 +122,7 @@ async fn a_foreign_pg_wal_link_is_refused_and_the_relative_link_survives_a_volum
     let source = leader_with_wal_volume(&cluster, 1, &[], 0).await;
     let of = source.incarnation().member;
     source.stop().await;
-    // As storage copies a volume: both folders, and the link as it is.
+    // Copy the volume as a storage snapshot would: the data directory, the WAL directory, and the unchanged `pg_wal` symlink.
     let fork = with_wal_volume(&cluster, 3).await;
     let (from, to) = (source.instance.config(), fork.instance.config());
     fs::remove_dir(to.wal_dir.as_ref().unwrap()).unwrap();
@@ -138,7 +140,7 @@ async fn a_foreign_pg_wal_link_is_refused_and_the_relative_link_survives_a_volum
     assert_eq!(link(&fork), link(&source));
     fork.start().await;
     fork.stop().await;
-    // The whole path would be the source's.
+    // An absolute `pg_wal` symlink is refused, because in a copy of the volume it would still point to the source's WAL.
     let data_dir = &from.data_dir;
     fs::remove_file(data_dir.join("pg_wal")).unwrap();
     let whole = from.wal_dir.as_ref().unwrap().join(source.incarnation().to_string());
@@ -167,7 +169,7 @@ async fn a_checkpoint_between_two_snapshots_matters_only_if_it_removes_needed_wa
         admin.batch_execute("SELECT pg_switch_wal(); CHECKPOINT").await.unwrap();
     }
     assert!(!leader.instance.still_has_wal(&needed).await.unwrap());
-    // Of one that is down nothing changes; where there is no data nothing is needed.
+    // The WAL of a stopped member does not change, and a member without data needs no WAL.
     leader.stop().await;
     let needed = leader.instance.wal_needed().await.unwrap().unwrap();
     assert!(leader.instance.still_has_wal(&needed).await.unwrap());

@@ -1,4 +1,4 @@
-//! The guard as a program: `pgstead-guard-for-tests guard --run-dir <dir> --data-dir <dir>`, as the product is called.
+//! The guard as a standalone program for tests. It takes the product's arguments: `guard --run-dir <dir> --data-dir <dir>`.
 
 use pgstead_replication::guard::{GuardOptions, guard_main};
 use std::process::ExitCode;

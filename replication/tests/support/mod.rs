@@ -1,4 +1,5 @@
-//! Members of a cluster for tests: own folders and ports, a CA, and an end to every process when a test ends, whichever way.
+//! Creates real Postgres members for tests, each with its own directories and port, under one test CA. All their processes are killed when
+//! the test ends, also after a panic.
 
 #![allow(dead_code, reason = "each test file uses its own part of this")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
@@ -22,10 +23,10 @@ use std::time::Duration;
 
 pub const PASSWORD: &str = "correct horse battery staple";
 pub const HOLDING: StartAs = StartAs { access: ClientAccess::Holding, alone: false };
-/// Beyond this a condition counts as never coming true. Far more than anything takes, for starved machines.
+/// Deadline for any condition that a test waits for. It is far longer than needed, to allow for overloaded machines.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The user that Postgres runs as here.
+/// Returns the operating-system user for Postgres: `postgres` if the test runs as root, and the current user otherwise.
 pub fn postgres_user() -> RunAs {
     if !rustix::process::geteuid().is_root() {
         return RunAs::myself();
@@ -36,7 +37,7 @@ pub fn postgres_user() -> RunAs {
     RunAs { uid: fields[2].parse().unwrap(), gid: fields[3].parse().unwrap() }
 }
 
-/// Programs of Postgres 17: what `PGSTEAD_NEWER_POSTGRES` names, or what `scripts/newer-postgres.sh` has fetched.
+/// Returns the `bin` directory of Postgres 17: `PGSTEAD_NEWER_POSTGRES`, or the download of `scripts/newer-postgres.sh`.
 fn newer_postgres() -> PathBuf {
     let fetched = || {
         let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap();
@@ -47,12 +48,12 @@ fn newer_postgres() -> PathBuf {
     bin
 }
 
-/// Waits for a condition, looking often; says what was missing when it never comes.
+/// Polls `condition` until it returns a value. Panics with the description `what` when the deadline passes.
 pub async fn until<T>(what: &str, condition: impl AsyncFnMut() -> Option<T>) -> T {
     until_within(PATIENCE, what, condition).await
 }
 
-/// [`until`] for what Postgres takes its time for.
+/// Works like [`until`] with a custom deadline, for conditions that depend on Postgres' own timers.
 pub async fn until_within<T>(patience: Duration, what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
     let begun = Tick::now();
     loop {
@@ -64,7 +65,7 @@ pub async fn until_within<T>(patience: Duration, what: &str, mut condition: impl
     }
 }
 
-/// A step that a node gives up where Postgres is slow, and takes again at its next look.
+/// Repeats a step while it fails because Postgres answered too slowly, as the daemon does in its next round.
 pub async fn retry_if_slow<T>(mut step: impl AsyncFnMut() -> Result<T, InstanceError>) -> T {
     let taken = async || match step().await {
         Err(InstanceError::SqlTooSlow { .. }) => None,
@@ -73,7 +74,7 @@ pub async fn retry_if_slow<T>(mut step: impl AsyncFnMut() -> Result<T, InstanceE
     until("Postgres answers in time", taken).await
 }
 
-/// A cluster: its CA, the folder of its members, the members' processes.
+/// A test cluster: its CA and the directory of its members. Dropping it kills the members' processes.
 pub struct Cluster {
     pub folder: PathBuf,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -88,7 +89,7 @@ impl Cluster {
         let owner = postgres_user();
         let folder = tempfile::Builder::new().prefix("pgr").tempdir_in("/tmp").unwrap().keep();
         own(&folder, owner);
-        // The user that Postgres runs as need not be able to enter the build's folder.
+        // Copy the guard program, because the user that runs Postgres may have no access to the build directory.
         let guard = folder.join("guard");
         std::fs::copy(env!("CARGO_BIN_EXE_pgstead-guard-for-tests"), &guard).unwrap();
         std::fs::set_permissions(&guard, std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -103,7 +104,7 @@ impl Cluster {
         Self { folder, issuer, server_cert, server_key: key.serialize_pem(), guard, owner }
     }
 
-    /// A member by its number, as its first incarnation.
+    /// Configures the member with this number as its first incarnation. It has no data yet.
     pub async fn member(&self, number: u128) -> Member {
         self.member_as(number, 1).await
     }
@@ -117,7 +118,7 @@ impl Cluster {
             ("max_connections", "30"),
             ("log_connections", "on"),
             ("min_wal_size", "32MB"),
-            // Tests wait for state, never for a write-back.
+            // Turn off autovacuum: the tests wait for explicit states and never for background writes.
             ("autovacuum", "off"),
         ];
         let config = InstanceConfig {
@@ -143,13 +144,13 @@ impl Cluster {
         Member { instance: Arc::new(Instance::open(config).await.unwrap()) }
     }
 
-    /// A first member, promoted in epoch 1 to timeline 2 for this set, and open.
+    /// Creates the first member, promotes it to timeline 2 in epoch 1 with `standbys` as its sync set, and admits clients.
     pub async fn leader(&self, number: u128, standbys: &[&Member], needed: u8) -> Member {
         let leader = self.member(number).await;
         self.begin(&leader, standbys, needed).await;
         leader
     }
-    /// The same of one that has a configuration of its own already.
+    /// Initializes, promotes and opens a first member whose configuration the test has already adjusted.
     pub async fn begin(&self, leader: &Member, standbys: &[&Member], needed: u8) {
         leader.instance.init_database(&bootstrap()).await.unwrap();
         leader.start().await;
@@ -157,7 +158,7 @@ impl Cluster {
         leader.instance.open_clients().await.unwrap();
     }
 
-    /// How `member` reaches `leader` in an epoch, with a certificate for it.
+    /// Returns the address and the client certificate with which `member` replicates from `leader` in `epoch`.
     pub fn source(&self, leader: &Member, member: &Member, epoch: u64) -> UpstreamSource {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
@@ -174,7 +175,7 @@ impl Cluster {
         }
     }
 
-    /// Copies the leader and streams from it.
+    /// Builds `member` from a base backup of the leader, and waits until it streams.
     pub async fn join(&self, leader: &Member, member: &Member, epoch: u64) {
         let source = self.source(leader, member, epoch);
         member.instance.copy_from(&source, &|_| ()).await.unwrap();
@@ -201,7 +202,8 @@ impl Drop for Cluster {
     }
 }
 
-/// At once, but by itself if it can: a killed one leaves its shared memory to the next start in its folder.
+/// Stops Postgres with SIGQUIT, and uses SIGKILL only if that fails. After SIGKILL, its shared memory stays until the next start in the
+/// same data directory.
 fn end_postgres(data_dir: &Path) {
     use rustix::process::Signal;
     const QUIT_TIME: Duration = Duration::from_secs(3);
@@ -256,12 +258,12 @@ impl Member {
         config.incarnation.number = number;
         self.instance.set_config(config);
     }
-    /// From now on it is one of Postgres 17.
+    /// Switches the member's configuration to the programs of Postgres 17.
     pub fn use_newer_postgres(&self) {
         let held = (*self.instance.config()).clone();
         self.instance.set_config(InstanceConfig { bin_dir: newer_postgres(), major: 17, ..held });
     }
-    /// The same member as a daemon that was started again finds it.
+    /// Opens the member again without any in-memory state, as a restarted daemon does.
     pub async fn reopened(&self) -> Member {
         Member { instance: Arc::new(Instance::open((*self.instance.config()).clone()).await.unwrap()) }
     }
@@ -276,7 +278,8 @@ impl Member {
         let promoted = self.instance.promote(epoch, timeline).await.unwrap();
         assert_eq!(promoted.timeline, timeline);
     }
-    /// Until it has replayed everything it is refused, and it looks for more every now and then: whoever asks asks again.
+    /// Prepares the promotion, and retries while the standby is still replaying WAL. Postgres looks for more WAL periodically, so a refusal
+    /// can recur.
     pub async fn prepared(&self, epoch: Epoch, timeline: Timeline, set: &SyncSet, admitted: &BTreeSet<Incarnation>) {
         let prepared = async || match self.instance.prepare_promotion(epoch, timeline, set, admitted).await {
             Err(InstanceError::StillReplaying) => None,
@@ -284,7 +287,8 @@ impl Member {
         };
         until("it has replayed everything and is prepared", prepared).await.unwrap();
     }
-    /// Clients are let in, and consumers too, once what is known of slots is settled; where Postgres is slow that is done after.
+    /// Admits clients, and waits until the logical slots are settled and consumers are admitted too. If Postgres is slow, settling needs a
+    /// separate step.
     pub async fn open_settled(&self) {
         self.instance.open_clients().await.unwrap();
         retry_if_slow(async || self.instance.settle_waiting_consumers().await).await;
@@ -324,7 +328,7 @@ impl Member {
     pub async fn guard(&self) -> ProcessId {
         self.instance.guard_if_any().await.expect("there is a guard").process()
     }
-    /// As the superuser, on this host.
+    /// Connects as the superuser through the Unix socket.
     pub async fn admin(&self) -> tokio_postgres::Client {
         self.login_locally("postgres").await
     }
@@ -336,7 +340,7 @@ impl Member {
         tokio::spawn(connection);
         client
     }
-    /// As an application that keeps whatever it gets.
+    /// Opens connections as the application until Postgres reports "too many connections", and returns them all.
     pub async fn take_every_connection(&self) -> Vec<tokio_postgres::Client> {
         let mut clients = Vec::new();
         loop {
@@ -347,7 +351,7 @@ impl Member {
             }
         }
     }
-    /// As the application, over the network.
+    /// Connects as the application's role over TCP with TLS.
     pub async fn app(&self) -> Result<tokio_postgres::Client, tokio_postgres::Error> {
         self.login("app", PASSWORD, "app").await
     }
@@ -391,7 +395,7 @@ impl Member {
     }
 }
 
-/// The first column of the first row.
+/// Runs a query and returns the first column of its first row.
 pub async fn value(client: &tokio_postgres::Client, text: &str) -> String {
     let messages = client.simple_query(text).await.unwrap();
     messages

@@ -1,5 +1,5 @@
-//! Real nodes on loopback: daemons, guards, gateways and Postgres as processes of their own, each node in its own folder
-//! and on its own address. The tests, `make demo` and `make bench-failover` all run on this.
+//! A testbed of real nodes on loopback. Daemons, guards, gateways and Postgres run as separate processes, and each node has its own
+//! directory and address. The cluster tests, `make demo` and `make bench-failover` use it.
 
 mod command;
 mod lab;

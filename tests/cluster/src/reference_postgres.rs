@@ -1,5 +1,5 @@
-//! What pgstead is compared with: a plain Postgres primary with one synchronous standby, and somebody who promotes the
-//! standby the instant the primary dies. Nothing decides, nothing is fenced, nobody could be wrong: the floor.
+//! The baseline of the failover benchmark: a plain Postgres primary with one synchronous standby, which is promoted the instant the primary
+//! dies. It has no failure detection, election or fencing, so its time is a lower bound.
 
 use crate::command;
 use crate::place::{END_TIME, Place, address, clear};
@@ -30,7 +30,7 @@ impl Server {
     }
 }
 
-/// Two servers; which of them is the primary changes with each promotion.
+/// Two plain Postgres servers, which swap the roles of primary and standby at each promotion.
 pub struct Reference {
     servers: [Server; 2],
     primary: usize,
@@ -70,7 +70,7 @@ impl Reference {
         config
     }
 
-    /// Both servers, for whoever wants to write.
+    /// Returns a connection target that lists both servers and picks the one that accepts writes.
     pub fn read_write(&self) -> Target {
         let mut config = self.config_of(0);
         config.host(&self.servers[1].host).target_session_attrs(TargetSessionAttrs::ReadWrite);
@@ -92,9 +92,9 @@ impl Reference {
             format!("listen_addresses={}", server.host),
             format!("port={port}"),
             format!("unix_socket_directories={}", server.folder.display()),
-            // The standby's name in synchronous_standby_names.
+            // `cluster_name` becomes the standby's name in `synchronous_standby_names`.
             "cluster_name=standby".to_string(),
-            // Its default of 5 s would be measured instead of the promotion.
+            // With the default of 5 s, the benchmark would measure this retry interval instead of the promotion.
             "wal_retrieve_retry_interval=100ms".to_string(),
         ] {
             args.extend(["-c".to_string(), setting]);
@@ -108,7 +108,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Ends whatever is left of the server that is not the primary, and copies it anew. A commit then needs it.
+    /// Kills the server that is not the primary, rebuilds it with `pg_basebackup`, and makes it the synchronous standby.
     pub async fn rebuild_standby(&mut self) -> anyhow::Result<()> {
         let (standby, port) = (self.standby(), self.place.node_port.to_string());
         self.end(standby)?;
@@ -121,7 +121,8 @@ impl Reference {
         command::run_postgres("pg_basebackup", &copy).await?;
         self.start_server(standby).await?;
         let primary = self.primary_session().await?;
-        // After the copy, so that the copy does not have it: promoted, it would wait for a standby that it has not.
+        // Set this only after the base backup. If the standby inherited the setting, its commits would wait for a missing standby after its
+        // promotion.
         primary.batch_execute("alter system set synchronous_standby_names = 'ANY 1 (standby)'").await?;
         primary.batch_execute("select pg_reload_conf()").await?;
         let sql = "select count(*) from pg_stat_replication where state = 'streaming' and sync_state = 'quorum'";
@@ -136,7 +137,7 @@ impl Reference {
         }
     }
 
-    /// Ends the standby's WAL receiver and keeps it from coming back, so that the standby lags from here on.
+    /// Empties the standby's `primary_conninfo` and waits until its WAL receiver has exited. The standby lags from then on.
     pub async fn cut_standby(&self) -> anyhow::Result<()> {
         let session = self.standby_session().await?;
         session.batch_execute("alter system set primary_conninfo = ''").await?;
@@ -152,13 +153,13 @@ impl Reference {
         }
     }
 
-    /// SIGKILL to the primary's postmaster alone; then the standby is promoted at once, over `standby`.
+    /// Sends SIGKILL to the primary's postmaster only, and promotes the standby at once through the session `standby`.
     pub async fn kill_postmaster_and_promote(&mut self, standby: &Client) -> anyhow::Result<()> {
         self.servers[self.primary].postmaster.as_mut().context("the primary runs")?.kill()?;
         self.promote(standby).await
     }
 
-    /// SIGKILL to every process of the primary; then the standby is promoted at once.
+    /// Sends SIGKILL to every process of the primary, and promotes the standby at once.
     pub async fn kill_all_and_promote(&mut self, standby: &Client) -> anyhow::Result<()> {
         for process in below_folder(&self.servers[self.primary].folder) {
             process.signal(Signal::KILL);
@@ -166,7 +167,7 @@ impl Reference {
         self.promote(standby).await
     }
 
-    /// A clean stop, then the promotion.
+    /// Stops the primary with a fast shutdown, and then promotes the standby.
     pub async fn switch_over(&mut self, standby: &Client) -> anyhow::Result<()> {
         let data = self.servers[self.primary].data();
         command::run_postgres("pg_ctl", &["stop", "-D", &data, "-m", "fast", "-w"]).await?;
@@ -186,7 +187,7 @@ impl Reference {
         let server = &mut self.servers[number];
         clear(&server.folder)?;
         if let Some(mut postmaster) = server.postmaster.take() {
-            // Killed just now, or before.
+            // The postmaster has already been killed, so this only reaps it.
             let _ = postmaster.kill();
             postmaster.wait()?;
         }

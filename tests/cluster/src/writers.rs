@@ -1,4 +1,4 @@
-//! Clients that write and note what was acknowledged and when, and the check that all of it is there afterwards.
+//! Clients that insert rows and record when each commit was acknowledged, and the check that no acknowledged row is lost.
 
 use anyhow::Context;
 use pgstead_drills::load::{Target, TargetError};
@@ -15,17 +15,17 @@ const TABLE: &str =
     "create table if not exists written (id bigint primary key, client int, at timestamptz default now())";
 const LAST: &str = "select coalesce(max(id), 0) from written";
 const INSERT: &str = "insert into written (id, client) values ($1, $2)";
-/// A client gives up on a statement after this, as an application would, and connects anew.
+/// After this time a client abandons its statement and reconnects, as an application would.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Errors kept for the report; a long outage repeats itself.
+/// Maximum number of error messages kept for the report. A long outage only repeats the same errors.
 const ERRORS_MAX: usize = 100;
 
-/// How hard to write.
+/// The size of a write load: the number of clients, and the inserts per second of each client.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     pub clients: usize,
     pub per_second: u32,
-    /// Wait after a failure.
+    /// How long a client waits after a failure before it reconnects.
     pub retry: Duration,
 }
 
@@ -35,7 +35,7 @@ impl Default for Load {
     }
 }
 
-/// One write that the server has confirmed.
+/// One insert whose commit the server has acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub struct Acknowledged {
     pub id: i64,
@@ -50,7 +50,7 @@ struct Notes {
     failures: usize,
 }
 
-/// Running clients.
+/// A group of running clients that insert rows into the table `written`.
 pub struct Writers {
     notes: Arc<Mutex<Notes>>,
     stop: Arc<AtomicBool>,
@@ -59,8 +59,8 @@ pub struct Writers {
 }
 
 impl Writers {
-    /// Makes the table, if there is none, and begins after what it has. Client `n` begins with the `n`th host, so that every gateway
-    /// has some.
+    /// Creates the table if needed, and starts the clients after its highest id. Client `n` tries the `n`th host first, so that every
+    /// gateway has clients.
     pub async fn start(target: &Target, load: Load) -> anyhow::Result<Self> {
         Self::make_table(target).await?;
         let last = target.in_a_session(async |client| client.query_one(LAST, &[]).await).await;
@@ -73,7 +73,7 @@ impl Writers {
         made.await.context("the writers' table cannot be made")
     }
 
-    /// Ids count up from `first_id`, which lets one table serve several rounds.
+    /// Starts the clients with row ids from `first_id` upwards, so that several rounds can share one table.
     pub async fn start_at(target: &Target, load: Load, first_id: i64) -> anyhow::Result<Self> {
         Self::make_table(target).await?;
         let writers = Self { notes: Arc::default(), stop: Arc::default(), tasks: Vec::new(), begun: Tick::now() };
@@ -99,11 +99,11 @@ impl Writers {
     pub fn acknowledged(&self) -> usize {
         self.with(|notes| notes.acknowledged.len())
     }
-    /// Acknowledged after `since`.
+    /// Returns the number of commits that were acknowledged after `since`.
     pub fn acknowledged_since(&self, since: Tick) -> usize {
         self.with(|notes| notes.acknowledged.iter().rev().take_while(|ack| ack.at > since).count())
     }
-    /// When `client` was last acknowledged anything.
+    /// Returns the time of the last commit that was acknowledged to `client`.
     pub fn last_of(&self, client: usize) -> Option<Tick> {
         self.with(|notes| notes.acknowledged.iter().rev().find(|ack| ack.client == client).map(|ack| ack.at))
     }
@@ -111,12 +111,12 @@ impl Writers {
         self.with(|notes| notes.errors.last().map(|(_, why)| why.clone()))
     }
 
-    /// The longest time so far in which nobody was acknowledged anything, of those that ended after `since`.
+    /// Returns the longest period so far in which no client had a commit acknowledged. Only periods that ended after `since` count.
     pub fn longest_gap(&self, since: Tick) -> Gap {
         self.with(|notes| gap(notes.acknowledged.iter().map(|ack| ack.at), since, Tick::now()))
     }
 
-    /// Waits until each client has been acknowledged something after `since`.
+    /// Waits until every client has had a commit acknowledged after `since`.
     pub async fn all_write_again(&self, since: Tick, deadline: Duration) -> anyhow::Result<()> {
         let waiting = async || {
             let clients = 0..self.tasks.len();
@@ -133,7 +133,7 @@ impl Writers {
             .map_err(|(passed, seen)| anyhow::anyhow!("after {passed:?} not all clients write again: {seen}"))
     }
 
-    /// Lets every client end its statement, and tells what they noted.
+    /// Lets every client finish its current statement, and returns the acknowledged commits and the errors.
     pub async fn stop(self) -> Written {
         self.stop.store(true, Ordering::Relaxed);
         for task in self.tasks {
@@ -173,7 +173,7 @@ impl Writer {
                 Ok(Err(error)) => Some(error.to_string()),
                 Err(_) => Some(TargetError::Timeout(STATEMENT_TIMEOUT).to_string()),
             };
-            // Before the notes are locked, so that waiting for the lock is not part of it.
+            // Read the clock before taking the lock, so that waiting for the lock does not delay the timestamp.
             let at = Tick::now();
             let failed = {
                 let mut notes = self.notes.lock().expect("nothing panics while it holds the notes");
@@ -210,18 +210,18 @@ impl Writer {
     }
 }
 
-/// What the clients have noted.
+/// The acknowledged commits and the errors of writers that have stopped.
 #[derive(Clone, Debug)]
 pub struct Written {
     pub begun: Tick,
     pub ended: Tick,
     pub acknowledged: Vec<Acknowledged>,
-    /// The first of them.
+    /// The first `ERRORS_MAX` errors, with their times.
     pub errors: Vec<(Tick, String)>,
     pub failures: usize,
 }
 
-/// A time without an acknowledged write.
+/// A period without an acknowledged write.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Gap {
     pub length: Duration,
@@ -229,12 +229,12 @@ pub struct Gap {
 }
 
 impl Written {
-    /// The longest time in which nobody was acknowledged anything, of those that ended after `since`.
+    /// Returns the longest period in which no client had a commit acknowledged. Only periods that ended after `since` count.
     pub fn longest_gap(&self, since: Tick) -> Gap {
         gap(self.acknowledged.iter().map(|ack| ack.at), since, self.ended)
     }
 
-    /// The same for the client that was hit hardest.
+    /// Returns the longest period that any single client went without an acknowledged commit.
     pub fn longest_gap_of_a_client(&self, since: Tick) -> Gap {
         let clients: BTreeSet<usize> = self.acknowledged.iter().map(|ack| ack.client).collect();
         let of = |client| {
@@ -248,22 +248,22 @@ impl Written {
 fn gap(times: impl Iterator<Item = Tick>, since: Tick, ended: Tick) -> Gap {
     let mut times: Vec<Tick> = times.collect();
     times.sort_unstable();
-    // Nobody was acknowledged anything from the last one to the end, either.
+    // The time from the last acknowledged commit to the end of the run is a gap too.
     times.push(ended);
     let pairs = times.windows(2).filter(|pair| pair[1] > since);
     let gaps = pairs.map(|pair| Gap { length: pair[1].since(pair[0]), from: pair[0] });
     gaps.max().unwrap_or(Gap { length: ended.since(since), from: since })
 }
 
-/// What the check has found.
+/// The result of comparing the acknowledged rows with the rows on the leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checked {
     pub acknowledged: usize,
-    /// Acknowledged and not there.
+    /// Ids of the rows that were acknowledged but are missing on the leader.
     pub lost: Vec<i64>,
 }
 
-/// Reads everything back from the leader and compares.
+/// Reads all rows from the leader, and reports the acknowledged rows that are missing.
 pub async fn check(target: &Target, acknowledged: &[Acknowledged]) -> anyhow::Result<Checked> {
     let read = target.in_a_session(async |client| client.query("select id from written", &[]).await);
     let rows = read.await.context("the check cannot read")?;

@@ -1,11 +1,11 @@
-//! The testbed itself, on the shortest way through a cluster's life.
+//! Tests the testbed itself: it creates a cluster, kills the leader's node, and leaves no process or file behind.
 
 use pgstead_cluster_tests::{Load, Testbed, Writers, check};
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
 use std::time::Duration;
 
-/// For each step; only a test that fails waits for so long.
+/// Deadline for each step. Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,6 @@
-//! `upgrade EARLIER`: a deployment of that earlier `pgstead` is upgraded host by host while clients write, as docs/operating/upgrading.md says, and its
-//! members are restarted then. A backup of the earlier build, if that has backups, is continued and restored.
-//! Prints the longest time without an acknowledged write of each step; the last line is the verdict.
+//! `upgrade EARLIER` tests a rolling upgrade from the earlier `pgstead` binary while clients write, following docs/operating/upgrading.md.
+//! It then restarts the members. If the earlier build supports backups, this build continues and restores its backup.
+//! It prints each step's longest time without an acknowledged write. The last line is the verdict.
 
 use anyhow::{Context, bail, ensure};
 use pgstead_cluster_tests::{Acknowledged, Load, Place, Setup, Testbed, Writers, check, pgstead_binary};
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const NODES: usize = 3;
-/// On a machine that is busy with nothing else. Only a failure takes so long.
+/// Deadline for each step on an otherwise idle machine. Only a failure takes this long.
 const PATIENCE: Duration = Duration::from_secs(240);
 const LOAD: Load = Load { clients: 4, per_second: 200, retry: Duration::from_millis(5) };
 
@@ -73,7 +73,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gives the cluster an encrypted repository and waits for its first backup. False if the build has no backups.
+/// Gives the cluster an encrypted repository and waits for its first backup. Returns false if the earlier build does not support backups.
 async fn try_back_up(bed: &Testbed) -> anyhow::Result<bool> {
     let Ok(key) = bed.pgstead(&["repository", "new-key"]).await?.output() else { return Ok(false) };
     let in_bed = |name: &str| bed.folder().join(name).display().to_string();
@@ -89,7 +89,7 @@ async fn try_back_up(bed: &Testbed) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Restores the earlier build's backup with the WAL of both builds, and then an increment that this build takes upon it.
+/// Restores the earlier build's backup with the WAL of both builds. Then restores an incremental backup that this build takes on top of it.
 async fn restore_earlier_backup(bed: &Testbed, acknowledged: &[Acknowledged]) -> anyhow::Result<()> {
     for (copy, before) in
         [("replayed", &["backup", "mark", "app", "replayed"][..]), ("continued", &["backup", "create", "app"])]
@@ -104,7 +104,9 @@ async fn restore_earlier_backup(bed: &Testbed, acknowledged: &[Acknowledged]) ->
     Ok(())
 }
 
-/// Everybody is. Findings say that guards and gateways of the earlier build go on; who runs which daemon is only known to a controller of this one.
+/// Waits until every node is reachable and, with `by_this_build`, runs this version. Only a controller of this build knows the daemons'
+/// versions.
+/// Findings are ignored, because they report that guards and gateways of the earlier build keep running.
 async fn are_reachable(bed: &Testbed, by_this_build: bool) -> anyhow::Result<()> {
     let client = bed.client()?;
     let all = async || {

@@ -1,5 +1,5 @@
-//! `with-cluster PROGRAM ARGS...`: three nodes on loopback with cluster `app`, for as long as a program runs. It finds `pgstead` on its path
-//! and the operator's credentials in its environment. What ends it ends the nodes.
+//! `with-cluster PROGRAM ARGS...` runs a program against three nodes on loopback with the cluster `app`.
+//! The program gets `pgstead` on its path and the operator's profile in its environment. The nodes are killed when the program exits.
 
 use anyhow::{Context, bail};
 use pgstead_cluster_tests::{Testbed, run_showing};
@@ -25,7 +25,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Dropping the testbed ends every process of it, so nothing here may end this one at once.
+/// Catches SIGINT and SIGTERM, so that the testbed is dropped and kills its processes before this program exits.
 async fn until_stopped() -> anyhow::Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;

@@ -1,16 +1,16 @@
-//! Hosts that get another address, one after the other and two at once.
+//! Tests hosts whose IP address changes, one at a time and two at once.
 
 use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{Setup, Target};
 use pgstead_types::spec::ClusterSpec;
 
-/// Where a node is after its move; nothing else listens there.
+/// Returns the loopback address that a node gets in these tests. No other process listens there.
 fn new_address(number: usize) -> String {
     format!("127.0.{}.1", 40 + number)
 }
 
-/// Everything that names a node by its address names the new one.
+/// Waits until the record has the node's new address and the node is reachable and votes. Then calls its API at that address.
 async fn wait_known_at_new_address(bed: &Bed, number: usize) -> anyhow::Result<()> {
     let (name, host) = (bed.node(number).name.clone(), bed.node(number).host.clone());
     let client = bed.client()?;
@@ -20,7 +20,7 @@ async fn wait_known_at_new_address(bed: &Bed, number: usize) -> anyhow::Result<(
         if node.host == host && reachable && node.votes { Ok(()) } else { Err(format!("{node:?}")) }
     };
     bed.wait_for(&format!("{name} is known at {host}"), SOON, settled).await?;
-    // As any HTTPS client: by its certificate for that address.
+    // An ordinary HTTPS client must accept the node's certificate for the new address.
     bed.client_of(number)?.nodes().await.with_context(|| format!("{name} at {host}"))?;
     Ok(())
 }
@@ -36,7 +36,8 @@ async fn hosts_change_their_addresses_one_by_one_and_clients_keep_writing() -> a
         bed.start_daemon(number)?;
         wait_known_at_new_address(&bed, number).await?;
         bed.wait_healthy("app", LATER).await?;
-        // The strings name an address only when the cluster's certificate does, which is renewed after the address is recorded.
+        // Connection strings list an address only when the cluster's certificate covers it. That certificate is renewed after the address
+        // is recorded.
         let named = async || {
             let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
             let hosts = &connection.read_write.hosts;
@@ -44,7 +45,7 @@ async fn hosts_change_their_addresses_one_by_one_and_clients_keep_writing() -> a
         };
         let strings = serde_json::to_string(&bed.wait_for("the strings name the new address", SOON, named).await?)?;
         ensure!(!strings.contains(&old), "{old} is still named: {strings}");
-        // Through this node's gateway alone, under the certificate that members and gateways share.
+        // Connect only through this node's gateway, and verify the certificate that members and gateways share.
         let through_gateway = async || {
             let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
             let host = &bed.node(number).host;
@@ -63,7 +64,7 @@ async fn hosts_change_their_addresses_one_by_one_and_clients_keep_writing() -> a
 async fn two_of_three_hosts_restart_with_new_addresses_and_find_the_third() -> anyhow::Result<()> {
     let mut bed = Bed::start(3).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
-    // Without a quorum nothing can be recorded, so nobody can learn the new addresses from the record.
+    // With two of three nodes down there is no quorum, so no node can learn the new addresses from the record.
     for number in [2, 3] {
         bed.kill_node(number)?;
         bed.move_to(number, &new_address(number))?;
@@ -78,7 +79,7 @@ async fn two_of_three_hosts_restart_with_new_addresses_and_find_the_third() -> a
     Ok(())
 }
 
-/// The node's `host` is an address that nothing listens on, as behind a NAT that does not lead back.
+/// The node advertises a `host` address on which no process listens, as behind a NAT without hairpinning.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_listens_on_another_address_than_the_one_that_others_dial() -> anyhow::Result<()> {
     let mut bed = Bed::prepared(Setup { nodes: 1, ..Setup::default() }).await?;

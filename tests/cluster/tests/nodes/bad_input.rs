@@ -1,4 +1,5 @@
-//! What people, programs and neighbours get wrong: each a clear refusal, nothing half-applied, nothing lost.
+//! Tests invalid configurations, requests and join tokens, ports in use and a full disk. Each must give a clear error, apply nothing
+//! halfway, and lose no data.
 
 use crate::https::{ClientCertificate, send};
 use crate::support::{Bed, LATER, SOON, session};
@@ -13,7 +14,8 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Ended with this code, said all of this, and nothing on standard output that a program could take for an answer.
+/// Checks that a command exited with `code` and printed all `parts` on stderr. Stdout must be empty, so that no script reads it as a
+/// result.
 fn refused(said: &Said, code: i32, parts: &[&str]) -> anyhow::Result<()> {
     ensure!(said.code == Some(code), "expected exit code {code}: {said:?}");
     ensure!(parts.iter().all(|part| said.stderr.contains(part)), "expected {parts:?}: {said:?}");
@@ -119,7 +121,7 @@ async fn a_join_token_works_once_and_expires_and_internal_routes_refuse_stranger
     refused(&join(2, "swordfish").await?, 1, &["not a join token"])?;
     let good = token(&[]).await?;
     refused(&join(2, &good[..good.len() / 2]).await?, 1, &["not a join token"])?;
-    // Of another deployment: the one that answers is not the one that the token names.
+    // Simulate a token of another deployment: its CA fingerprint does not match the node that answers.
     let json = URL_SAFE_NO_PAD.decode(good.trim_start_matches("pgstead1_"))?;
     let mut body: serde_json::Value = serde_json::from_slice(&json)?;
     body["ca_sha256"] = "0".repeat(64).into();
@@ -142,12 +144,12 @@ async fn a_join_token_works_once_and_expires_and_internal_routes_refuse_stranger
     let nodes = bed.client()?.nodes().await?;
     ensure!(nodes.len() == 2, "{nodes:?}");
     fs::write(bed.node(3).config(), text)?;
-    // A refusal for its name has not used it up.
+    // The join that was refused for a duplicate node name has not used up the token.
     join(3, &again).await?.output()?;
     strangers(&bed).await
 }
 
-/// The nodes' own routes.
+/// Checks that the node-to-node routes refuse callers without a valid node certificate.
 async fn strangers(bed: &Bed) -> anyhow::Result<()> {
     let head = "POST /internal/node HTTP/1.1\r\nContent-Type: application/json";
     let node = |name: &str, number: usize| {
@@ -169,7 +171,7 @@ async fn strangers(bed: &Bed) -> anyhow::Result<()> {
         let nobody = send(bed, 1, None, &head, about_first.as_bytes()).await?;
         ensure!(nobody.status == 403, "without a certificate {route} answered {nobody:?}");
     }
-    // A node speaks for itself only.
+    // A node may change only its own entry in the record.
     let other = send(bed, 1, Some(&second), head, about_first.as_bytes()).await?;
     ensure!((400..500).contains(&other.status), "a node spoke for another: {other:?}");
     ensure!(bed.client()?.node(&first).await?.name == "n1", "a node was renamed by another");
@@ -182,13 +184,13 @@ async fn strangers(bed: &Bed) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The data folders of a node's members, by cluster.
+/// Returns the data directory of the cluster's member on node `number`.
 async fn data_directory(bed: &Bed, cluster: &str, number: usize) -> anyhow::Result<PathBuf> {
     let volume = bed.member_on(cluster, number).await?.volume;
     Ok(bed.node(number).data_dir().join("pools/default").join(volume.to_string()).join("data"))
 }
 
-/// Every file with its size and its time of change.
+/// Lists every file below a directory with its size and modification time.
 fn list_files(folder: &Path) -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -246,12 +248,12 @@ async fn a_port_in_use_is_reported_and_bound_as_soon_as_it_is_free() -> anyhow::
     let bed = Bed::start(1).await?;
     let single = |name: &str| ClusterSpec { members: 1, ..ClusterSpec::named(name) };
     let first = bed.create_cluster(&single("first")).await?.ports;
-    // Clusters take their ports in order, three each.
+    // Each cluster takes the next three ports, so the test can occupy a port of the next cluster in advance.
     let take =
         |port: u16| TcpListener::bind((bed.node(1).host.as_str(), port)).context("a port of the testbed is free");
 
     let gateways = take(first.read_write + 3)?;
-    // It is made, and healthy only once clients get to it.
+    // The cluster is created despite the occupied port, but becomes healthy only when clients can reach it.
     bed.client()?.create_cluster(&single("second")).await?;
     let message = bed.finding("second", "port_taken").await?;
     ensure!(message.contains(&(first.read_write + 3).to_string()), "{message}");
@@ -293,7 +295,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: whoever still has a file open there is about to end.
+        // Unmount lazily, because a process that is about to exit may still have a file open.
         let _ = run_blocking(Path::new("umount"), &["--lazy", &self.at.display().to_string()]);
     }
 }
@@ -314,13 +316,13 @@ async fn a_full_disk_under_the_record_stops_the_daemon_with_its_reason_and_loses
     let client = session(&bed.direct("app").await?).await?;
     let postmaster = crate::support::started_at(&client).await?;
 
-    // Full to the last byte, as a log next to it would fill it.
+    // Fill the disk under the Raft record to the last byte, as a growing log file would.
     let filler = record.join("filler");
     let mut file = fs::File::create(&filler)?;
     while std::io::Write::write(&mut file, &[0; 4096]).is_ok_and(|written| written > 0) {}
     let api = bed.client()?;
     let stops = pgstead_cluster_tests::until(SOON, async || {
-        // Every token is an entry of the log.
+        // Each new join token appends an entry to the Raft log.
         let _ = api.create_token(None).await;
         if bed.daemon_runs(1) { Err("the daemon runs on".to_string()) } else { Ok(()) }
     });
@@ -338,7 +340,7 @@ async fn a_full_disk_under_the_record_stops_the_daemon_with_its_reason_and_loses
     bed.wait_healthy("app", LATER).await?;
     ensure!(crate::support::started_at(&client).await? == postmaster, "Postgres did not go on");
     bed.client()?.create_token(None).await?;
-    // Everything of it ends before its disk goes.
+    // All processes of the node must exit before its disk is unmounted.
     drop(client);
     bed.kill_node(1)?;
     drop(disk);

@@ -1,5 +1,5 @@
-//! Standbys that are fed by a standby of their zone: they follow, stream from the leader when their relay is gone, and lose
-//! nothing whoever leads.
+//! Tests cascaded standbys, which stream from a relay in their zone. They switch to the leader when the relay dies, and no change of leader
+//! loses a commit.
 
 use crate::support::{Bed, LATER, LONG_LEASE, SOON};
 use anyhow::{Context, ensure};
@@ -8,14 +8,14 @@ use pgstead_cluster_tests::{Setup, Testbed};
 use pgstead_types::Tick;
 use pgstead_types::spec::{Cascade, ClusterSpec};
 
-/// Four members in two zones.
+/// Starts a testbed with a cluster of four members in two zones.
 pub async fn bed(cascade: Cascade) -> anyhow::Result<Bed> {
     let bed = Bed::start_with(Setup { nodes: 4, zones: 2, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
     bed.create_cluster(&ClusterSpec { members: 4, cascade, ..ClusterSpec::named("app") }).await?;
     Ok(bed)
 }
 
-/// The member that is fed by another standby, with that one, once it streams.
+/// Returns the relay and its cascaded standby, once that standby streams and only the relay is in the sync set.
 pub fn cascaded(view: &ClusterView) -> Option<(&MemberView, &MemberView)> {
     let leader = view.leader.as_ref()?;
     let is_cascaded = |member: &&MemberView| member.upstream.as_ref().is_some_and(|upstream| *upstream != leader.name);
@@ -46,7 +46,7 @@ async fn a_cascaded_standby_survives_the_loss_of_its_relay_and_no_commit_is_lost
     ensure!(relay % 2 == member % 2 && relay % 2 != leader % 2, "{relay} feeds {member}, {leader} leads");
     bed.wait_healthy("app", LATER).await?;
 
-    // Its relay is gone with everything: it streams from the leader, and counts.
+    // When the relay's node dies, the cascaded standby streams from the leader and joins the sync set.
     let name = bed.member_on("app", member).await?.name;
     bed.kill_node(relay)?;
     let client = bed.client()?;
@@ -60,13 +60,13 @@ async fn a_cascaded_standby_survives_the_loss_of_its_relay_and_no_commit_is_lost
     writers.all_write_again(Tick::now(), SOON).await?;
     bed.start_daemon(relay)?;
 
-    // It feeds, or is fed, again; then it leads.
+    // After the node returns, the zone cascades again, in either direction. Then switch over to the relay.
     let (relay, _) = wait_cascaded(&bed).await?;
     bed.wait_healthy("app", LATER).await?;
     bed.lead_from(relay).await?;
     writers.all_write_again(Tick::now(), SOON).await?;
 
-    // And is lost with its node.
+    // The former relay, which now leads, dies with its node.
     bed.kill_node(relay)?;
     bed.leader_leaves("app", relay).await?;
     bed.start_daemon(relay)?;

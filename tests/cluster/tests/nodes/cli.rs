@@ -1,4 +1,4 @@
-//! The commands, as people type them and as programs read them.
+//! Tests the command line: exit codes, text and JSON output, and the commands that the documents show.
 
 use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
@@ -43,7 +43,7 @@ async fn exit_codes_json_and_the_events_of_a_failover_are_as_documented() -> any
     let error: serde_json::Value = serde_json::from_str(&init.stderr)?;
     ensure!(error["error"]["detail"].as_str().is_some_and(|text| text.contains("larger than")), "{init:?}");
     ensure!(code(&["cluster", "restart", "app", "--timeout", "1ms"]).await? == Some(6));
-    // The work went on.
+    // The restart continues on the server although the command has timed out.
     let ended = async || {
         let all =
             bed.client().map_err(|error| error.to_string())?.operations().await.map_err(|error| error.to_string())?;
@@ -72,7 +72,7 @@ async fn exit_codes_json_and_the_events_of_a_failover_are_as_documented() -> any
     ] {
         let said = bed.pgstead(&[args.clone(), vec!["--output", "json"]].concat()).await?.output()?;
         serde_json::from_str::<serde_json::Value>(&said).with_context(|| format!("{args:?} --output json: {said}"))?;
-        // And for people.
+        // The same command must also print text without `--output json`.
         ensure!(!bed.pgstead(&args).await?.output()?.trim().is_empty(), "{args:?} says nothing");
     }
     let said = bed.pgstead(&["cluster", "show", "nope", "--output", "json"]).await?;
@@ -82,7 +82,7 @@ async fn exit_codes_json_and_the_events_of_a_failover_are_as_documented() -> any
 
     let before = bed.client()?.events(None, Some("app"), std::time::Duration::ZERO).await?;
     bed.crash_leader("app").await?;
-    // The controller knows it; the node that is asked for events may hear of it a moment later.
+    // The controller has confirmed the new leader, but the node that serves the events may apply that change slightly later.
     let client = bed.client()?;
     let has_event = async || match client.events(before.next_after, Some("app"), std::time::Duration::ZERO).await {
         Ok(news) if news.events.iter().any(|event| event.kind == "leader_confirmed") => Ok(()),
@@ -103,7 +103,7 @@ async fn exit_codes_json_and_the_events_of_a_failover_are_as_documented() -> any
     bed.wait_healthy("app", LATER).await?;
     bed.pgstead(&["cluster", "delete", "app", "--now", "--yes"]).await?.output()?;
     ensure!(bed.client()?.clusters().await?.is_empty());
-    // Its name is free again.
+    // The name of the deleted cluster can be used again.
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     Ok(())
 }
@@ -123,7 +123,7 @@ async fn a_token_goes_through_a_pipe_and_a_killed_psql_leaves_no_password() -> a
     let (programs, temporary) = (bed.folder().join("programs"), bed.folder().join("temporary"));
     fs::create_dir(&programs)?;
     fs::create_dir(&temporary)?;
-    // Stands for psql: it reads what psql does, and kills the command that has started it.
+    // This fake psql prints the password file and the CA file, and then kills the `pgstead psql` that started it.
     let psql = programs.join("psql");
     fs::write(&psql, "#!/bin/sh\ncat \"$PGPASSFILE\" \"$PGSSLROOTCERT\"\nkill -KILL $PPID\n")?;
     fs::set_permissions(&psql, fs::Permissions::from_mode(0o755))?;
@@ -143,7 +143,7 @@ fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
     Ok(fs::set_permissions(path, fs::Permissions::from_mode(0o600))?)
 }
 
-/// Commands in code, without what a shell or a reader adds: prompts, comments, alternatives in brackets.
+/// Extracts the `pgstead` commands from Markdown code, without prompts, shell comments and the brackets around optional arguments.
 fn commands(text: &str) -> Vec<String> {
     let mut pieces: Vec<&str> = Vec::new();
     let mut in_block = false;
@@ -163,7 +163,7 @@ fn commands(text: &str) -> Vec<String> {
     pieces.into_iter().map(clean).filter(|piece| piece.starts_with("pgstead ")).collect()
 }
 
-/// Needs no nodes: the arguments are read before anything is done.
+/// This test needs no nodes, because each command runs with `--help` and only parses its arguments.
 #[tokio::test]
 async fn every_command_in_the_documents_parses() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -172,7 +172,7 @@ async fn every_command_in_the_documents_parses() -> anyhow::Result<()> {
     for document in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "docs/setup/gateway.md"] {
         for command in commands(&fs::read_to_string(root.join(document))?) {
             let mut words: Vec<&str> = command.split_whitespace().skip(1).collect();
-            // After `--` words are somebody else's.
+            // Arguments after `--` belong to another program, such as psql.
             let own = words.iter().position(|word| *word == "--").unwrap_or(words.len());
             words.truncate(own);
             words.push("--help");

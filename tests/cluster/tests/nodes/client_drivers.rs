@@ -1,4 +1,4 @@
-//! The programs and drivers that people use, on the strings that pgstead prints.
+//! Tests psql, pgbench, psycopg2 and tokio-postgres with the connection strings that pgstead prints.
 
 use crate::support::{Bed, SOON, session};
 use anyhow::{Context, ensure};
@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use tokio_postgres::Client;
 
-/// A program of the newest Postgres on this machine.
+/// Returns the path of a program of the newest installed Postgres.
 fn postgres_program(name: &str) -> anyhow::Result<PathBuf> {
     let mut found: Vec<PathBuf> =
         fs::read_dir("/usr/lib/postgresql")?.flatten().map(|entry| entry.path().join("bin").join(name)).collect();
@@ -17,7 +17,7 @@ fn postgres_program(name: &str) -> anyhow::Result<PathBuf> {
     found.pop().with_context(|| format!("{name} is not installed; scripts/setup.sh installs it"))
 }
 
-/// Strings as printed, with the CA where they say.
+/// The cluster's printed connection strings, with `sslrootcert` pointing to a saved copy of the CA certificate.
 struct Strings {
     ca: String,
     view: ConnectionView,
@@ -60,7 +60,7 @@ async fn psql_pgbench_psycopg_and_tokio_postgres_work_on_the_printed_strings() -
     session(&bed.read_write("app").await?).await?;
 
     ensure!(answer(&read_write, "select pg_is_in_recovery()").await? == "f");
-    // While no standby can be had, the leader answers.
+    // The read-only port routes to the leader until a standby accepts clients, so wait for a standby's answer.
     let by_a_standby = async || match answer(&read_only, "select pg_is_in_recovery()").await {
         Ok(answer) if answer == "t" => Ok(()),
         other => Err(format!("{other:?}")),
@@ -108,11 +108,11 @@ async fn psql_pgbench_psycopg_and_tokio_postgres_work_on_the_printed_strings() -
 
     strangers_are_refused(&bed, &strings).await?;
 
-    // Straight to the members, before and after the leader changes.
+    // The direct connection string bypasses the gateways. It must find the leader before and after a switchover.
     ensure!(answer(&strings.direct(), "select pg_is_in_recovery()").await? == "f");
     let leader = bed.leader_node("app").await?;
     bed.lead_from(bed.others(leader)[0]).await?;
-    // The one that led lets clients in when it has come to follow, and until then psql does not go on to the next host.
+    // The old leader rejects clients until it follows the new leader, and psql does not try the next host after such a rejection.
     let by_the_leader = async || match answer(&strings.direct(), "select pg_is_in_recovery()").await {
         Ok(said) if said == "f" => Ok(()),
         other => Err(format!("{other:?}")),
@@ -124,7 +124,7 @@ async fn psql_pgbench_psycopg_and_tokio_postgres_work_on_the_printed_strings() -
     Ok(())
 }
 
-/// `sslmode=verify-full` with a CA that did not sign, and with a server that is another.
+/// Checks that `sslmode=verify-full` fails with the wrong CA and with the wrong host name, and that the server refuses bad logins.
 async fn strangers_are_refused(bed: &Bed, strings: &Strings) -> anyhow::Result<()> {
     let key = rcgen::KeyPair::generate()?;
     let wrong = bed.folder().join("wrong-ca.pem");
@@ -144,7 +144,7 @@ async fn strangers_are_refused(bed: &Bed, strings: &Strings) -> anyhow::Result<(
         let said = psql(&url, "select 1").await?;
         ensure!(!said.succeeded() && said.stderr.contains("does not match host name"), "{said:?}");
     }
-    // The other way round: a password that is not the owner's, and no TLS at all.
+    // The server must refuse a wrong password and a connection without TLS.
     let said = psql(&strings.read_write().replace(&strings.view.password, "swordfish"), "select 1").await?;
     ensure!(!said.succeeded() && said.stderr.contains("password authentication failed"), "{said:?}");
     let said = psql(&strings.read_write().replace("verify-full", "disable"), "select 1").await?;

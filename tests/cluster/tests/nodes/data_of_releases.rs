@@ -1,4 +1,4 @@
-//! What a released version has stored opens whole: record, keys, notes and Postgres' data.
+//! Tests that this build opens the data of each released version: the record, keys, the node's state files and the Postgres data.
 
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, bail, ensure};
@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::fs;
 use std::path::Path;
 
-/// Everything that was said then is said now; there may be more.
+/// Checks that `now` contains every JSON value of `before`. Additional fields and array elements are allowed.
 fn is_kept(before: &Value, now: &Value, json_path: &str) -> anyhow::Result<()> {
     match (before, now) {
         (Value::Object(before), Value::Object(now)) => before.iter().try_for_each(|(key, value)| {
@@ -22,7 +22,7 @@ fn is_kept(before: &Value, now: &Value, json_path: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Where `version` has left it, with a configuration that suits.
+/// Unpacks the data directory that release `version` stored, and writes a matching `node.toml`.
 async fn unpack(bed: &Bed, version: &str) -> anyhow::Result<()> {
     let node = bed.node(1);
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("stored/{version}.tar.xz"));
@@ -36,7 +36,7 @@ async fn unpack(bed: &Bed, version: &str) -> anyhow::Result<()> {
         let script = "chown -R postgres: \"$0\"/run/* \"$0\"/pools/default/*";
         run(Path::new("sh"), &["-c", script, &data], &[]).await?.output()?;
     }
-    // On an address of its own, as recorded.
+    // The node must use the address and ports that its stored record has. No other test uses this address.
     let config = format!(
         "name = \"db1\"\nhost = \"127.0.77.1\"\nport = 19480\ndata_dir = \"{data}\"\n{run_as}ports = {{ first = 19481, last = 19499 }}\n"
     );
@@ -56,7 +56,7 @@ async fn check_metrics(bed: &Bed, released: &Value) -> Result<(), String> {
     wanted.find(|series| !is_exported(series)).map_or(Ok(()), |series| Err(format!("{series} is not in {text}")))
 }
 
-/// One test for all releases: each stored node has the same address and ports.
+/// One test covers all releases in turn, because every stored node has the same address and ports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
     for version in ["0.1.0", "0.2.0"] {
@@ -71,7 +71,7 @@ async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
             serde_json::from_str(&said).with_context(|| format!("{args:?} says {said}"))
         };
         let mut cluster = before["cluster"].clone();
-        // Each start of a leader is an epoch, and an entry in the history.
+        // Each start of a leader begins a new epoch and adds a history entry, so the epoch must grow instead of staying equal.
         let epoch = cluster.as_object_mut().and_then(|fields| fields.remove("epoch")).context("an epoch")?;
         let now = says(&["cluster", "show", "app"]).await?;
         ensure!(now["epoch"].as_u64() > epoch.as_u64(), "{}", now["epoch"]);
@@ -84,7 +84,7 @@ async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
         let client = session(&bed.read_write("app").await?).await?;
         let row = client.query_one("SELECT count(*), max(text) FROM kept WHERE text = md5(id::text)", &[]).await?;
         ensure!(row.get::<_, i64>(0) == 1000, "rows are missing");
-        // It takes what is new as well.
+        // The old data must also accept new changes: a setting and a rotated password.
         bed.pgstead(&["cluster", "update", "app", "--set", "work_mem=16MB"]).await?.output()?;
         bed.pgstead(&["cluster", "password", "app", "--rotate"]).await?.output()?;
         session(&bed.read_write("app").await?).await?;

@@ -1,5 +1,5 @@
-//! Leaders and standbys end in every way that a test can end them. Nothing that was acknowledged is lost, and when the
-//! faults are over every cluster is whole again.
+//! Tests failovers after leaders and standbys are killed or frozen. No acknowledged commit may be lost, and every cluster must become
+//! healthy again after the faults.
 
 use crate::support::{Bed, LATER, LOAD, LONG_LEASE, SOON, session};
 use anyhow::ensure;
@@ -22,7 +22,7 @@ async fn losing_the_nodes_of_successive_leaders_loses_no_commit() -> anyhow::Res
     bed.start_daemon(first)?;
     bed.wait_healthy("app", LATER).await?;
 
-    // This time the next one goes as soon as it leads, when the first is not back yet.
+    // Kill the next leader as soon as it is confirmed, while the previous leader is still down.
     bed.kill_node(second)?;
     let third = bed.leader_leaves("app", second).await?;
     bed.kill_node(third)?;
@@ -39,7 +39,7 @@ async fn a_postmaster_dies_while_a_backend_is_busy_and_another_writes() -> anyho
     let direct = Writers::start_at(&bed.direct("app").await?, LOAD, 1_000_000).await?;
     let leader = bed.leader_node("app").await?;
     let busy = session(&bed.direct("app").await?).await?;
-    // It does not look at the postmaster while it computes.
+    // A backend that runs this long query does not notice that its postmaster has died.
     let query = "select sum(length(md5(n::text))) from generate_series(1, 1000000000) n";
     let busy = tokio::spawn(async move { busy.query_one(query, &[]).await });
     let computes = async || {
@@ -64,7 +64,7 @@ async fn a_postmaster_dies_while_a_backend_is_busy_and_another_writes() -> anyho
 async fn a_leader_that_is_frozen_and_thawed_loses_no_acknowledged_commit() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let through_gateways = bed.writers().await?;
-    // These stay connected to the frozen one until they give up.
+    // These clients connect directly, so they stay connected to the frozen leader until their statements time out.
     let direct = Writers::start_at(&bed.direct("app").await?, LOAD, 1_000_000).await?;
     direct.all_write_again(Tick::now(), SOON).await?;
     let leader = bed.leader_node("app").await?;
@@ -83,7 +83,7 @@ async fn a_leader_that_is_frozen_and_thawed_loses_no_acknowledged_commit() -> an
     Ok(())
 }
 
-/// A commit that nobody answers for: the leader's backend says so in its title.
+/// Waits until a commit on the leader waits for a synchronous standby, as the backend's process title shows.
 async fn a_commit_waits(bed: &Testbed, leader: usize) -> anyhow::Result<()> {
     let waits = async || {
         let titles: Vec<String> =
@@ -94,7 +94,7 @@ async fn a_commit_waits(bed: &Testbed, leader: usize) -> anyhow::Result<()> {
     bed.wait_for("a commit waits for standbys", SOON, waits).await
 }
 
-/// Five nodes, so that the record has its quorum whatever happens to two of them.
+/// The test uses five nodes, so that Raft keeps its quorum when any two nodes die.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> anyhow::Result<()> {
     let mut bed = Bed::start_with(Setup { nodes: 5, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
@@ -114,7 +114,7 @@ async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> any
     let client = bed.client()?;
     for standby in &standbys {
         let name = bed.member_on("app", *standby).await?.name;
-        // What is found is what the controller last decided on, which may be older than what it sees.
+        // Findings come from the controller's last decision, which may be older than the health that it reports.
         let is_named = async || {
             let view = client.cluster("app").await.map_err(|error| error.to_string())?;
             let mut about = view.findings.iter().filter(|found| found.code == "not_streaming");
@@ -130,10 +130,10 @@ async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> any
     let view = bed.wait_healthy("app", LATER).await?;
     ensure!(view.epoch == epoch, "losing standbys led to epoch {} after {epoch}", view.epoch);
 
-    // The leader and a standby: what was acknowledged may be on the lost two only.
+    // Kill the leader and one standby. Acknowledged commits may exist only on these two members, so no election may succeed.
     let lost = [leader, standbys[0]];
     let names = [bed.member_on("app", lost[0]).await?.name, bed.member_on("app", lost[1]).await?.name];
-    // The standby first, and neither may do anything while the other dies: together with the third it could still elect.
+    // Freeze the standby first, and both before either is killed. Otherwise one of them could still elect a leader with the third member.
     bed.freeze_node(standbys[0]);
     bed.freeze_node(leader);
     for number in lost {
@@ -144,7 +144,7 @@ async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> any
     let view = bed.client()?.cluster("app").await?;
     ensure!(view.phase != Phase::Confirmed || view.epoch == epoch, "somebody was elected: {}", view.why);
 
-    // Either of them is enough: its own promise is the leader's, or makes two of the standbys'.
+    // Either lost member is enough for an election: the leader's promise suffices alone, and the standby's promise is the second of two.
     bed.start_daemon(lost[1])?;
     bed.leader_leaves("app", leader).await?;
     bed.start_daemon(lost[0])?;
@@ -152,7 +152,7 @@ async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> any
     Ok(())
 }
 
-/// SIGSTOP to every process of Postgres on a node, until a look finds none that has not had it.
+/// Sends SIGSTOP to every Postgres process of a node, and repeats until a scan finds no new process.
 fn freeze_postgres(bed: &Testbed, number: usize) -> Vec<Process> {
     let mut told: Vec<Process> = Vec::new();
     loop {
@@ -168,7 +168,7 @@ fn freeze_postgres(bed: &Testbed, number: usize) -> Vec<Process> {
     }
 }
 
-/// Both standbys of three nodes, frozen in their Postgres alone: their daemons live, so the record has its quorum.
+/// Only the standbys' Postgres processes are frozen. Their daemons keep running, so Raft keeps its quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_wait_while_the_postgres_of_both_standbys_is_frozen() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
@@ -203,7 +203,7 @@ async fn a_cluster_of_one_restarts_automatically_and_a_cluster_of_two_fails_over
     two.all_write_again(Tick::now(), LATER).await?;
     bed.wait_healthy("two", LATER).await?;
 
-    // With its only standby gone nobody can acknowledge; the two of them go on as soon as they are two.
+    // A cluster of two cannot acknowledge commits while one member is down. Writes resume as soon as both members run again.
     let leader = bed.leader_node("two").await?;
     bed.kill_node(leader)?;
     bed.start_daemon(leader)?;

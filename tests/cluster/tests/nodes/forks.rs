@@ -1,4 +1,4 @@
-//! Clusters that begin with the data of others, as they are or were, and have nothing to do with them from then on.
+//! Tests forks: new clusters that start from the current data or a snapshot of another cluster, and are independent afterwards.
 
 use crate::faults::{LabSetup, in_lab};
 use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
@@ -8,7 +8,7 @@ use pgstead_cluster_tests::{Disk, Setup, check};
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
 
-/// `twin`, with three members and every row of `app` that was acknowledged before it was asked for.
+/// Forks `app` into the three-member cluster `twin` under load. Checks that `twin` has every row that was acknowledged before the request.
 async fn fork_while_clients_write(bed: &Bed) -> anyhow::Result<()> {
     let writers = bed.writers().await?;
     let asked = Tick::now();
@@ -28,7 +28,7 @@ async fn a_fork_has_every_acknowledged_commit_and_outlives_its_source() -> anyho
     owner.batch_execute("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS id").await?;
     fork_while_clients_write(&bed).await?;
 
-    // Its timelines are above all that the source has had; its passwords are its own.
+    // The fork's timeline is higher than all timelines of its source, and the fork has its own password and CA.
     let client = bed.client()?;
     let (source, twin) = (client.cluster("app").await?, client.cluster("twin").await?);
     ensure!(twin.timeline > source.timeline, "{:?} and {:?}", twin.timeline, source.timeline);
@@ -38,7 +38,7 @@ async fn a_fork_has_every_acknowledged_commit_and_outlives_its_source() -> anyho
     let shown = bed.pgstead(&["cluster", "show", "twin"]).await?.output()?;
     ensure!(shown.contains("forked from") && shown.contains("app as it was at"), "{shown}");
 
-    // What one writes the other does not have.
+    // Writes to the fork and writes to the source must not affect each other.
     let inside = session(&bed.read_write("twin").await?).await?;
     inside.batch_execute("DELETE FROM kept WHERE id > 10").await?;
     owner.batch_execute("INSERT INTO kept VALUES (0)").await?;
@@ -46,7 +46,7 @@ async fn a_fork_has_every_acknowledged_commit_and_outlives_its_source() -> anyho
     ensure!(inside.query_one(count, &[]).await?.get::<_, i64>(0) == 10);
     ensure!(owner.query_one(count, &[]).await?.get::<_, i64>(0) == 1001);
 
-    // It is a cluster like any other, also when its source is gone.
+    // The fork can fail over like any cluster, also after its source is deleted.
     bed.pgstead(&["cluster", "delete", "app", "--now", "--yes"]).await?.output()?;
     let writers = bed.writers_on("twin").await?;
     bed.crash_leader("twin").await?;
@@ -64,7 +64,7 @@ async fn a_fork_of_a_snapshot_has_the_data_of_that_moment() -> anyhow::Result<()
     owner.batch_execute("CREATE TABLE kept AS SELECT 1 AS id").await?;
     let standby = bed.standbys("app").await?.first().copied().context("a standby")?;
     let member = bed.member_on("app", standby).await?.name;
-    // Also of a standby; it has what it has replayed.
+    // The snapshot is taken of a standby, so wait until the standby has replayed the row.
     bed.standby_has_one_row("kept").await?;
     bed.pgstead(&["snapshot", "create", "app", "--member", &member, "--keep", "1h"]).await?.output()?;
     owner.batch_execute("DELETE FROM kept").await?;
@@ -103,7 +103,7 @@ async fn a_fork_of_a_snapshot_has_the_data_of_that_moment() -> anyhow::Result<()
     }
     let [old, new, app] = identifiers[..] else { bail!("{identifiers:?}") };
     ensure!(old == app && new != app, "{identifiers:?}");
-    // One that was taken for a fork alone goes with it; one that was asked for stays.
+    // A snapshot that was taken only for a fork is removed automatically. A snapshot that the user created stays.
     bed.wait_for("only the snapshot is left that was asked for", SOON, async || {
         let all = client.snapshots().await.map_err(|error| error.to_string())?;
         let left: Vec<_> = all.into_iter().map(|snapshot| snapshot.id.to_string()).collect();
@@ -118,7 +118,7 @@ async fn a_fork_of_a_snapshot_has_the_data_of_that_moment() -> anyhow::Result<()
     Ok(())
 }
 
-/// On storage that shares blocks nothing is sent from node to node, whatever the size.
+/// On storage with reflinks, a fork copies no data between nodes, whatever the size of the database.
 #[test]
 fn standbys_of_a_fork_start_from_snapshots_on_their_own_nodes() -> anyhow::Result<()> {
     let setup = Setup { disk: Some(Disk::Xfs { mib: 4096 }), config: LONG_LEASE.to_string(), ..Setup::default() };
@@ -132,7 +132,7 @@ fn standbys_of_a_fork_start_from_snapshots_on_their_own_nodes() -> anyhow::Resul
         }
         ensure!(began == 2, "{began} of 2 standbys began with a snapshot\n{}", bed.describe().await);
 
-        // Nobody gets in by the source's password, at a standby either.
+        // The source's password must not work on the fork's standbys either.
         let (of_source, reader) = (bed.connection("app").await?, bed.read_only("twin").await?);
         session(&reader).await?;
         let reader = reader.with_password(&of_source.password);
@@ -144,7 +144,7 @@ fn standbys_of_a_fork_start_from_snapshots_on_their_own_nodes() -> anyhow::Resul
         })
         .await?;
 
-        // They are standbys like any other.
+        // Standbys that started from snapshots must be able to take over without losing commits.
         let writers = bed.writers_on("twin").await?;
         bed.crash_leader("twin").await?;
         bed.nothing_is_lost_of("twin", writers).await.map(drop)

@@ -1,4 +1,4 @@
-//! A client that a generator makes from docs/openapi.json works against a real node.
+//! Tests a Python client that is generated from docs/openapi.json against a real node.
 
 use crate::support::Bed;
 use anyhow::{Context, ensure};
@@ -12,7 +12,7 @@ async fn a_generated_python_client_creates_changes_and_reads_a_cluster() -> anyh
     let python = checkout.join("target/python/bin/python");
     let in_checkout = |path: &str| checkout.join(path).display().to_string();
     let in_bed = |name: &str| bed.folder().join(name).display().to_string();
-    // The default hooks only format the generated code.
+    // Turn off the generator's default hooks, which only format the generated code.
     std::fs::write(in_bed("generator.json"), r#"{"post_hooks": []}"#)?;
     let (description, config, package) =
         (in_checkout("docs/openapi.json"), in_bed("generator.json"), in_bed("generated"));

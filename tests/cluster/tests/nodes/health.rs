@@ -1,4 +1,4 @@
-//! "Healthy" and "RPO 0" are shown only while they are true: under `ALTER SYSTEM`, broken logins and paused replay.
+//! Tests that a cluster reports "healthy" and "RPO 0" only while that is true: under `ALTER SYSTEM`, failing logins and paused replay.
 
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use std::time::Duration;
 use tokio_postgres::{Client, NoTls};
 
-/// The superuser on a member's socket. Its commits wait for no standby.
+/// Connects as the superuser through a member's Unix socket. The session's commits wait for no standby.
 async fn superuser(bed: &Bed, node: usize, database: &str) -> anyhow::Result<Client> {
     let socket = bed.node(node).data_dir().join("run").join(bed.member_on("app", node).await?.id.short());
     let mut options = tokio_postgres::Config::new();
@@ -17,7 +17,7 @@ async fn superuser(bed: &Bed, node: usize, database: &str) -> anyhow::Result<Cli
     Ok(client)
 }
 
-/// Waits until the controller, which is one of `nodes`, has a series that begins like this.
+/// Waits until one of `nodes` exports a metric line that starts with `series`. Only the controller exports the cluster's metrics.
 async fn metric(bed: &Bed, nodes: &[usize], series: &str) -> anyhow::Result<String> {
     let found = async || {
         let mut all = String::new();
@@ -49,7 +49,7 @@ async fn shows(bed: &Bed, client: &Client, setting: &str, is_wanted: impl Fn(&st
     bed.wait_for(&format!("{setting} is as wanted"), SOON, shown).await
 }
 
-/// Runs `ALTER SYSTEM` and reloads. False from Postgres 17 on, which refuses the statement.
+/// Runs `ALTER SYSTEM` and reloads. Returns false on Postgres 17 and later, where pgstead disables the statement.
 async fn alter_system(root: &Client, change: &str) -> anyhow::Result<bool> {
     let altered = root.batch_execute(&format!("ALTER SYSTEM SET {change}")).await;
     if altered.as_ref().is_err_and(|error| error.as_db_error().is_some_and(|db| db.message().contains("not allowed"))) {
@@ -74,7 +74,7 @@ async fn alter_system_is_undone_and_no_failover_loses_the_commits_made_under_it(
     let source = root.query_one("SELECT source FROM pg_settings WHERE name = 'fsync'", &[]).await?;
     ensure!(source.get::<_, &str>(0) == "command line", "a file could turn fsync off");
 
-    // With healthy standbys the risk passes automatically.
+    // With healthy standbys, pgstead restores `synchronous_standby_names` and the risk ends automatically.
     alter_system(&root, "synchronous_standby_names = ''").await?;
     event(&bed, "durability_restored", "a commit needs 1").await?;
     shows(&bed, &root, "synchronous_standby_names", |value| value.starts_with("ANY 1")).await?;
@@ -84,7 +84,7 @@ async fn alter_system_is_undone_and_no_failover_loses_the_commits_made_under_it(
     let senders: Vec<_> = bed.processes(leader).into_iter().filter(|process| process.role() == "walsender").collect();
     ensure!(senders.len() >= 2 && senders.iter().all(|sender| sender.signal(Signal::STOP)), "{senders:?}");
     alter_system(&root, "synchronous_standby_names = ''").await?;
-    // This session never waits, so the row is on one disk however quickly the node undoes the change.
+    // This session never waits for a standby, so the row is only on the leader, however quickly the node reverts the setting.
     root.batch_execute("INSERT INTO t VALUES (1)").await?;
     bed.finding("app", "commits_at_risk").await?;
     let view = bed.client()?.cluster("app").await?;
@@ -163,9 +163,9 @@ async fn settings_that_lock_clients_out_are_refused_and_a_failing_login_is_not_h
     let labels = format!("cluster=\"app\",member=\"app-1\",running=\"{version}\",installed=\"{version}\"");
     metric(&bed, &[1], &format!("pgstead_member_postgres_info{{{labels}}} 1")).await?;
 
-    // Only the owner's own login can find the first of these.
+    // Only a login as the owner itself can detect a broken per-role setting.
     root.batch_execute("ALTER ROLE app SET session_preload_libraries = 'auto_explian'").await?;
-    // A reload makes the node log in at once.
+    // Changing a setting causes a reload, after which the node tests the owner's login at once.
     update(&["--unset", "auto_explain.log_analyze"]).await?.output()?;
     let fails = bed.finding("app", "login_fails").await?;
     ensure!(fails.contains("auto_explian"), "{fails}");

@@ -1,4 +1,4 @@
-//! HTTPS by hand, so that a test can send what no well-behaved client sends.
+//! A raw HTTPS client, so that a test can send malformed requests and choose its client certificate.
 
 use crate::support::Bed;
 use anyhow::Context;
@@ -10,20 +10,20 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// A certificate to show, and its key, in PEM.
+/// A TLS client certificate and its private key, in PEM.
 pub struct ClientCertificate {
     pub cert_pem: String,
     pub key_pem: String,
 }
 
-/// What a server has answered.
+/// The status code and the full text of an HTTP response.
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,
     pub text: String,
 }
 
-/// Sends `head` (request line and headers) with a body to a node's daemon, and reads until it closes.
+/// Sends `head` (request line and headers) and a body to a node's daemon. Reads the response until the daemon closes the connection.
 pub async fn send(
     bed: &Bed,
     number: usize,
@@ -57,7 +57,7 @@ pub async fn send(
         let length = body.len();
         let text = format!("{head}\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");
         tls.write_all(text.as_bytes()).await?;
-        // Whoever refuses early may close before it has read everything.
+        // A server that refuses the request early may close the connection before it has read the body.
         let _ = tls.write_all(body).await;
         let mut answer = Vec::new();
         let ended = tls.read_to_end(&mut answer).await;

@@ -1,5 +1,5 @@
-//! Limits of reads and writes where the daemon has no control group to divide: the member runs on, and says so. That the kernel keeps
-//! them is shown in the virtual machine (`tests/vm/scripts/io-limits.sh`).
+//! Tests I/O limits on a host where the daemon has no delegated cgroup: the member keeps running, and a finding reports that.
+//! `tests/vm/scripts/io-limits.sh` tests in a virtual machine that the kernel enforces the limits.
 
 use crate::support::{Bed, SOON};
 use anyhow::ensure;

@@ -1,8 +1,8 @@
-//! The daemon dies before and after every step that it can take, and what it leaves behind converges.
+//! Kills the daemon before and after every step that it can take for a member, and checks that the cluster still converges.
 //!
-//! The points are enumerated from the steps themselves: `operations` names for each step what passes through it, without
-//! a wildcard, so a step without a kill test does not compile. During an operation every daemon dies once at each of its
-//! points and is started again each time; at the end everything must be as if nothing had happened.
+//! `operations` maps each step to the operations that pass through it. The match has no wildcard, so a step without a kill test does not
+//! compile. During an operation, every daemon aborts once at each kill point and is restarted. The final state must be the same as without
+//! the crashes.
 
 use crate::support::{Bed, LATER, LONG_LEASE, SOON};
 use anyhow::{Context, bail, ensure};
@@ -17,38 +17,38 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// For all deaths of an operation: each is the start of a daemon, and some operations have dozens.
+/// Deadline for all crashes of one operation. Each crash needs a daemon restart, and some operations have dozens.
 const CRASHES_TIMEOUT: Duration = Duration::from_secs(900);
-/// While a request waits for its answer.
+/// How often dead daemons are restarted while an API request waits for its answer.
 const RESTART_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a test does to a cluster.
+/// An operation on a cluster during which a test makes the daemons crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Operation {
     Creation,
-    /// Another node joins, so that the certificates of every cluster are renewed.
+    /// Another node joins, which renews the certificates of every cluster.
     Joining,
     Switchover,
-    /// The node of the leader is lost, and comes back.
+    /// The leader's node dies and later returns.
     Failover,
-    /// The node of the leader is lost with a log that nobody else has, and comes back.
+    /// The leader's node dies with WAL that no standby has, and needs a rewind when it returns.
     Divergence,
-    /// The data of a standby is lost, and the copy that replaces it is cut short.
+    /// A standby loses its data, and the base backup that rebuilds it is interrupted.
     InterruptedCopy,
-    /// One standby begins to feed another.
+    /// One standby starts to relay WAL to another standby.
     Cascading,
     Deletion,
-    /// A cluster begins with the data of another one.
+    /// A new cluster is forked from the data of an existing cluster.
     Forking,
-    /// A cluster goes back to a snapshot, and what it was is kept aside.
+    /// A cluster is rolled back to a snapshot, and its previous state is kept aside.
     RollingBack,
-    /// The standby that must be chosen for its log has a full disk; gone through in `faults::disk`.
+    /// The standby with the most WAL has a full disk, so another standby fetches that WAL. Tested in `faults::full_disk`.
     Fetch,
-    /// No node's pool has room left; gone through in `faults::disk`.
+    /// The storage pools of all nodes are full. Tested in `faults::full_disk`.
     FullPools,
 }
 
-/// What passes through a step.
+/// Returns the operations whose kill tests pass through `step`.
 fn operations(step: Step) -> &'static [Operation] {
     use Operation::*;
     match step {
@@ -84,7 +84,7 @@ fn points(operation: Operation) -> Vec<String> {
     steps.flat_map(|step| [format!("before:{step}"), format!("after:{step}")]).collect()
 }
 
-/// The daemons of some nodes, told to die at points and started again whenever they do.
+/// Daemons that run with kill points and are restarted whenever they abort.
 struct CrashingDaemons<'a> {
     bed: &'a mut Bed,
     operation: Operation,
@@ -94,13 +94,13 @@ struct CrashingDaemons<'a> {
 }
 
 impl<'a> CrashingDaemons<'a> {
-    /// Starts the daemons anew with the points of `operation`, and waits until they have a controller.
+    /// Restarts the nodes' daemons with the kill points of `operation`, and waits until the controller reaches them.
     async fn begin(bed: &'a mut Bed, operation: Operation, nodes: &[usize]) -> anyhow::Result<Self> {
         for number in nodes {
             bed.kill_daemon(*number)?;
         }
         let mut daemons = Self::begin_with(bed, operation, nodes)?;
-        // Their restart may have led to an election, in which they die already.
+        // The restart may cause an election that already hits kill points, so keep restarting dead daemons while waiting.
         let reachable = until(SOON, async || {
             daemons.restart_dead().map_err(|error| format!("{error:#}"))?;
             daemons.bed.are_reachable(nodes.len()).await
@@ -111,14 +111,14 @@ impl<'a> CrashingDaemons<'a> {
         Ok(daemons)
     }
 
-    /// The same for nodes whose daemons do not run, without waiting.
+    /// Starts stopped daemons with the kill points of `operation`, and does not wait for them.
     fn begin_with(bed: &'a mut Bed, operation: Operation, nodes: &[usize]) -> anyhow::Result<Self> {
         let mut daemons = Self { bed, operation, nodes: Vec::new(), points: points(operation), deaths: 0 };
         nodes.iter().try_for_each(|number| daemons.add(*number))?;
         Ok(daemons)
     }
 
-    /// A node whose daemon does not run.
+    /// Resets the kill points of a node whose daemon is stopped, and starts the daemon with them.
     fn add(&mut self, number: usize) -> anyhow::Result<()> {
         for path in self.marks(number)? {
             fs::remove_file(path)?;
@@ -132,14 +132,14 @@ impl<'a> CrashingDaemons<'a> {
         self.bed.start_daemon_with(number, &env)
     }
 
-    /// The files in which a node has noted where its daemon died.
+    /// Lists the marker files in which a node has recorded the kill points that its daemon hit.
     fn marks(&self, number: usize) -> anyhow::Result<Vec<std::path::PathBuf>> {
         let notes = fs::read_dir(self.bed.node(number).data_dir().join("members"))?;
         let all: Vec<_> = notes.collect::<Result<_, _>>()?;
         Ok(all.iter().filter(|entry| mark_of(&entry.path()).is_some()).map(fs::DirEntry::path).collect())
     }
 
-    /// Starts again who has died, until every point was passed somewhere and `settled` says that all is well.
+    /// Restarts dead daemons until every kill point was hit on some node and `settled` succeeds.
     async fn until_all_died_and(
         mut self,
         mut settled: impl AsyncFnMut(&Testbed) -> Result<(), String>,
@@ -151,10 +151,10 @@ impl<'a> CrashingDaemons<'a> {
             let state = settled(self.bed).await;
             let (asked, seen) = (marks.len(), self.deaths);
             match state {
-                // No other death than those: a daemon that ended by itself would be a fault of its own.
+                // Every death must have a marker file. A daemon that exited for another reason would be a bug.
                 Ok(()) if missing.is_empty() && asked == seen => Ok(()),
-                // A daemon that starts slowly counts as lost, and the election that follows ends the switchover before its
-                // later steps.
+                // A daemon that starts slowly counts as lost. The resulting election ends the switchover before its later steps, so request
+                // another switchover.
                 Ok(()) if !missing.is_empty() && self.operation == Operation::Switchover => {
                     let client = self.bed.client().map_err(|error| error.to_string())?;
                     let asked = client.switchover("app", &Default::default(), None).await.map(|_| ());
@@ -178,8 +178,8 @@ impl<'a> CrashingDaemons<'a> {
         self.bed.wait_for("a node answers", SOON, answers).await
     }
 
-    /// Asks until it is accepted. A daemon that dies may have taken the answer with it, so these answers mean that it was.
-    /// Whoever has died is started again meanwhile: those that are left may be too few to answer.
+    /// Repeats an API request until it is accepted. A crash may lose the response, so the error codes in `accepted` also count as success.
+    /// Dead daemons are restarted meanwhile, because the remaining daemons may lack a quorum.
     async fn ask<T>(
         &mut self,
         what: &str,
@@ -187,7 +187,7 @@ impl<'a> CrashingDaemons<'a> {
         mut request: impl AsyncFnMut() -> Result<T, ClientError>,
     ) -> anyhow::Result<()> {
         let asked = until(SOON, async || {
-            // A client asks again by itself for a while, where nobody answers.
+            // The API client retries for a while when no node answers, so restart dead daemons while the request is pending.
             let mut request = std::pin::pin!(request());
             let answer = loop {
                 self.restart_dead().map_err(|error| format!("{error:#}"))?;
@@ -219,7 +219,7 @@ impl<'a> CrashingDaemons<'a> {
         Ok(())
     }
 
-    /// Where daemons have died, once per node.
+    /// Returns the kill points that were hit, with one entry per node and point.
     fn all_marks(&self) -> anyhow::Result<Vec<String>> {
         let mut all = Vec::new();
         for number in &self.nodes {
@@ -233,7 +233,7 @@ fn mark_of(path: &Path) -> Option<String> {
     Some(path.file_name()?.to_str()?.strip_prefix("aborted-")?.to_string())
 }
 
-/// Whether the cluster leads, streams and counts as its spec says.
+/// Returns the view of `app` if it is healthy, has a confirmed leader, and has every standby in its sync set.
 async fn healthy_view(bed: &Testbed) -> Result<ClusterView, String> {
     let client = bed.client().map_err(|error| error.to_string())?;
     let view = client.cluster("app").await.map_err(|error| error.to_string())?;
@@ -286,7 +286,7 @@ async fn creation_certificate_renewal_and_deletion_finish_though_daemons_die_at_
         .await
 }
 
-/// A certificate that names the host, by connecting to each member under that name.
+/// Checks that every member's certificate covers `host`, by connecting to each member under that name.
 async fn every_member_presents(bed: &Testbed, host: &str) -> Result<(), String> {
     let view = healthy_view(bed).await?;
     let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
@@ -300,12 +300,12 @@ async fn every_member_presents(bed: &Testbed, host: &str) -> Result<(), String> 
     Ok(())
 }
 
-/// Volumes, run folders, notes and processes of members.
+/// Checks that no volume, run directory, state file or process of any member is left on the nodes.
 fn nothing_is_left(bed: &Testbed) -> Result<(), String> {
     for node in bed.nodes() {
         for folder in ["pools/default", "run", "members"] {
             let entries = fs::read_dir(node.data_dir().join(folder)).into_iter().flatten().flatten();
-            // Marks of this test, and what a pool keeps of itself.
+            // Ignore the marker files of kill points and the pool's own hidden files.
             let of_members = |path: &Path| mark_of(path).is_none() && !path.to_string_lossy().contains("/.");
             let left: Vec<_> = entries.map(|entry| entry.path()).filter(|path| of_members(path)).collect();
             if !left.is_empty() {
@@ -342,12 +342,12 @@ async fn a_failover_and_a_switchover_finish_though_daemons_die_at_every_step() -
     let switched = bed.client()?.cluster("app").await?;
     ensure!(switched.epoch > before.epoch, "epoch {} after {}", switched.epoch, before.epoch);
 
-    // Restarted nodes may have led to another epoch: whoever leads now is lost.
+    // Restarting the daemons may have changed the leader, so look up the leader before killing its node.
     let leader = bed.leader_node("app").await?;
     let others = bed.others(leader);
     let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Failover, &others).await?;
     daemons.bed.kill_node(leader)?;
-    // It comes back under the same sentence as soon as another leads.
+    // As soon as another member leads, the old leader's daemon returns with the same kill points.
     daemons.until_another_leads(leader).await?;
     daemons.add(leader)?;
     daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
@@ -382,7 +382,7 @@ async fn a_member_is_rewound_or_rebuilt_though_daemons_die_at_every_step() -> an
     let mut bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
 
-    // A deletion that only the leader has on disk, and that nobody was told of.
+    // Make the leader diverge: it writes an unacknowledged DELETE that no standby receives.
     let leader = bed.leader_node("app").await?;
     let others = bed.others(leader);
     let session = crate::support::session(&bed.direct("app").await?).await?;
@@ -391,7 +391,7 @@ async fn a_member_is_rewound_or_rebuilt_though_daemons_die_at_every_step() -> an
     for other in &others {
         bed.kill_node(*other)?;
     }
-    // Nobody else deletes, so that it is this one that is seen to wait.
+    // No other client deletes rows, so a process title with "DELETE waiting" identifies this statement.
     let delete = tokio::spawn(async move { session.execute("delete from ahead", &[]).await });
     bed.wait_for("the leader's log has grown", SOON, async || waits_for_standbys(&bed, leader)).await?;
     bed.kill_node(leader)?;
@@ -401,7 +401,7 @@ async fn a_member_is_rewound_or_rebuilt_though_daemons_die_at_every_step() -> an
     daemons.add(leader)?;
     daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
 
-    // The data of a standby is lost, and everything on its node dies in the midst of the copy.
+    // A standby loses its data, and its whole node then dies during the base backup that rebuilds it.
     bed.wait_healthy("app", LATER).await?;
     let leader = bed.leader_node("app").await?;
     let standby = bed.others(leader)[0];
@@ -410,14 +410,15 @@ async fn a_member_is_rewound_or_rebuilt_though_daemons_die_at_every_step() -> an
     for volume in fs::read_dir(&pool)?.flatten().map(|entry| entry.path()) {
         fs::remove_dir_all(volume.join("data/pgdata"))?;
     }
-    // As far as the copy: before it the standby leaves the set, for which the leader stops and starts.
+    // First run the daemon only up to the base backup. Before that step the standby leaves the sync set, which restarts the leader.
     let at_the_copy = ("PGSTEAD_TEST_ABORT".to_string(), format!("before:{}", Step::Clone));
     bed.start_daemon_with(standby, &[at_the_copy])?;
     let ended = until(LATER, async || if bed.daemon_runs(standby) { Err("it runs".to_string()) } else { Ok(()) });
     if let Err((passed, seen)) = ended.await {
         bail!("after {passed:?} no copy was about to begin: {seen}\n{}", bed.describe().await);
     }
-    // A copy begins with a checkpoint of its source, so it cannot end before its node does.
+    // `pg_basebackup` starts with a checkpoint on the leader. With the checkpointer stopped, the backup cannot finish before its node is
+    // killed.
     let leader = bed.leader_node("app").await?;
     let checkpointer = bed.processes(leader).into_iter().find(|process| process.role() == "checkpointer");
     let checkpointer = checkpointer.with_context(|| format!("node {leader} leads without a checkpointer"))?;
@@ -465,7 +466,8 @@ async fn a_fork_is_made_though_daemons_die_at_every_step() -> anyhow::Result<()>
     let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Forking, &[1, 2]).await?;
     let client = daemons.bed.client()?;
     let fork = ForkCluster { name: "app".into(), members: Some(2), ..ForkCluster::default() };
-    // The first steps may be passed before the answer is there, and the leader may be restarting.
+    // A daemon may die before the response arrives, and the source's leader may be restarting. After a conflict, check whether the fork
+    // exists.
     daemons
         .ask("the fork is accepted", &[Code::Exists], async || match client.fork_cluster("source", &fork).await {
             Err(error) if error.code() == Some(Code::Conflict) => match client.cluster("app").await {
@@ -495,7 +497,8 @@ async fn a_rollback_finishes_though_daemons_die_while_they_hold_clients() -> any
     let mut daemons = CrashingDaemons::begin(&mut bed, Operation::RollingBack, &[1, 2]).await?;
     let client = daemons.bed.client()?;
     let body = RollBackBody { snapshot: Some(id), ..RollBackBody::default() };
-    // A new controller may not have heard of the snapshot yet; and an earlier request may have been taken whose answer is lost.
+    // A new controller may not know the snapshot yet, and the response to an accepted request may be lost. So retry until the rollback is
+    // recorded.
     let recorded = until(SOON, async || {
         daemons.restart_dead().map_err(|error| format!("{error:#}"))?;
         let asked = client.roll_back("app", &body).await;
@@ -518,7 +521,7 @@ async fn a_rollback_finishes_though_daemons_die_while_they_hold_clients() -> any
     Ok(())
 }
 
-/// A backend of the leader waits for an acknowledgement, by its title.
+/// Succeeds if a process title on the leader shows a DELETE that waits for a synchronous standby.
 fn waits_for_standbys(bed: &Testbed, leader: usize) -> Result<(), String> {
     let titles: Vec<String> =
         bed.processes(leader).into_iter().filter_map(|one| one.words.into_iter().next()).collect();
@@ -531,7 +534,7 @@ fn waits_for_standbys(bed: &Testbed, leader: usize) -> Result<(), String> {
 async fn copy_begins(bed: &Testbed, number: usize) -> anyhow::Result<()> {
     let begins = async || {
         let all = bed.processes(number);
-        // Not one that is asked for its version.
+        // Ignore a `pg_basebackup` that only runs to print its version.
         let copies = |one: &Process| one.program == "pg_basebackup" && one.words.iter().any(|word| word == "--pgdata");
         if all.iter().any(copies) { Ok(()) } else { Err(format!("{all:?}")) }
     };

@@ -1,4 +1,4 @@
-//! The daemon, the gateway and the guard each end alone, and what the others do meanwhile.
+//! Tests killing the daemon, the gateway and the guard separately, and all processes at once, while clients write.
 
 use crate::support::{Bed, LATER, SOON, session, started_at};
 use anyhow::{Context, ensure};
@@ -6,7 +6,7 @@ use pgstead_cluster_tests::{Process, Target, wait_until_gone};
 use pgstead_types::Tick;
 use rustix::process::Signal;
 
-/// A session with what tells whether it is still the same one on the same Postgres.
+/// A session with its backend pid and its postmaster's start time, to detect a reconnect or a restart of Postgres.
 struct Watched {
     client: tokio_postgres::Client,
     postmaster: String,
@@ -71,7 +71,7 @@ async fn postgres_and_its_clients_do_not_notice_that_daemons_die_under_load() ->
         session.is_unchanged().await?;
     }
 
-    // A second one on the same folder.
+    // A second daemon on the same data directory must refuse to start.
     let config = bed.node(leader).config().display().to_string();
     let second = bed.pgstead(&["node", "run", "--config", &config]).await?;
     ensure!(second.code == Some(1) && second.stderr.contains("another daemon runs on"), "{second:?}");
@@ -97,7 +97,7 @@ async fn a_killed_gateway_is_restarted_and_a_killed_guard_takes_its_postgres_wit
         Err(error) => Err(error.to_string()),
     };
     bed.wait_for("the gateway is back", SOON, back).await?;
-    // Through this gateway alone.
+    // Connect only through the restarted gateway.
     let (connection, host) = (bed.connection("app").await?, bed.node(leader).host.clone());
     let through_it = Target::under_name(&connection, &host, host.parse()?, connection.read_write.port)?;
     session(&through_it).await?;

@@ -1,5 +1,5 @@
-//! Leases: a guard stops its Postgres without its daemon, an asynchronous cluster waits for that, and a healthy leader goes on
-//! without a controller for as long as a standby's word lets it.
+//! Tests leases. A guard stops its Postgres when the lease expires, and an asynchronous cluster waits for that before it fails over.
+//! Without a controller, a leader keeps running for as long as its standby refuses to promise in an election.
 
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
@@ -16,7 +16,7 @@ fn with_lease(nodes: usize, lease: Duration) -> Setup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_asynchronous_leader_with_a_frozen_daemon_is_replaced_after_its_lease() -> anyhow::Result<()> {
-    // Long enough that a starved daemon does not let it run out before it is frozen.
+    // The lease must be long enough that a daemon on a busy machine does not let it expire before the test freezes that daemon.
     let bed = Bed::start_with(with_lease(3, Duration::from_secs(15))).await?;
     let durability = Durability::Asynchronous;
     bed.create_cluster(&ClusterSpec { durability, ..ClusterSpec::named("app") }).await?;
@@ -32,7 +32,7 @@ async fn an_asynchronous_leader_with_a_frozen_daemon_is_replaced_after_its_lease
     let daemon = bed.processes(leader).into_iter().find(|process| process.role() == "daemon");
     let daemon = daemon.with_context(|| format!("no daemon on node {leader}: {:?}", bed.processes(leader)))?;
     ensure!(daemon.signal(Signal::STOP), "{daemon} had ended before");
-    // Nobody but the guard can do it: the others do not talk to that Postgres, and its daemon stands still.
+    // Only the guard can stop this Postgres: its daemon is frozen, and other nodes never control it.
     let left = wait_until_gone(std::slice::from_ref(&postmaster), LATER);
     ensure!(left.is_empty(), "the guard let {left:?} run past its lease");
     let next = bed.leader_leaves("app", leader).await?;
@@ -44,7 +44,7 @@ async fn an_asynchronous_leader_with_a_frozen_daemon_is_replaced_after_its_lease
     let view = bed.wait_healthy("app", LATER).await?;
     ensure!(view.epoch > epoch, "another leads in the same epoch");
     let next = view.history.iter().find(|entry| entry.epoch > epoch).context("there is a history")?;
-    // Its own log could not be asked.
+    // The old leader's final WAL position is unknown, so the history must report a possible loss.
     ensure!(next.possible_loss.is_some(), "the change of leader says that nothing can be lost: {next:?}");
     bed.finding("app", "may_have_lost").await?;
     let count = async |client: &Client| client.query_one("select count(*) from leased", &[]).await;
@@ -55,7 +55,7 @@ async fn an_asynchronous_leader_with_a_frozen_daemon_is_replaced_after_its_lease
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_outlasts_its_lease_only_while_its_standby_refuses_promises() -> anyhow::Result<()> {
-    // A third of it is left to ask the standby, more than once, however starved its daemon is.
+    // The leader has the last third of the lease to ask its standby for a refusal. That must allow several attempts on a busy machine.
     let lease = Duration::from_secs(27);
     let mut bed = Bed::start_with(with_lease(5, lease)).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
@@ -65,19 +65,19 @@ async fn a_leader_outlasts_its_lease_only_while_its_standby_refuses_promises() -
     let postmaster = bed.postmaster("app", leader).await?;
     let epoch = bed.client()?.cluster("app").await?.epoch;
 
-    // Three of five voters: nobody can be asked for a lease any more.
+    // Kill three of the five Raft voters, so that no controller can renew the lease.
     let voters: Vec<usize> = bed.others(leader).into_iter().filter(|number| *number != standby).collect();
     for number in &voters {
         bed.kill_daemon(*number)?;
     }
     let lost = Tick::now();
-    // Beyond every lease that was granted before.
+    // Keep writing until every lease that the controller granted has expired.
     while Tick::now().since(lost) < lease + lease / 3 {
         writers.all_write_again(Tick::now(), SOON).await?;
     }
     ensure!(postmaster.is_alive(), "the leader was stopped though its standby had given its word");
 
-    // Nobody gives a word any more.
+    // Without its daemon the standby renews no refusal, so the guard must stop the leader.
     bed.kill_daemon(standby)?;
     let left = wait_until_gone(std::slice::from_ref(&postmaster), LATER);
     ensure!(left.is_empty(), "the guard let {left:?} run past its lease");

@@ -1,4 +1,5 @@
-//! A consumer of a logical slot over changes of leader: it never misses what was acknowledged, whoever copies slots.
+//! Tests that a logical replication consumer misses no acknowledged commit when the leader changes. Postgres 17 synchronizes the slots
+//! itself, and pgstead copies them on older versions.
 
 use crate::support::{Bed, LATER, LONG_LEASE, SOON, newer_postgres, session};
 use anyhow::{Context, ensure};
@@ -13,19 +14,19 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
-/// Between two tries of somebody who met an error.
+/// How long the writer and the consumer wait after an error before they reconnect.
 const RETRY: Duration = Duration::from_millis(100);
-/// Of a slot that Postgres is to copy.
+/// The argument that makes Postgres 17 synchronize a new logical slot to the standbys.
 const FAILOVER: &str = ", failover => true";
 
-/// Ids that are known to be written, or to have been read.
+/// A shared set of row ids, which the writer has committed or the consumer has decoded.
 type Ids = Arc<Mutex<BTreeSet<i64>>>;
 
 fn ids(of: &Ids) -> BTreeSet<i64> {
     of.lock().expect("nothing panics while it holds the ids").clone()
 }
 
-/// Writes one row after the other until told to stop, and keeps what was acknowledged.
+/// Inserts rows until `stop` is set, and collects the ids of acknowledged commits.
 async fn write(target: Target, acknowledged: Ids, stop: watch::Receiver<bool>) {
     let mut id = 0i64;
     while !*stop.borrow() {
@@ -44,7 +45,7 @@ async fn write(target: Target, acknowledged: Ids, stop: watch::Receiver<bool>) {
     }
 }
 
-/// Reads what there is, keeps it, and only then says so to the slot.
+/// Peeks at the slot's pending changes, saves their ids, and only then advances the slot.
 async fn consume_some(client: &Client, consumed: &Ids) -> Result<(), tokio_postgres::Error> {
     let peek =
         "SELECT lsn::text, data FROM pg_logical_slot_peek_changes('warehouse', NULL, 200, 'skip-empty-xacts', '1')";
@@ -81,7 +82,7 @@ async fn consume(target: Target, consumed: Ids, last_error: Arc<Mutex<String>>, 
     }
 }
 
-/// The cluster as consumers see it; `None` where it has none.
+/// Returns the connection details with the consumer role's login, or `None` if the cluster has no consumer role.
 async fn as_consumer(bed: &Bed) -> anyhow::Result<Option<ConnectionView>> {
     let view = bed.connection("app").await?;
     let of = |consumer: &pgstead_api::view::ConsumerView| (consumer.user.clone(), consumer.password.clone());
@@ -94,7 +95,7 @@ async fn consumers_target(bed: &Bed) -> anyhow::Result<Target> {
     Ok(Target::of(&view, &view.read_write)?)
 }
 
-/// As a consumer, as soon as the leader's node has seen to the role.
+/// Creates a logical slot as the consumer role, and retries until the leader's node has created that role.
 async fn make_slot(bed: &Bed, name: &str, options: &str) -> anyhow::Result<()> {
     let target = consumers_target(bed).await?;
     let make = format!("SELECT pg_create_logical_replication_slot('{name}', 'test_decoding'{options})");
@@ -105,7 +106,7 @@ async fn make_slot(bed: &Bed, name: &str, options: &str) -> anyhow::Result<()> {
     bed.wait_for("a consumer makes a slot", SOON, made).await
 }
 
-/// Somebody who writes rows and somebody who follows them by a slot, whoever leads.
+/// A writer that inserts rows and a consumer that decodes them from a logical slot. Both reconnect when the leader changes.
 pub(crate) struct Following {
     stop: watch::Sender<bool>,
     acknowledged: Ids,
@@ -131,7 +132,7 @@ impl Following {
         Ok(Self { stop, acknowledged, consumed, last_error, tasks: [writer, tokio::spawn(consumer)] })
     }
 
-    /// Waits until every standby has a complete copy of the slot.
+    /// Waits until every standby has a copy of the logical slot that is ready for a failover.
     pub(crate) async fn copied_everywhere(&self, bed: &Bed) -> anyhow::Result<()> {
         let client = bed.client()?;
         let copied = async || {
@@ -198,7 +199,7 @@ async fn a_consumer_misses_no_acknowledged_commit_when_leaders_are_killed() -> a
         bed.start_daemon(leader)?;
         bed.wait_healthy("app", LATER).await?;
     }
-    // The slot is on the former leaders again, as a copy.
+    // The former leaders must get the logical slot again, as a copy of the new leader's slot.
     following.copied_everywhere(&bed).await?;
     bed.pgstead(&["cluster", "switchover", "app"]).await?.output().context("switchover")?;
     following.writes_go_on(&bed).await?;
@@ -215,7 +216,7 @@ async fn before_17_a_consumer_continues_on_slots_that_were_copied_at_a_restart()
     let following = Following::start_by_slot(&bed, "").await?;
     let lacking = bed.finding("app", "slot_not_copied").await?;
     ensure!(lacking.contains("cluster restart app"), "{lacking}");
-    // It hands over to a standby: to one whose copy is complete.
+    // The rolling restart switches over, and must choose a standby whose copy of the slot is ready.
     bed.pgstead(&["cluster", "restart", "app"]).await?.output().context("restart")?;
     following.writes_go_on(&bed).await?;
     following.has_caught_up(&bed).await?;
@@ -234,7 +235,7 @@ async fn before_17_a_consumer_continues_on_slots_that_were_copied_at_a_restart()
     following.end().await
 }
 
-/// Whoever follows the manual makes a slot and restarts the cluster, before any node has looked at its slots again.
+/// A user who follows the manual creates a slot and restarts the cluster at once, before any node has listed the slots again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn before_17_a_slot_created_just_before_a_restart_survives_it() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
@@ -284,7 +285,7 @@ async fn logical_replication_is_enabled_later_and_a_consumer_using_a_members_nam
     };
     bed.wait_for("nobody waits for a restart", SOON, all_restarted).await?;
 
-    // A standby is away, and a consumer of changes takes its name.
+    // Kill a standby, and let a logical consumer connect with that standby's `application_name`.
     let (leader, away) = (bed.leader_node("app").await?, bed.standbys("app").await?[0]);
     let member = bed.member_on("app", away).await?;
     bed.kill_node(away)?;
@@ -309,7 +310,7 @@ async fn logical_replication_is_enabled_later_and_a_consumer_using_a_members_nam
     bed.start_daemon(away)?;
 
     bed.pgstead(&["cluster", "update", "app", "--logical-replication=false"]).await?.output()?;
-    // Each node answers by the record that it has.
+    // Each node answers from its own copy of the record, which may lag, so wait for the change.
     let hidden = async || match as_consumer(&bed).await {
         Ok(None) => Ok(()),
         Ok(Some(_)) => Err("a password is shown".to_string()),

@@ -1,5 +1,5 @@
-//! What is claimed of pgstead, on real nodes with real Postgres and real faults. A file per kind of claim; every test waits
-//! for conditions with a deadline and says what it saw when one passes.
+//! End-to-end tests on real nodes with real Postgres and real faults, one file per subject.
+//! Every test waits for conditions with a deadline, and reports the last observed state when a deadline passes.
 
 mod address_changes;
 mod backups;

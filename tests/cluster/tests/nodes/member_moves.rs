@@ -1,5 +1,5 @@
-//! Members move to other nodes while clients write: one by one because a person says so, or all of a node that is drained. Nothing that
-//! was acknowledged is missing, and nothing stays on the node that they left.
+//! Tests moving members to other nodes while clients write: on request, by draining a node, and after a host is lost.
+//! No acknowledged commit may be lost, and a finished move leaves no data on the old node.
 
 use crate::scaling::{members_are, volume};
 use crate::support::{Bed, LATER, LONG_LEASE, SOON};
@@ -39,7 +39,7 @@ async fn the_leaders_node_is_drained_while_clients_write() -> anyhow::Result<()>
     let after = members_are(&bed, 3).await?;
     ensure!(after.members.iter().all(|member| member.node.name != drained), "{:?}", after.members);
     writers.all_write_again(Tick::now(), SOON).await?;
-    // The command ends when nothing is a member there; what it had goes a little later.
+    // `node drain` returns when the node has no members. Their volumes are removed slightly later.
     let gone = async || if folder.exists() { Err(format!("{} is there", folder.display())) } else { Ok(()) };
     bed.wait_for("its volume is removed", LATER, gone).await?;
     let events = client.events(None, Some("app"), std::time::Duration::ZERO).await?.events;
@@ -53,7 +53,7 @@ async fn the_leaders_node_is_drained_while_clients_write() -> anyhow::Result<()>
         }
     };
     bed.wait_for("the node is said to be empty", SOON, told).await?;
-    // Nothing new comes there, until a person says so.
+    // A drained node gets no new member until an operator uncordons it.
     let four = ["cluster", "create", "other", "--members", "4"];
     let refused = bed.pgstead(&four).await?;
     ensure!(!refused.succeeded() && refused.stderr.contains("uncordon"), "{refused:?}");
@@ -82,7 +82,7 @@ async fn a_member_moves_and_a_move_can_be_cancelled() -> anyhow::Result<()> {
         ensure!(!refused.succeeded() && refused.stderr.contains(said), "{args:?}: {refused:?}");
     }
     let writers = bed.writers().await?;
-    // Its node does nothing: the new member cannot come to be, and the old one goes on.
+    // With the only free node down, the move must be refused and the old member must keep running.
     bed.kill_node(free)?;
     let missed = async || match bed.client().map_err(|error| error.to_string())?.node(&bed.node(free).name).await {
         Ok(node) if node.observed.as_ref().is_none_or(|seen| !seen.reachable) => Ok(()),
@@ -101,13 +101,13 @@ async fn a_member_moves_and_a_move_can_be_cancelled() -> anyhow::Result<()> {
     ensure!(nodes.contains(&name(&bed, free)?.as_str()) && !nodes.contains(&moves.node.name.as_str()), "{nodes:?}");
     writers.all_write_again(Tick::now(), SOON).await?;
 
-    // Back to where it came from, and taken back before the new one has come to be.
+    // Move the member back to its first node, and cancel the move before the new member has been copied.
     let moved = bed.member_on("app", free).await?;
     bed.kill_daemon(standbys[0])?;
     bed.start_daemon_with(standbys[0], &[("PGSTEAD_TEST_ABORT".to_string(), "before:clone".to_string())])?;
     bed.wait_reachable(4).await?;
     bed.pgstead(&["member", "move", &moved.name, "--to", &moves.node.name, "--no-wait"]).await?.output()?;
-    // A request that meets the end of that daemon has an unknown outcome.
+    // Wait until that daemon has aborted. A request that is in flight during the abort would have an unknown outcome.
     let client = bed.client()?;
     let has_ended = async || match client.node(&moves.node.name).await {
         Ok(node) if !node.controller && node.observed.as_ref().is_some_and(|seen| !seen.reachable) => Ok(()),
@@ -131,7 +131,7 @@ async fn a_member_of_a_lost_host_is_replaced_and_its_volume_is_listed_when_the_h
     let free = (1..=4).find(|n| *n != leader && !standbys.contains(n)).context("a free node")?;
     bed.pgstead(&["node", "cordon", &name(&bed, free)?]).await?.output()?;
     let writers = bed.writers().await?;
-    // The host that leads: first another one does, and then what it had is made anew.
+    // The leader's host is lost. First another member takes over, and then the lost member is rebuilt on the free node.
     let lost = bed.member_on("app", leader).await?;
     let (_, folder) = volume(&bed, &lost)?;
     bed.kill_node(leader)?;
@@ -160,9 +160,9 @@ async fn both_standbys_that_a_commit_needs_are_replaced_when_their_hosts_are_los
     for lost in &standbys {
         bed.kill_node(*lost)?;
     }
-    // Nothing is acknowledged, and that is an error that says what helps.
+    // Commits wait for the lost standbys, and a finding must tell the operator how to resolve that.
     bed.health("app", Health::WritesWait).await?;
-    // The two are missed one after the other.
+    // The controller notices the two lost standbys one after the other, so wait for both.
     let client = bed.client()?;
     let both_missed = async || {
         let why = client.cluster("app").await.map_err(|error| error.to_string())?.why;
@@ -206,7 +206,7 @@ async fn is_orphaned(bed: &Bed, lost: &MemberView) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_that_only_a_lost_leader_had_are_recovered_from_its_volume() -> anyhow::Result<()> {
-    // Its lease has to be over before another one leads.
+    // An asynchronous leader is replaced only after its lease has expired, so the lease is kept short.
     let setup = Setup { nodes: 3, config: "[timing]\nlease_ms = 15000".to_string(), ..Setup::default() };
     let mut bed = Bed::start_with(setup).await?;
     let durability = Durability::Asynchronous;

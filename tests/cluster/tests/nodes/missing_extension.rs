@@ -1,4 +1,5 @@
-//! Hosts that lack a package which a cluster uses: nobody goes there, people are told why, and it ends when the package is installed.
+//! Tests a host that lacks an extension which a cluster uses. The host gets no member, and a finding says why, until the extension is
+//! installed.
 
 use crate::scaling::members_are;
 use crate::support::{Bed, LATER, LONG_LEASE, session};
@@ -8,13 +9,13 @@ use pgstead_types::spec::ClusterSpec;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What the package of the extension has, below the folder of an installation.
+/// The files of the extension hstore in a copy of the Postgres installation.
 struct Package {
     control: PathBuf,
     library: PathBuf,
 }
 
-/// Another installation of the same Postgres: it finds its files beside its programs.
+/// Copies the Postgres installation into a directory. The copy works because Postgres finds its files relative to its programs.
 async fn install_into(folder: &Path) -> anyhow::Result<(PathBuf, Package)> {
     let bin = postgres_bin()?;
     let asked = run(&bin.join("pg_config"), &["--sharedir", "--pkglibdir"], &[]).await?.output()?;
@@ -67,7 +68,7 @@ async fn a_lost_member_is_not_replaced_on_a_host_that_lacks_an_extension_before_
     let lost = *bed.standbys("app").await?.first().context("a standby")?;
     let member = bed.member_on("app", lost).await?;
     bed.kill_node(lost)?;
-    // A host that is silent for a moment is told of as that.
+    // If the free host is unreachable for a moment, the finding gives that reason instead, so wait for the expected message.
     let told = async || match bed.finding("app", "member_not_replaced").await {
         Ok(told) if told.contains("without the required software") => Ok(()),
         other => Err(format!("{other:?}")),

@@ -1,5 +1,4 @@
-//! Hosts that join under a wrong address, that are removed while they run, and that are missed: what each is told, and what is said of
-//! them.
+//! Tests the messages about hosts that join with an unusable address, are removed while they run, or become unreachable.
 
 use crate::https;
 use crate::support::{Bed, SOON};
@@ -8,7 +7,7 @@ use pgstead_cluster_tests::Setup;
 use pgstead_types::Tick;
 use std::fs;
 
-/// What a node's daemon has said, from `from` on.
+/// Returns the log of a node's daemon, starting at byte offset `from`.
 fn log(bed: &Bed, number: usize, from: usize) -> anyhow::Result<String> {
     let all = fs::read_to_string(bed.node(number).log())?;
     Ok(all.get(from..).unwrap_or_default().to_string())
@@ -27,7 +26,7 @@ async fn a_host_with_an_unusable_address_is_refused_before_it_joins() -> anyhow:
         let refused = format!("{:#}", bed.join_with(2, &token).await.err().context("it was let in")?);
         ensure!(refused.contains(why) && refused.contains("node.toml"), "{host}: {refused}");
     }
-    // The token is as good as before.
+    // The refused joins have not used up the token.
     bed.move_to(2, &own)?;
     bed.join_with(2, &token).await?;
     bed.start_daemon(2)?;
@@ -45,7 +44,7 @@ async fn a_removed_node_exits_and_logs_why() -> anyhow::Result<()> {
     for start in ["while it runs", "when it is started again"] {
         let from = fs::read_to_string(bed.node(number).log())?.len();
         if start != "while it runs" {
-            // Its process may still be ending.
+            // The previous daemon may still be exiting, so retry the start.
             let begun = Tick::now();
             while let Err(error) = bed.start_daemon(number) {
                 ensure!(Tick::now().since(begun) < SOON, "{error:#}");
@@ -64,7 +63,7 @@ async fn a_removed_node_exits_and_logs_why() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits for a line of a node's log with both of these.
+/// Waits until the node's log, after offset `from`, has a line that contains both `what` and `of`.
 async fn wait_logged(bed: &Bed, number: usize, from: usize, what: &str, of: &str) -> anyhow::Result<()> {
     let said = async || {
         let said = log(bed, number, from).map_err(|error| error.to_string())?;
@@ -114,7 +113,7 @@ async fn a_lost_quorum_is_reported_everywhere_and_an_unreachable_node_is_logged_
     };
     bed.wait_for("status and /readyz say with whom it takes", SOON, told).await?;
 
-    // The same where the one that is left has followed: it hears nobody.
+    // Repeat the check when the surviving node is a Raft follower, which gets no reports from other nodes.
     for number in &others {
         bed.start_daemon(*number)?;
     }

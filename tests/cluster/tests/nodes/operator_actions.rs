@@ -1,5 +1,5 @@
-//! What a person does to a real deployment: looks before a switchover, asks for one later, undoes one, forces a leader, and
-//! goes on after most nodes are gone for good.
+//! Tests an operator's interventions: checking, scheduling and undoing a switchover, forcing a failover, and recovering the record after
+//! most nodes are lost for good.
 
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
@@ -31,12 +31,12 @@ async fn a_switchover_is_checked_by_a_dry_run_performed_and_undone() -> anyhow::
 async fn a_scheduled_switchover_starts_automatically() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let leader = bed.leader_node("app").await?;
-    // One for tomorrow is shown and taken back.
+    // A switchover that is scheduled for tomorrow appears as a finding and can be cancelled.
     let tomorrow = WallTime::now().plus(Duration::from_secs(24 * 3600)).to_string();
     bed.pgstead(&["cluster", "switchover", "app", "--at", &tomorrow]).await?.output()?;
     bed.finding("app", "switchover_scheduled").await?;
     bed.pgstead(&["cluster", "switchover", "app", "--cancel"]).await?.output()?;
-    // In the past it would be refused, and asking may take a while.
+    // Schedule it 20 s ahead: a time in the past is refused, and the command may be slow on a busy machine.
     let soon = WallTime::now().plus(Duration::from_secs(20)).to_string();
     bed.pgstead(&["cluster", "switchover", "app", "--at", &soon]).await?.output()?;
     bed.leader_leaves("app", leader).await?;
@@ -58,7 +58,7 @@ async fn the_last_of_three_nodes_recovers_the_quorum_and_a_new_host_replaces_a_l
     }
     let written = writers.stop().await;
 
-    // Nothing is decided without a quorum, and the daemon must be stopped for its recovery.
+    // Without a quorum the record cannot change. `node recover-quorum` restores the quorum, and needs the surviving daemon to be stopped.
     let config = bed.node(survivor).config().display().to_string();
     let names: Vec<String> = lost.iter().map(|number| bed.node(*number).name.clone()).collect();
     let mut args = vec!["node", "recover-quorum", "--config", &config];
@@ -74,7 +74,7 @@ async fn the_last_of_three_nodes_recovers_the_quorum_and_a_new_host_replaces_a_l
     bed.pgstead(&[&args[..], &["--yes"]].concat()).await?.output()?;
     bed.start_daemon(survivor)?;
 
-    // The record answers again; who leads needs a person's word, after the gap was shown.
+    // The record is available again. A new leader needs a forced failover, and the command first shows which commits may be lost.
     let client = bed.client_of(survivor)?;
     let answers = async || client.cluster("app").await.map(|view| view.epoch).map_err(|error| error.to_string());
     bed.wait_for("the survivor answers", LATER, answers).await?;
@@ -85,8 +85,8 @@ async fn the_last_of_three_nodes_recovers_the_quorum_and_a_new_host_replaces_a_l
         if text.contains("--accept-data-loss does it") { Ok(()) } else { Err(text) }
     };
     bed.wait_for("the gap is shown", LATER, shows).await?;
-    // Refused, and nothing done, where the record has changed since the command looked: the recovered cluster still gets
-    // ready. Then a person asks again.
+    // The forced failover is refused (exit code 4) if the record changed after the command read it, which happens while the recovered
+    // cluster settles. An operator would then run the command again.
     let forces = async || {
         let said = bed.pgstead(&["cluster", "failover", "app", "--to", &name, "--accept-data-loss", "--yes"]).await;
         let said = said.map_err(|error| error.to_string())?;
@@ -102,13 +102,13 @@ async fn the_last_of_three_nodes_recovers_the_quorum_and_a_new_host_replaces_a_l
     }
     let recovered = events.iter().find(|event| event.kind == "quorum_recovered").context("the recovery's event")?;
     ensure!(recovered.sequence > 1_000_000, "a reader's cursor may be past {recovered:?}");
-    // Both standbys had every commit before it was acknowledged, so the one that is left has them all.
+    // Every commit waited for both standbys, so the surviving standby has all acknowledged rows.
     let checked = check(&bed.read_write("app").await?, &written.acknowledged).await?;
     ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "{checked:?}");
     let writes = session(&bed.read_write("app").await?).await?;
     writes.batch_execute("create table after_it (n int); insert into after_it values (1)").await?;
 
-    // A new host joins the recovered group like any other, and gets the members of one that is lost.
+    // A new host joins the recovered Raft group normally, and later replaces the member of a lost node.
     bed.join(4).await?;
     let joined = async || {
         let node = client.node("n4").await.map_err(|error| error.to_string())?;
@@ -116,14 +116,14 @@ async fn the_last_of_three_nodes_recovers_the_quorum_and_a_new_host_replaces_a_l
         if reachable && node.votes { Ok(()) } else { Err(format!("{node:?}")) }
     };
     bed.wait_for("the new host takes part", LATER, joined).await?;
-    // The controller moves to the new host about now.
+    // The controller moves to the new host about now, so the findings may take a moment to appear.
     let is_called_lost = async || {
         let findings = client.node(&names[0]).await.map_err(|error| error.to_string())?.findings;
         let has = |code: &str| findings.iter().any(|finding| finding.code == code);
         if has("node_declared_lost") && !has("not_voting_yet") { Ok(()) } else { Err(format!("{findings:?}")) }
     };
     bed.wait_for("the lost node is shown as lost", SOON, is_called_lost).await?;
-    // This change waits for a standby. It must not keep the drain from making one.
+    // This update waits for a standby. It must not block the drain that creates that standby.
     let waits = async || {
         let said = bed.pgstead(&["cluster", "update", "app", "--sync-replicas", "1", "--timeout", "2s"]).await;
         let said = said.map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! Volumes that no member has: found, told of, kept, and removed when a person says so.
+//! Tests orphaned volumes, which belong to no member: they are reported, kept, and removed only on request.
 
 use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
@@ -8,7 +8,7 @@ use pgstead_types::{MemberId, VolumeId};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A volume like that of `from`, of a member that the record does not know.
+/// Creates a volume with the tags of the volume at `from`, but for a member that the record does not know.
 fn create_orphan(from: &Path, number: u128, file: Option<&str>) -> anyhow::Result<(VolumeId, PathBuf)> {
     let (id, member) = (VolumeId::from_u128(number), MemberId::from_u128(number + 1));
     let pool = from.parent().context("a pool")?;
@@ -50,7 +50,7 @@ async fn an_orphaned_volume_is_reported_and_removed_only_on_request() -> anyhow:
     ensure!(shown.contains("orphaned_volume") && shown.contains(&held.to_string()), "{shown}");
     ensure!(shown.contains("(dir): fine"), "{shown}");
 
-    // A member's own is refused, and asking without an answer does nothing.
+    // Removing a member's volume is refused, and removing an orphan without `--yes` does nothing.
     let own_id = member.volume.to_string();
     let refused = bed.pgstead(&["volume", "remove", &own_id, "--yes"]).await?;
     ensure!(!refused.succeeded() && refused.stderr.contains("goes with its member"), "{refused:?}");
@@ -74,7 +74,7 @@ async fn an_orphaned_volume_is_reported_and_removed_only_on_request() -> anyhow:
     Ok(())
 }
 
-/// Somebody makes a cluster and thinks again: nodes hear of the end before, while and after they make its volumes.
+/// Each cluster is deleted right after its creation, so nodes learn of the deletion before, while or after they create its volumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_a_cluster_during_its_creation_leaves_no_volume() -> anyhow::Result<()> {
     let bed = Bed::start(3).await?;
@@ -99,7 +99,7 @@ async fn deleting_a_cluster_during_its_creation_leaves_no_volume() -> anyhow::Re
     .await?;
     for node in bed.nodes() {
         let log = fs::read_to_string(node.log())?;
-        // A node that has just joined refuses requests, and says so; a host that is busy with other tests is told of as well.
+        // Ignore the warnings of a node that has just joined and still refuses requests, and those caused by a busy test machine.
         let of_others = ["tower_http", "did not run for a while", "a node cannot be reached", "not recorded"];
         let lines = log.lines().filter(|line| !of_others.iter().any(|text| line.contains(text)));
         let warned: Vec<&str> = lines.filter(|line| line.contains("WARN") || line.contains("ERROR")).collect();

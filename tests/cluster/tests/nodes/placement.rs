@@ -1,4 +1,4 @@
-//! What `placement explain` says is what is then done, or refused in the same words.
+//! Tests that `placement explain` predicts the nodes that members get, and the exact message when a placement is refused.
 
 use crate::support::{Bed, LATER, LONG_LEASE, SOON};
 use anyhow::{Context, ensure};
@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 
 async fn explained(bed: &Bed, args: &[&str]) -> anyhow::Result<PlacementView> {
     let args = [&["placement", "explain", "--output", "json"][..], args].concat();
-    // Only the controller explains, and there may be another one meanwhile.
+    // Only the controller can explain a placement, and it may move to another node, so retry.
     let said = async || {
         let said = bed.pgstead(&args).await.and_then(Said::output).map_err(|error| format!("{error:#}"))?;
         let view: PlacementView = serde_json::from_str(&said).map_err(|error| error.to_string())?;
-        // Nodes are silent for a moment now and then on a host that is busy with other tests.
+        // On a busy test machine a node sometimes counts as unreachable for a moment, so retry.
         if view.against.contains_key("not_reachable") { Err(said) } else { Ok(view) }
     };
     bed.wait_for("the controller explains", SOON, said).await
@@ -40,8 +40,8 @@ async fn placement_explain_predicts_placements_and_refusals() -> anyhow::Result<
     };
     bed.wait_for("every node tells how far the controller is", LATER, told).await?;
 
-    // One node has something to do, so the other two get the next ones. Round trips and findings come and go on a host that is busy with other
-    // tests: only members count here.
+    // One node already has a member, so the next two members go to the other nodes. Only the number of members is weighted, because round
+    // trips and findings vary on a busy test machine.
     let members_only = "latency=0,free=0,health=0,idle=100";
     bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("first") }).await?;
     let busy = nodes_of(&bed, "first").await?;
@@ -52,7 +52,7 @@ async fn placement_explain_predicts_placements_and_refusals() -> anyhow::Result<
     let taken = nodes_of(&bed, "app").await?;
     ensure!(taken == names(next.chosen.iter()), "{taken:?}: {next:?}");
 
-    // Of a cluster that is there, one more goes to the node that has none.
+    // An additional member of an existing cluster goes to the only node without a member of that cluster.
     let more = explained(&bed, &["app"]).await?;
     ensure!(names(more.chosen.iter()) == busy && more.present.len() == 2, "{more:?}");
     ensure!(more.against.get("has_member") == Some(&2), "{more:?}");
@@ -68,14 +68,14 @@ async fn placement_explain_predicts_placements_and_refusals() -> anyhow::Result<
     bed.pgstead(&["cluster", "update", "app", "--members", "3"]).await?.output()?;
     ensure!(nodes_of(&bed, "app").await?.is_superset(&busy), "{more:?}");
 
-    // What is asked of nodes changes while the cluster runs, and members stay where they are.
+    // Changing the placement rules of a running cluster moves no member.
     let weights = ["--zones-min", "3", "--placement-weights", "latency=0,idle=100"];
     bed.pgstead(&[&["cluster", "update", "app"][..], &weights].concat()).await?.output()?;
     let asked = explained(&bed, &["app"]).await?;
     ensure!((asked.zones_min, asked.weights.idle, asked.present.len()) == (Some(3), 100, 3), "{asked:?}");
     ensure!(asked.present.iter().all(|one| one.better.is_none()), "{asked:?}");
 
-    // And in the same words where a spec asks for what is not there.
+    // For a region that does not exist, `placement explain` and `cluster create` must give the same reason.
     let elsewhere = explained(&bed, &["--members", "1", "--region", "elsewhere"]).await?;
     let why = elsewhere.refused.context("there is no such region")?;
     let refused = bed.pgstead(&["cluster", "create", "other", "--members", "1", "--region", "elsewhere"]).await?;

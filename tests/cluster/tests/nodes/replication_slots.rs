@@ -1,4 +1,4 @@
-//! Replication slots that people make: seen by everyone, within a budget, and named before they are lost and after.
+//! Tests users' replication slots: they are listed, limited by the WAL budget, and reported before and after they are lost.
 
 use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
 use anyhow::{Context, ensure};
@@ -8,7 +8,7 @@ use pgstead_types::slots::WalBudget;
 use pgstead_types::spec::ClusterSpec;
 use tokio_postgres::{Client, NoTls};
 
-/// The superuser on a node, which only its host can be.
+/// Connects as the superuser through the member's Unix socket, the only way in which that role can log in.
 async fn superuser(bed: &Bed, node: usize) -> anyhow::Result<Client> {
     let port = bed.connection("app").await?.direct.port;
     let run = bed.node(node).data_dir().join("run");
@@ -18,7 +18,7 @@ async fn superuser(bed: &Bed, node: usize) -> anyhow::Result<Client> {
         let folder = folders.flatten().map(|entry| entry.path()).find(has_socket).ok_or("no socket is there")?;
         let mut options = tokio_postgres::Config::new();
         options.host_path(folder).port(port).user("postgres").dbname("app");
-        // Nobody else is waited for: what is made here is no client's.
+        // The superuser's commits in this test need not wait for a standby.
         options.options("-c synchronous_commit=local");
         options.connect(NoTls).await.map_err(|error| error.to_string())
     };
@@ -35,7 +35,7 @@ async fn slot(bed: &Bed, name: &str) -> Result<SlotView, String> {
     found.cloned().ok_or_else(|| format!("it has only {:?}", slots.slots))
 }
 
-/// Waits until every member goes by this budget.
+/// Waits until every member runs with `budget` as its `max_slot_wal_keep_size`.
 async fn wait_for_budget(bed: &Bed, budget: &str) -> anyhow::Result<()> {
     let connection = bed.connection("app").await?;
     for node in bed.nodes() {
@@ -51,7 +51,7 @@ async fn wait_for_budget(bed: &Bed, budget: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until every member, whether it leads or not, has a slot for each other one.
+/// Waits until every member, leader or standby, has a replication slot for each other member.
 async fn wait_for_member_slots(bed: &Bed) -> anyhow::Result<()> {
     for node in bed.nodes() {
         let admin = superuser(bed, node.number).await?;
@@ -85,7 +85,8 @@ async fn a_users_slot_is_reported_before_and_after_it_is_lost_and_members_keep_s
     ensure!(said.output()?.contains("256MB"), "what is asked for now is said");
     wait_for_budget(&bed, "256MB").await?;
 
-    // Twelve segments of sixteen, then more than all of them. Members keep up: it is not their slots that are to be lost.
+    // The budget is 16 WAL segments. Write 12 segments, and then exceed the budget. The standbys catch up after each segment, so that only
+    // the user's slot is lost.
     let keep_up = "SELECT count(*) FROM pg_stat_replication WHERE flush_lsn >= pg_current_wal_flush_lsn()";
     let fill = async |segments: usize| -> anyhow::Result<()> {
         for _ in 0..segments {
@@ -113,7 +114,7 @@ async fn a_users_slot_is_reported_before_and_after_it_is_lost_and_members_keep_s
     let shown = bed.pgstead(&["cluster", "show", "app"]).await?;
     ensure!(shown.output()?.contains("slot_lost"), "the loser is named");
 
-    // Nobody was made anew for it, and what people have made is theirs to drop.
+    // No member was rebuilt, and pgstead leaves it to the user to drop the lost slot.
     let view = bed.wait_healthy("app", LATER).await?;
     ensure!(view.members.iter().all(|member| member.incarnation == 1), "{:?}", view.members);
     ensure!(slot(&bed, "barman").await.is_ok_and(|slot| slot.lost), "a user's slot was dropped");
@@ -124,7 +125,7 @@ async fn a_users_slot_is_reported_before_and_after_it_is_lost_and_members_keep_s
 async fn the_slot_budget_is_automatic_by_default_and_an_invalid_budget_is_refused() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(1).await?;
     let client = bed.client()?;
-    // What the room makes of it is for the unit tests: this machine's disk may have any.
+    // The automatic budget depends on this machine's free disk space, so only its range is checked. Unit tests cover the formula.
     let measured = async || {
         let view = client.cluster("app").await.map_err(|error| error.to_string())?;
         let slots = view.slots.ok_or("its slots were not looked at")?;

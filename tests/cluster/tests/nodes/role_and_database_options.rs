@@ -1,4 +1,4 @@
-//! A DBA's everyday work with roles, databases and extensions on one node, by commands alone.
+//! Tests the options of roles, databases and extensions on one node, using only `pgstead` commands.
 
 use crate::support::{Bed, SOON, session};
 use anyhow::{Context, ensure};
@@ -7,7 +7,7 @@ use pgstead_cluster_tests::Target;
 
 const SPEC: &str = "members = 1\n[databases.shop]\nextensions = ['pg_trgm']\n";
 
-/// Runs a command whose arguments have no spaces.
+/// Runs a `pgstead` command line, split at spaces, and returns its stdout.
 async fn run(bed: &Bed, line: &str) -> anyhow::Result<String> {
     bed.pgstead(&line.split(' ').collect::<Vec<_>>()).await?.output().with_context(|| line.to_string())
 }
@@ -104,7 +104,7 @@ async fn everyday_work_needs_only_commands() -> anyhow::Result<()> {
     as_superuser(&bed, "UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'icu'").await?;
     ensure!(row(&bed, "database", "icu").await?.ends_with("de-DE icu UTF8 -"));
     ensure!(recreated(&bed).await?.is_empty(), "the first creation is no event");
-    // The changes of passwords below make the leader check its objects.
+    // Rename a database of the spec. The password changes below make the leader check its objects and recreate that database.
     as_superuser(&bed, "ALTER DATABASE shop RENAME TO shop_old").await?;
 
     roles_take_options_and_explain_refused_logins(&bed).await?;
@@ -118,7 +118,7 @@ async fn everyday_work_needs_only_commands() -> anyhow::Result<()> {
     ensure!(events.len() == 2 && events.iter().all(|event| event.contains("database shop was missing")), "{events:?}");
     ensure!(bed.finding("app", "collation_changed").await?.contains("icu (\"default\")"));
 
-    // A memory limit reaches the sessions, also on a host without cgroup v2.
+    // The cluster's memory limit also applies to each session, even on a host without cgroup v2.
     run(&bed, "cluster update app --memory 256MB --set shared_buffers=128MB --restart now").await?;
     ensure!(bed.finding("app", "memory_limit_not_applied").await?.contains("its processes together"));
     let limited = async || {

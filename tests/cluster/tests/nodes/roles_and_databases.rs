@@ -1,4 +1,4 @@
-//! Roles, databases, extensions and passwords, from the spec and by commands, and what becomes of them when the leader changes.
+//! Tests roles, databases, extensions and passwords from the spec and from commands, also across a failover and a rollback.
 
 use crate::rollback::snapshot;
 use crate::support::{Bed, SOON, session};
@@ -25,7 +25,8 @@ async fn login(bed: &Bed, role: &str, database: &str) -> anyhow::Result<Target> 
     Ok(Target::of(&connection, &connection.read_write)?)
 }
 
-/// Runs a command that changes the owner's password. The node that is asked for the strings may hear of it a moment later.
+/// Runs a command that changes the owner's password, and waits until the connection strings show it. The answering node may lag behind the
+/// record.
 async fn change_password(bed: &Bed, how: &str, input: &str) -> anyhow::Result<()> {
     let before = bed.connection("app").await?.password;
     bed.pgstead_with(&["cluster", "password", "app", how], input).await?.output()?;
@@ -55,7 +56,7 @@ async fn roles_and_databases_are_created_from_the_spec_and_by_commands() -> anyh
     std::fs::write(&file, SPEC)?;
     let path = file.path().to_str().context("a path")?.to_string();
     bed.pgstead(&["cluster", "create", "app", "--file", &path]).await?.output()?;
-    // At once: the command has waited for them.
+    // The logins must work at once, because `cluster create` waits for the roles and databases of the spec.
     ensure!(user_and_database(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
     ensure!(user_and_database(&login(&bed, "boss", "main").await?).await? == "boss@main");
 
@@ -79,7 +80,7 @@ async fn roles_and_databases_are_created_from_the_spec_and_by_commands() -> anyh
         ensure!(!refused.succeeded() && refused.stderr.contains(said), "{args:?}: {refused:?}");
     }
 
-    // A spec that asks for less drops nothing, and one that asks for what cannot be says so.
+    // A spec with a missing owner is refused. Removing a database from the spec does not drop it.
     let less = SPEC.split("[databases.shop]").next().context("a part")?;
     std::fs::write(&file, format!("{less}\n[databases.shop]\nowner = \"nobody\"\n"))?;
     let refused = bed.pgstead(&["cluster", "update", "app", "--file", &path]).await?;
@@ -89,7 +90,7 @@ async fn roles_and_databases_are_created_from_the_spec_and_by_commands() -> anyh
     ensure!(user_and_database(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
     bed.pgstead(&["database", "drop", "app", "shop", "--yes", "--force"]).await?.output()?;
 
-    // All of it was acknowledged, so the next leader has it.
+    // These changes were acknowledged commits, so the next leader must have them.
     bed.crash_leader("app").await?;
     ensure!(user_and_database(&reporter).await? == "reporter@My-Shop");
     let listed = bed.pgstead(&["database", "list", "app"]).await?.output()?;
@@ -105,11 +106,11 @@ async fn passwords_are_rotated_and_taken_over_and_survive_a_rollback() -> anyhow
     let id = snapshot(&bed, "app").await?;
     let revision = bed.client()?.cluster("app").await?.revision;
     change_password(&bed, "--rotate", "").await?;
-    // One change records the password. The second says that the leader has set it, and will not set it again.
+    // A rotation changes the record twice: first to store the password, then to note that the leader has set it and will not set it again.
     ensure!(bed.client()?.cluster("app").await?.revision >= revision + 2, "the command has ended before the rotation");
     refuses(&leaked, "28P01").await?;
     let rotated = bed.read_write("app").await?;
-    // By SQL it stays on this side of the connection.
+    // pgstead cannot learn a password that is set with SQL, so it reports a finding.
     session(&rotated).await?.batch_execute("ALTER ROLE app PASSWORD 'by hand'").await?;
     let told = bed.finding("app", "password_changed_by_sql").await?;
     ensure!(told.contains("--role app --take-over"), "{told}");
@@ -118,7 +119,7 @@ async fn passwords_are_rotated_and_taken_over_and_survive_a_rollback() -> anyhow
     let wrong = bed.pgstead_with(&take_over, &typed("by foot")).await?;
     ensure!(!wrong.succeeded() && wrong.stderr.contains("another password"), "{wrong:?}");
 
-    // Not taken over yet: the rollback keeps it all the same, and the one that has leaked opens nothing.
+    // A rollback keeps the password that was set with SQL, although it was not taken over yet. The older passwords must stay invalid.
     bed.pgstead(&["cluster", "rollback", "app", "--to", &id, "--yes"]).await?.output()?;
     refuses(&leaked, "28P01").await?;
     refuses(&rotated, "28P01").await?;

@@ -1,5 +1,5 @@
-//! Clusters that go back to a snapshot while clients write. Clients know one cluster before and after; whatever was acknowledged is in
-//! it, or in what is kept aside of it.
+//! Tests rolling a cluster back to a snapshot while clients write. Clients keep the same connection string. Every acknowledged commit is in
+//! the rolled-back cluster or in the cluster that is kept aside.
 
 use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
 use anyhow::{bail, ensure};
@@ -11,7 +11,7 @@ use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// By default a gateway has a client wait for a leader for so long.
+/// How long a gateway holds a client by default while no leader is published.
 const HOLD: Duration = Duration::from_secs(15);
 
 async fn count(target: &Target) -> anyhow::Result<i64> {
@@ -33,7 +33,8 @@ pub async fn snapshot(bed: &Bed, cluster: &str) -> anyhow::Result<String> {
     bed.wait_for("the snapshot is listed", SOON, listed).await
 }
 
-/// Everything is in one of them, and no client has gone from the second back to the first.
+/// Checks that every acknowledged row is in `first` or `second`, and that no client wrote to `first` after it wrote to `second`. Returns
+/// how many clients switched.
 fn split(written: &Written, first: &BTreeSet<i64>, second: &BTreeSet<i64>) -> anyhow::Result<usize> {
     let mut over = BTreeSet::new();
     for row in &written.acknowledged {
@@ -49,7 +50,7 @@ fn split(written: &Written, first: &BTreeSet<i64>, second: &BTreeSet<i64>) -> an
     Ok(over.len())
 }
 
-/// It takes nobody, not by the members' own addresses either.
+/// Checks that a cluster that is kept aside rejects clients, also on the members' own port.
 async fn is_closed(bed: &Bed, cluster: &str) -> anyhow::Result<ClusterView> {
     let view = bed.health(cluster, Health::Healthy).await?;
     ensure!(view.why.contains("kept aside"), "{}", view.why);
@@ -63,7 +64,7 @@ async fn is_closed(bed: &Bed, cluster: &str) -> anyhow::Result<ClusterView> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_is_rolled_back_while_clients_write_and_the_rollback_is_undone() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
-    // What applications are configured with, from beginning to end.
+    // Applications use these connection details unchanged before and after the rollback.
     let (app, before) = (bed.read_write("app").await?, bed.connection("app").await?);
     let inside = session(&app).await?;
     inside.batch_execute("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS id").await?;
@@ -87,7 +88,7 @@ async fn a_cluster_is_rolled_back_while_clients_write_and_the_rollback_is_undone
     let said = bed.pgstead(&["cluster", "rollback", "app", "--to", &id, "--yes"]).await?.output()?;
     ensure!(said.contains("--undo"), "{said}");
     writers.all_write_again(Tick::now(), SOON).await?;
-    // Who waits at the gateways for the one cluster is served by the other.
+    // Clients that the gateways hold during the rollback are passed to the rolled-back cluster before the hold times out.
     let gap = writers.longest_gap(begun).length;
     ensure!(gap < HOLD, "for {gap:?} nobody was acknowledged anything");
     ensure!(count(&app).await? == 1000, "it is not what it was");
@@ -99,7 +100,7 @@ async fn a_cluster_is_rolled_back_while_clients_write_and_the_rollback_is_undone
     let shown = bed.pgstead(&["cluster", "show", "app-kept"]).await?.output()?;
     ensure!(shown.contains("app has taken its place"), "{shown}");
 
-    // It is a cluster like any other.
+    // The rolled-back cluster must fail over like any other cluster.
     bed.crash_leader("app").await?;
     writers.all_write_again(Tick::now(), LATER).await?;
     let written = writers.stop().await;
@@ -124,7 +125,7 @@ async fn a_rollback_is_cancelled_before_it_finishes() -> anyhow::Result<()> {
     inside.batch_execute("CREATE TABLE kept AS SELECT 1 AS id").await?;
     let id = snapshot(&bed, "app").await?;
     inside.batch_execute("INSERT INTO kept VALUES (2)").await?;
-    // What is to take its place takes seconds to be copied.
+    // Copying the replacement cluster takes seconds, which leaves time to cancel the rollback.
     bed.pgstead(&["cluster", "rollback", "app", "--to", &id, "--yes", "--no-wait"]).await?.output()?;
     let refused = bed.pgstead(&["cluster", "delete", "app", "--now", "--yes"]).await?;
     ensure!(!refused.succeeded() && refused.stderr.contains("--cancel"), "{refused:?}");
@@ -140,7 +141,8 @@ async fn a_rollback_is_cancelled_before_it_finishes() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The controller moves away from a node that leads a cluster, and the next one has heard of no snapshot yet.
+/// The controller moves away from a node that leads a cluster. The new controller has no reports of snapshots yet, but must not call a
+/// snapshot missing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_stays_known_while_the_controller_moves() -> anyhow::Result<()> {
     let config = format!("{LONG_LEASE}\nsuspicion_ms = 20000");
@@ -148,7 +150,7 @@ async fn a_snapshot_stays_known_while_the_controller_moves() -> anyhow::Result<(
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let client = bed.client()?;
     let taken = client.take_snapshot("app", &Default::default()).await?;
-    // Refused for its name, once the snapshot is found.
+    // This fork request has no effect: once the snapshot is found, it is refused because the name `app` exists.
     let fork = ForkCluster { name: "app".into(), snapshot: Some(taken.id.to_string()), ..Default::default() };
     let unknown = async {
         loop {

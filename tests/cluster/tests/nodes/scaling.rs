@@ -1,5 +1,5 @@
-//! The number of members changes while clients write. What is added is copied and counts; what leaves is never missed, and
-//! nothing of it stays on its node, though its daemon dies on the way.
+//! Tests changing the number of members while clients write. New members are copied and join the sync set. A removed member loses no commit
+//! and leaves no data on its node, even if its daemon dies during the removal.
 
 use crate::support::{Bed, LATER, LONG_LEASE, SOON};
 use crate::sync_set::ask;
@@ -13,7 +13,7 @@ use pgstead_types::{Step, Tick};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// So many members, all to stay, and everyone but the leader counts.
+/// Waits until `app` has `members` members, no member is joining or leaving, and every standby is in the sync set.
 pub async fn members_are(bed: &Bed, members: usize) -> anyhow::Result<ClusterView> {
     let client = bed.client()?;
     let is_so = async || {
@@ -47,7 +47,7 @@ async fn members_are_added_and_removed_while_clients_write() -> anyhow::Result<(
     ensure!(three.sync_set.needed == 1, "{:?}", three.sync_set);
     writers.all_write_again(Tick::now(), SOON).await?;
 
-    // Whoever leaves, its daemon dies as it is about to remove the volume.
+    // Either standby may be removed, so both daemons are set to abort just before they remove a volume.
     let standbys = bed.standbys("app").await?;
     let point = format!("before:{}", Step::RemoveVolume);
     for standby in &standbys {
@@ -67,7 +67,7 @@ async fn members_are_added_and_removed_while_clients_write() -> anyhow::Result<(
     if bed.daemon_runs(node) {
         bed.kill_daemon(node)?;
     }
-    // As if it had died a moment later: the volume is there by its name no more, and its data is.
+    // Simulate a slightly later crash: the volume has been renamed for removal, but its data still exists.
     let pool = folder.parent().context("its pool")?;
     let id = left.volume;
     std::fs::rename(&folder, pool.join(format!(".trash-{id}-1")))?;
@@ -84,10 +84,10 @@ async fn members_are_added_and_removed_while_clients_write() -> anyhow::Result<(
         all.iter().find(|kind| !known(kind)).map_or(Ok(()), |kind| Err(format!("no event {kind}")))
     };
     bed.wait_for("all of it is told", LATER, noted).await?;
-    // Told only when nothing is left.
+    // The event `member_data_removed` may appear only after the data is gone.
     gone().await.map_err(anyhow::Error::msg)?;
 
-    // The two that stay are a cluster: the one takes over from the other and has everything.
+    // The two remaining members must still fail over without losing a commit.
     for standby in standbys.into_iter().filter(|standby| *standby != node) {
         bed.kill_daemon(standby)?;
         bed.start_daemon(standby)?;
@@ -108,7 +108,8 @@ async fn data_abandoned_by_a_forced_failover_is_kept_after_its_member_is_removed
     let (_, folder) = volume(&bed, &lost)?;
     bed.kill_node(leader)?;
     bed.kill_node(standbys[0])?;
-    // The one that is left may lack commits: a person's word, when it is known who is gone.
+    // The surviving standby may lack commits, so the operator must force the failover. The command succeeds once the controller knows which
+    // nodes are lost.
     let forces = async || {
         let args = ["cluster", "failover", "app", "--to", &survivor.name, "--accept-data-loss", "--yes"];
         let said = bed.pgstead(&args).await.map_err(|error| error.to_string())?;
@@ -123,7 +124,7 @@ async fn data_abandoned_by_a_forced_failover_is_kept_after_its_member_is_removed
     ask(&bed, &SpecChange { members: Some(1), ..SpecChange::default() }).await?;
     members_are(&bed, 1).await?;
 
-    // Its node comes back to a cluster that it has no part in, with what nobody else may have.
+    // The old leader's node returns after its member was removed. Its data must stay, because it may hold the only copy of some commits.
     bed.start_daemon(leader)?;
     let told = bed.finding("app", "data_kept").await?;
     let data = folder.join("data/pgdata");
@@ -133,7 +134,7 @@ async fn data_abandoned_by_a_forced_failover_is_kept_after_its_member_is_removed
         Some(process) => Err(format!("{process}")),
     };
     bed.wait_for("its Postgres does not run", LATER, rests).await?;
-    // A person has looked.
+    // The operator has inspected the kept data and deletes it.
     std::fs::remove_dir_all(&data)?;
     let gone = async || if folder.exists() { Err(format!("{} is there", folder.display())) } else { Ok(()) };
     bed.wait_for("the rest of it is removed", LATER, gone).await?;

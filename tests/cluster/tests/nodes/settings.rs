@@ -1,4 +1,4 @@
-//! Postgres settings change while a cluster runs, under load.
+//! Tests changing the Postgres settings of a running cluster while clients write.
 
 use crate::support::{Bed, LONG_LEASE, SOON, session};
 use anyhow::ensure;
@@ -6,7 +6,7 @@ use pgstead_cluster_tests::{Setup, Target};
 use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeMap;
 
-/// A setting as each member runs with it, by their nodes.
+/// Returns the result of `SHOW name` on each member, by node number.
 async fn shown(bed: &Bed, name: &str) -> anyhow::Result<BTreeMap<usize, String>> {
     let connection = bed.connection("app").await?;
     let mut values = BTreeMap::new();
@@ -58,7 +58,7 @@ async fn settings_take_effect_at_once_or_by_the_restart_that_was_asked_for() -> 
     update(&["--unset", "work_mem", "--set", "max_connections=160", "--restart", "now"]).await?.output()?;
     bed.nothing_is_lost(writers).await?;
     let (memory, connections) = (shown(&bed, "work_mem").await?, shown(&bed, "max_connections").await?);
-    // What follows from the cluster's memory, which more sessions share now.
+    // `work_mem` returns to a value derived from the cluster's memory and `max_connections`, so the test expects no exact value.
     let is_back = memory.values().all(|value| value != "64MB");
     ensure!(is_back && all_are(&connections, "160"), "{memory:?} {connections:?}");
     let client = bed.client()?;
@@ -70,13 +70,14 @@ async fn settings_take_effect_at_once_or_by_the_restart_that_was_asked_for() -> 
     bed.wait_for("nothing waits for a restart", SOON, nothing_waits).await
 }
 
-/// Postgres stops replaying on a standby that has fewer connections than its leader. Nobody has asked for a restart here.
+/// Postgres pauses replay on a standby whose `max_connections` is lower than the primary's. pgstead must resolve that without a requested
+/// restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_keeps_replaying_when_its_new_leader_has_a_higher_max_connections() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
     bed.pgstead(&["cluster", "update", "app", "--set", "max_connections=150"]).await?.output()?;
-    // The one that led has the new value from its start as a standby, and leads again.
+    // The old leader loads the new value when it restarts as a standby. Then it becomes the leader again.
     let first = bed.leader_node("app").await?;
     bed.lead_from(bed.others(first)[0]).await?;
     bed.lead_from(first).await?;
@@ -89,7 +90,7 @@ async fn a_standby_keeps_replaying_when_its_new_leader_has_a_higher_max_connecti
     Ok(())
 }
 
-/// No standby starts with fewer than its leader had.
+/// A standby cannot start with a lower `max_connections` than its primary had, so the leader must restart first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn max_connections_is_lowered_on_the_leader_first_and_no_commit_is_lost() -> anyhow::Result<()> {
     let bed = Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
@@ -114,7 +115,7 @@ async fn a_setting_that_keeps_postgres_from_starting_never_reaches_a_second_memb
     let bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
     let before = postmasters(&bed).await?;
-    // Only a start finds out that no such pages are there.
+    // Only a real start of Postgres reveals that the host has no huge pages.
     let args =
         ["cluster", "update", "app", "--set", "huge_pages=on", "--set", "shared_buffers=256MB", "--restart", "now"];
     let failed = bed.pgstead(&args).await?;
@@ -125,7 +126,7 @@ async fn a_setting_that_keeps_postgres_from_starting_never_reaches_a_second_memb
     let restarted = before.iter().zip(&after).filter(|(before, after)| before != after).count();
     ensure!(restarted == 1, "{restarted} members were restarted: {before:?} {after:?}");
     ensure!(all_are(&shown(&bed, "huge_pages").await?, "try"), "the setting is left somewhere");
-    // With fewer connections the leader goes first.
+    // Lowering `max_connections` too makes the leader restart first, so now the leader hits the bad setting.
     let failed = bed.pgstead(&[&args[..], &["--set", "max_connections=90"]].concat()).await?;
     ensure!(failed.code != Some(0) && failed.stderr.contains("could not map anonymous shared memory"), "{failed:?}");
     bed.pgstead(&["cluster", "restart", "app"]).await?.output()?;
@@ -149,7 +150,7 @@ async fn no_cluster_is_created_with_settings_that_postgres_refuses() -> anyhow::
         let refused = create(setting).await?;
         ensure!(refused.code != Some(0) && refused.stderr.contains(said), "{setting}: {refused:?}");
     }
-    // The kernel would hold it below its own buffers.
+    // With `shared_buffers` above the memory limit, the kernel would not let Postgres use its own buffers.
     let args = ["cluster", "create", "app", "--members", "1", "--memory", "256MB", "--set", "shared_buffers=300MB"];
     let refused = bed.pgstead(&args).await?;
     ensure!(refused.code != Some(0) && refused.stderr.contains("raise the memory"), "{refused:?}");

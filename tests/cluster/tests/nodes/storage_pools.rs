@@ -1,4 +1,4 @@
-//! Several pools on one node: members go to the class that their cluster asks for, and a pool that is gone keeps nobody from the others.
+//! Tests nodes with several storage pools: members use pools of the requested class, and a missing pool does not affect the other pools.
 
 use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
 use anyhow::{Context, ensure};
@@ -13,14 +13,15 @@ fn pool(bed: &Bed, number: usize, name: &str) -> PathBuf {
     bed.node(number).folder.join(name)
 }
 
-/// Volumes in a folder that is a pool.
+/// Lists the volumes in the directory of a pool.
 fn volumes(pool: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let entries = fs::read_dir(pool).with_context(|| format!("{}", pool.display()))?;
     let all: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     Ok(all.into_iter().filter(|path| path.join("volume.json").exists()).collect())
 }
 
-/// All hosts start over, and the leader's has lost its disk: it can say so, and another member leads.
+/// All hosts restart, and the leader's host has lost its disk. Its daemon must still start and report that, so that another member can
+/// lead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_only_pool_is_gone_is_replaced_and_its_node_keeps_running() -> anyhow::Result<()> {
     let mut bed = Bed::with_cluster(3).await?;
@@ -52,7 +53,7 @@ async fn a_leader_whose_only_pool_is_gone_is_replaced_and_its_node_keeps_running
     Ok(())
 }
 
-/// Two nodes, of which the first has a second pool of class `hdd`.
+/// Starts two nodes. The first node has a second pool, of class `hdd`.
 async fn two_pools() -> anyhow::Result<Bed> {
     let mut bed = Bed::prepared(Setup { nodes: 2, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
     for number in 1..=2 {
@@ -82,7 +83,7 @@ async fn members_use_pools_of_their_class_and_a_missing_pool_does_not_affect_oth
         bed.wait_for("its pools are shown", SOON, shown).await?;
     }
 
-    // One node alone has the class, and says so where more are wanted.
+    // Only one node has a pool of class `hdd`, so two members of that class are refused with the reason.
     let hdd = ["--storage-class", "hdd"];
     let refused = bed.pgstead(&[&["cluster", "create", "app", "--members", "2"][..], &hdd].concat()).await?;
     ensure!(!refused.succeeded() && refused.stderr.contains("1 without a pool of that class"), "{refused:?}");
@@ -91,14 +92,14 @@ async fn members_use_pools_of_their_class_and_a_missing_pool_does_not_affect_oth
     let schedule = ["--members", "1", "--snapshots", "every 6h keep 7d"];
     bed.pgstead(&[&["cluster", "create", "app"][..], &schedule, &hdd].concat()).await?.output()?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("plain") }).await?;
-    // For members to come; those that are there stay.
+    // A new storage class applies only to future members. Existing members keep their volumes.
     bed.pgstead(&["cluster", "update", "plain", "--storage-class", "default"]).await?.output()?;
     let (main, disks) = (pool(&bed, 1, "main"), pool(&bed, 1, "disks"));
     ensure!((volumes(&main)?.len(), volumes(&disks)?.len()) == (1, 1));
     let owner = session(&bed.read_write("app").await?).await?;
     owner.batch_execute("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS id").await?;
 
-    // What is due is taken where the volume is, and by nobody else.
+    // Only the pool that holds the volume takes the scheduled snapshot, so exactly one snapshot appears.
     let client = bed.client()?;
     let taken = async || {
         let snapshots = client.snapshots().await.map_err(|error| error.to_string())?;
@@ -108,7 +109,7 @@ async fn members_use_pools_of_their_class_and_a_missing_pool_does_not_affect_oth
     let view = client.cluster("app").await?;
     ensure!(view.findings.iter().all(|found| found.code != "snapshot_not_taken"), "{:?}", view.findings);
 
-    // A fork is where its source is, and both go from there.
+    // A fork's volume is created in the pool of its source, and is removed from that pool when the fork is deleted.
     bed.pgstead(&["cluster", "fork", "app", "twin"]).await?.output()?;
     ensure!((volumes(&main)?.len(), volumes(&disks)?.len()) == (1, 2));
     let inside = session(&bed.read_write("twin").await?).await?;
@@ -121,7 +122,7 @@ async fn members_use_pools_of_their_class_and_a_missing_pool_does_not_affect_oth
     };
     bed.wait_for("the fork's volume is gone", SOON, gone).await?;
 
-    // A pool that cannot be used when the daemon begins: the other one's members are taken care of, and nothing is made anew.
+    // One pool is unusable when the daemon starts. The daemon must still manage the members of the other pool, and must rebuild no member.
     let before = bed.client()?.cluster("plain").await?;
     bed.kill_daemon(1)?;
     let hidden = pool(&bed, 1, "hidden");
@@ -143,7 +144,7 @@ async fn members_use_pools_of_their_class_and_a_missing_pool_does_not_affect_oth
     let owner = session(&bed.read_write("app").await?).await?;
     ensure!(owner.query_one("SELECT count(*) FROM kept", &[]).await?.get::<_, i64>(0) == 1001);
 
-    // It comes back by itself, and its member with what it had.
+    // When the pool's directory returns, the daemon reopens it automatically, and its member resumes with the same data.
     fs::remove_file(&main)?;
     fs::rename(&hidden, &main)?;
     bed.wait_healthy("plain", LATER).await?;

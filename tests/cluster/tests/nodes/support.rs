@@ -1,4 +1,4 @@
-//! What the tests share: a deployment that has the machine to itself, clients under load, and the checks at the end.
+//! Helpers that the cluster tests share: a testbed that runs alone in its process, clients under load, and the check for lost commits.
 
 use anyhow::{Context, bail, ensure};
 use pgstead_api::view::{ClusterView, FindingView, Health, Phase};
@@ -11,23 +11,23 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio_postgres::Client;
 
-/// For what takes seconds on an idle machine. Only a test that fails waits for so long.
+/// Deadline for a step that takes seconds on an idle machine. Only a failing test waits this long.
 pub const SOON: Duration = Duration::from_secs(120);
-/// For what takes several steps, each with a daemon that may be starting.
+/// Deadline for work of several steps, each of which may wait for a daemon to start.
 pub const LATER: Duration = Duration::from_secs(600);
 
-/// For tests that claim nothing about leases: a daemon that takes long to come back on a busy machine costs no leader its own.
+/// A lease of 60 s for tests that do not test leases. On a busy machine, a slow restart of a daemon then stops no leader.
 pub const LONG_LEASE: &str = "[timing]\nlease_ms = 60000";
 
-/// Enough to have commits under way at any moment, and little for a machine with two cores.
+/// A write load that always has a commit in flight, and is light enough for a machine with two cores.
 pub const LOAD: Load = Load { clients: 3, per_second: 30, retry: Duration::from_millis(20) };
 
 static TURN: Mutex<()> = Mutex::const_new(());
 
-/// A testbed while nobody else has one: clusters of real processes side by side would miss each other's deadlines.
+/// A testbed that holds a process-wide lock. Two clusters of real processes side by side would make each other miss deadlines.
 pub struct Bed {
     bed: Testbed,
-    // Last: the next one begins when this one's processes are gone.
+    // This field is dropped last, so the next testbed starts only after the processes of this testbed have exited.
     _turn: MutexGuard<'static, ()>,
 }
 
@@ -54,7 +54,7 @@ impl Bed {
         Ok(Self { bed: Testbed::start_with(setup).await?, _turn })
     }
 
-    /// As many nodes as asked, of which the first `joined` have joined.
+    /// Configures all nodes of `setup`, but starts and joins only the first `joined` nodes.
     pub async fn found(setup: Setup, joined: usize) -> anyhow::Result<Self> {
         let mut bed = Self::prepared(setup).await?;
         bed.found().await?;
@@ -65,20 +65,20 @@ impl Bed {
         Ok(bed)
     }
 
-    /// Configurations, and nothing that runs.
+    /// Writes the configuration files of the nodes and starts no process.
     pub async fn prepared(setup: Setup) -> anyhow::Result<Self> {
         let _turn = TURN.lock().await;
         Ok(Self { bed: Testbed::prepare(Place::fresh(setup.nodes)?, setup)?, _turn })
     }
 
-    /// Waits until a controller has heard of so many nodes, and all that should vote do: before that the record may be on
-    /// fewer disks than there are nodes.
+    /// Waits until the controller reaches `count` nodes and every intended voter votes. Before that, the record may be stored on fewer
+    /// disks than there are nodes.
     pub async fn wait_reachable(&self, count: usize) -> anyhow::Result<()> {
         let reachable = async || self.are_reachable(count).await;
         self.wait_for(&format!("at least {count} nodes are reachable"), SOON, reachable).await
     }
 
-    /// Whether it is so now.
+    /// Checks once that at least `count` nodes are reachable and that every intended voter votes.
     pub async fn are_reachable(&self, count: usize) -> Result<(), String> {
         let client = self.client().map_err(|error| error.to_string())?;
         let nodes = client.nodes().await.map_err(|error| error.to_string())?;
@@ -87,7 +87,7 @@ impl Bed {
         if reachable >= count && all_vote { Ok(()) } else { Err(format!("{reachable} are, all vote: {all_vote}")) }
     }
 
-    /// `nodes` nodes and cluster `app` with a member on each.
+    /// Starts `nodes` nodes and creates the cluster `app` with a member on each node.
     pub async fn with_cluster(nodes: usize) -> anyhow::Result<Self> {
         let bed = Self::start_with(Setup { nodes, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
         let members = u8::try_from(nodes).context("too many nodes")?;
@@ -95,20 +95,20 @@ impl Bed {
         Ok(bed)
     }
 
-    /// A light load through the gateways.
+    /// Starts clients that write a light load to `app` through the gateways.
     pub async fn writers(&self) -> anyhow::Result<Writers> {
         self.writers_on("app").await
     }
     pub async fn writers_on(&self, cluster: &str) -> anyhow::Result<Writers> {
         let target = self.read_write(cluster).await?;
-        // A gateway that was started a moment ago may not listen yet.
+        // A gateway that has just started may not listen yet, so wait for a first connection.
         session(&target).await?;
         let writers = Writers::start(&target, LOAD).await?;
         writers.all_write_again(Tick::now(), SOON).await?;
         Ok(writers)
     }
 
-    /// Every client writes again; then all that was acknowledged is on the leader, and every standby streams and counts.
+    /// Waits until every client writes again and the cluster is healthy. Then checks that the leader has every acknowledged row.
     pub async fn nothing_is_lost(&self, writers: Writers) -> anyhow::Result<ClusterView> {
         self.nothing_is_lost_of("app", writers).await
     }
@@ -130,18 +130,19 @@ impl Bed {
         Ok(view)
     }
 
-    /// Waits for it. The read-only string leads to the leader while no standby takes clients, and that must not count.
+    /// Waits until a standby returns the single row of `table`. The read-only port routes to the leader while no standby accepts clients,
+    /// so the query also checks `pg_is_in_recovery()`.
     pub async fn standby_has_one_row(&self, table: &str) -> anyhow::Result<()> {
         let query = format!("SELECT 1 FROM {table} WHERE pg_is_in_recovery()");
         self.read_only("app").await?.in_a_session(async |client| client.query_one(&query, &[]).await.map(drop)).await
     }
 
-    /// Nodes other than `number`.
+    /// Returns the numbers of all nodes except `number`.
     pub fn others(&self, number: usize) -> Vec<usize> {
         self.nodes().iter().map(|node| node.number).filter(|other| *other != number).collect()
     }
 
-    /// The nodes of the members that do not lead.
+    /// Returns the numbers of the nodes that run the cluster's standbys.
     pub async fn standbys(&self, cluster: &str) -> anyhow::Result<Vec<usize>> {
         let leader = self.leader_node(cluster).await?;
         let members = self.client()?.cluster_members(cluster).await?;
@@ -149,7 +150,7 @@ impl Bed {
         Ok(members.iter().filter_map(|member| of(&member.node.name)).filter(|number| *number != leader).collect())
     }
 
-    /// Waits until the confirmed leader is on another node than `number`; where it is.
+    /// Waits until the confirmed leader is on another node than `number`, and returns the new leader's node.
     pub async fn leader_leaves(&self, cluster: &str, number: usize) -> anyhow::Result<usize> {
         let client = self.client()?;
         let name = self.node(number).name.clone();
@@ -164,8 +165,8 @@ impl Bed {
         self.wait_for(&format!("{cluster} is led from another node than {name}"), LATER, left).await
     }
 
-    /// Waits until a leader is confirmed in a later epoch than `epoch`; where it is. It may be the same one: whoever crashes while no other
-    /// node is heard just then leads again, and rightly.
+    /// Waits until a leader is confirmed in an epoch after `epoch`, and returns its node. The old leader may be elected again: that is
+    /// correct if no other node was reachable when it crashed.
     pub async fn leader_after(&self, cluster: &str, epoch: Epoch) -> anyhow::Result<usize> {
         let client = self.client()?;
         let later = async || {
@@ -177,7 +178,7 @@ impl Bed {
         self.leader_node(cluster).await
     }
 
-    /// Kills the leader's Postgres, until another member leads for it; where that is.
+    /// Kills the leader's postmaster, repeatedly if needed, until another member leads. Returns the new leader's node.
     pub async fn crash_leader(&self, cluster: &str) -> anyhow::Result<usize> {
         let crash = async || {
             let leader = self.leader_node(cluster).await?;
@@ -193,8 +194,8 @@ impl Bed {
         self.wait_for(&format!("another member leads {cluster} after a crash"), LATER, another).await
     }
 
-    /// Moves the leader of `app` to a node, if it is elsewhere. Nothing is claimed about the switchover: where something has
-    /// happened that blocks it, or that another was elected for, it is asked for again.
+    /// Makes the member on `node` the leader of `app`. This is setup and does not test the switchover: the request is repeated if it was
+    /// blocked or if another member was elected.
     pub async fn lead_from(&self, node: usize) -> anyhow::Result<()> {
         let name = self.member_on("app", node).await?.name;
         let leads = async || {
@@ -209,7 +210,7 @@ impl Bed {
         self.wait_for(&format!("node {node} leads"), LATER, leads).await
     }
 
-    /// Waits until the health is as asked; the cluster then.
+    /// Waits until the cluster has the `wanted` health, and returns its view.
     pub async fn health(&self, cluster: &str, wanted: Health) -> anyhow::Result<ClusterView> {
         let client = self.client()?;
         let is_so = async || {
@@ -219,12 +220,12 @@ impl Bed {
         self.wait_for(&format!("{cluster} is {wanted:?}"), SOON, is_so).await
     }
 
-    /// Waits for a finding of the cluster by its code; its message.
+    /// Waits until the cluster has a finding with this code, and returns the finding's message.
     pub async fn finding(&self, cluster: &str, code: &str) -> anyhow::Result<String> {
         self.finding_about(cluster, None, code).await
     }
 
-    /// The same, of the member on one node: another may have had it for long.
+    /// Waits for a finding about the member on `node`, and returns its message. Another member may already have a finding with this code.
     pub async fn finding_on(&self, cluster: &str, node: usize, code: &str) -> anyhow::Result<String> {
         self.finding_about(cluster, Some(&self.member_on(cluster, node).await?.name), code).await
     }
@@ -247,12 +248,12 @@ impl Bed {
     }
 }
 
-/// When the Postgres at the other end was started, to the microsecond.
+/// Returns the start time of the session's postmaster, to the microsecond.
 pub async fn started_at(client: &Client) -> anyhow::Result<String> {
     Ok(client.query_one("select pg_postmaster_start_time()::text", &[]).await?.get(0))
 }
 
-/// A session on whoever leads, as soon as one can be had.
+/// Connects to `target`, and retries until a connection succeeds.
 pub async fn session(target: &Target) -> anyhow::Result<Client> {
     let connect = async || target.connect().await.map_err(|error| error.to_string());
     until(SOON, connect).await.map_err(|(passed, seen)| anyhow::anyhow!("no session within {passed:?}: {seen}"))

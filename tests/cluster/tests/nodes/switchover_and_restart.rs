@@ -1,4 +1,4 @@
-//! What a person asks for: another leader, and a restart of every member, under load.
+//! Tests a requested switchover and a rolling restart while clients write.
 
 use crate::support::{Bed, SOON, session, started_at};
 use anyhow::{Context, ensure};
@@ -26,7 +26,7 @@ async fn a_switchover_reaches_its_target_and_the_old_leader_streams_without_a_re
         ensure!(view.leader.as_ref().is_some_and(|now| now.name == *target), "{:?} leads, not {target}", view.leader);
         writers.all_write_again(Tick::now(), SOON).await?;
     }
-    // Without a target, it finds one.
+    // Without `--to`, the switchover chooses its own target.
     bed.pgstead(&["cluster", "switchover", "app"]).await?.output()?;
     let after = bed.nothing_is_lost(writers).await?;
     ensure!(after.leader.as_ref().is_some_and(|now| now.name != leader.name), "{} leads still", leader.name);
@@ -36,7 +36,7 @@ async fn a_switchover_reaches_its_target_and_the_old_leader_streams_without_a_re
     Ok(())
 }
 
-/// Start times of the members' Postgres by their nodes.
+/// Returns the start time of each member's postmaster, by node number.
 async fn start_times(bed: &Bed) -> anyhow::Result<BTreeMap<usize, String>> {
     let connection = bed.connection("app").await?;
     let mut times = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! A link that a cluster's superuser has placed in a member's run directory, and a daemon that starts again.
+//! Tests that a restarted daemon does not follow a symlink that a Postgres superuser has put into a member's run directory.
 
 use crate::support::{Bed, SOON, session};
 use anyhow::ensure;

@@ -1,5 +1,5 @@
-//! The sync set changes under a leader that goes on working: how many acknowledge, who counts, and whether commits go on
-//! without them. Each change is met by the death of the daemon that carries it out, before or after it has loaded the set.
+//! Tests changes of the sync set under a running leader: the number of required standbys, the members of the set, and commits without a
+//! standby. At each change the leader's daemon dies before or after Postgres loads the new set.
 
 use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
@@ -10,10 +10,10 @@ use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::{Step, Tick};
 use std::time::Duration;
 
-/// Kept out of the way: these tests kill the leader's daemon again and again.
+/// A long lease, because these tests kill the leader's daemon repeatedly and must not stop its Postgres.
 const CONFIG: &str = "[timing]\nlease_ms = 60000";
 
-/// The set as recorded, and nothing left to settle.
+/// Waits until the recorded sync set has `members` standbys, requires `needed` of them, and has no pending change.
 async fn set_is(bed: &Bed, needed: u8, members: usize) -> anyhow::Result<ClusterView> {
     let client = bed.client()?;
     let is_so = async || {
@@ -28,8 +28,8 @@ async fn set_is(bed: &Bed, needed: u8, members: usize) -> anyhow::Result<Cluster
     bed.wait_for(&format!("{needed} of {members} acknowledge"), LATER, is_so).await
 }
 
-/// Has the leader's daemon die `when` it loads a set for the next time, starts it again, and waits until there is a set of
-/// `members` of which `needed` acknowledge. `cause` makes for the change.
+/// Runs `cause` to change the sync set, and makes the leader's daemon abort before or after (`when`) it loads the new set.
+/// Then restarts the daemon, and waits until the set has `members` standbys and requires `needed` of them.
 async fn changes_though_the_daemon_dies(
     bed: &mut Bed,
     when: &str,
@@ -47,7 +47,7 @@ async fn changes_though_the_daemon_dies(
     cause(bed, leader).await?;
     let client = bed.client()?;
     let died = async || {
-        // Another may lead by now on a machine that is busy enough; then nobody dies.
+        // On a very busy machine another member may lead by now. Then the set changes and no daemon aborts.
         let set = client.cluster("app").await.map(|view| view.sync_set);
         let there = |set: &SyncSetView| set.needed == needed && set.members.len() == members && set.becoming.is_none();
         if mark.exists() || set.as_ref().is_ok_and(there) { Ok(()) } else { Err(format!("{set:?}")) }
@@ -61,7 +61,7 @@ async fn changes_though_the_daemon_dies(
     Ok(())
 }
 
-/// As an operator asks for it, again while the control plane has no leader.
+/// Updates the spec of `app` through the API, and retries while Raft has no leader.
 pub async fn ask(bed: &Bed, change: &SpecChange) -> anyhow::Result<()> {
     let client = bed.client()?;
     let taken = async || {
@@ -85,13 +85,13 @@ async fn sync_replicas_changes_though_the_leaders_daemon_dies_during_the_change(
         changes_though_the_daemon_dies(&mut bed, when, (needed, 2), asks).await?;
         writers.all_write_again(Tick::now(), SOON).await?;
     }
-    // By the command line: one change that is refused, and one that is waited for.
+    // Use the command line for one change that is refused and one change that the command waits for.
     let refused = bed.pgstead(&["cluster", "update", "app", "--sync-replicas", "3"]).await?;
     ensure!(refused.code == Some(2) && refused.stderr.contains("2 standbys"), "{refused:?}");
     let done = async || {
         let said = bed.pgstead(&["cluster", "update", "app", "--sync-replicas", "2"]).await;
         let said = said.map_err(|error| error.to_string())?;
-        // Asked for before, and the answer was lost.
+        // "already" means that an earlier attempt succeeded and its response was lost.
         if said.succeeded() || said.stderr.contains("already") { Ok(()) } else { Err(format!("{said:?}")) }
     };
     bed.wait_for("the command takes", LATER, done).await?;
@@ -100,7 +100,7 @@ async fn sync_replicas_changes_though_the_leaders_daemon_dies_during_the_change(
     Ok(())
 }
 
-/// Five nodes, so that the record has its quorum without two of them.
+/// The test uses five nodes, so that Raft keeps its quorum when two nodes die.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreachable_standby_leaves_the_sync_set_and_rejoins_it_when_it_returns() -> anyhow::Result<()> {
     let setup = Setup { nodes: 5, config: CONFIG.to_string(), ..Setup::default() };
@@ -116,8 +116,8 @@ async fn an_unreachable_standby_leaves_the_sync_set_and_rejoins_it_when_it_retur
     changes_though_the_daemon_dies(&mut bed, "before", (1, 2), returns).await?;
     writers.all_write_again(Tick::now(), SOON).await?;
 
-    // Nobody waits for the word of who has left: the other one is elected by its own. It lets clients in with the first that
-    // comes back.
+    // An election needs no promise from a standby that has left the sync set, so the remaining standby elects itself. It admits clients as
+    // soon as one other member returns.
     bed.kill_node(away)?;
     set_is(&bed, 1, 1).await?;
     let leader = bed.leader_node("app").await?;
@@ -154,7 +154,7 @@ async fn an_available_cluster_commits_without_a_standby_until_the_standby_return
 
     let back = async |bed: &mut Bed, _| bed.start_daemon(standby);
     changes_though_the_daemon_dies(&mut bed, "after", (1, 1), back).await?;
-    // What only the leader had is on both now: the standby can take over.
+    // The standby now has the commits that the leader made alone, so it can take over without loss.
     let leader = bed.leader_node("app").await?;
     bed.kill_node(leader)?;
     let next = bed.leader_leaves("app", leader).await?;

@@ -1,4 +1,4 @@
-//! A running cluster is told to survive its leader's zone, and then loses it.
+//! Tests `--survive zone`: a running cluster gets the option, and then loses the whole zone of its leader.
 
 use crate::support::{Bed, LATER, LONG_LEASE};
 use anyhow::ensure;
@@ -12,10 +12,10 @@ fn zone_of_n1(view: &ClusterView) -> Option<LossEffect> {
     view.losses.iter().find(|loss| loss.zone.as_deref() == Some("z1")).map(|loss| loss.effect)
 }
 
-/// Nodes 1 and 4 share a zone.
+/// Nodes 1 and 4 share the zone that the test kills.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_set_to_survive_its_zone_fails_over_when_the_zone_is_lost() -> anyhow::Result<()> {
-    // A busy machine must not move the leader out of that zone.
+    // A long suspicion timeout keeps a busy machine from causing a failover out of the leader's zone.
     let config = format!("{LONG_LEASE}\nsuspicion_ms = 20000");
     let mut bed = Bed::start_with(Setup { nodes: 4, zones: 3, config, ..Setup::default() }).await?;
     bed.create_cluster(&ClusterSpec { members: 4, ..ClusterSpec::named("app") }).await?;
@@ -37,7 +37,7 @@ async fn a_cluster_set_to_survive_its_zone_fails_over_when_the_zone_is_lost() ->
         !bed.member_on("app", 4).await?.in_sync_set && zone_of_n1(&after) == Some(LossEffect::Failover),
         "{after:?}"
     );
-    // A controller that has just taken over has no forecast yet.
+    // A controller that has just taken over has no forecast of zone losses yet, so retry.
     let shows = async || {
         let shown = bed.pgstead(&["cluster", "show", "app"]).await.map_err(|error| error.to_string())?.stdout;
         shown.contains("zone default/z1  automatic failover; no commit is lost").then_some(()).ok_or(shown)

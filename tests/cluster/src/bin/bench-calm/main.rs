@@ -1,5 +1,5 @@
-//! `make bench-calm`: nothing is wrong, and the machine has more to do than it can. How many changes of leader happen
-//! that nobody needed? Any is one too many.
+//! `make bench-calm` overloads the machine without injecting a fault, and counts the changes of leader. Any change of leader fails the
+//! benchmark.
 
 use anyhow::{Context, bail, ensure};
 use pgstead_api::view::Phase;
@@ -14,19 +14,19 @@ use std::time::Duration;
 const CLUSTER: &str = "app";
 const SCALE: &str = "10";
 const CLIENTS: &str = "16";
-/// Between two looks at the cluster.
+/// Interval between two checks of the cluster's state.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Serialize)]
 struct Report {
     minutes: u64,
     release: bool,
-    /// Threads that do nothing but use a core, beside pgbench, three nodes and nine members' worth of processes.
+    /// Number of threads that only spin on a core, in addition to pgbench, the three nodes and their members.
     burners: usize,
     transactions_per_second: f64,
     changes_of_leader: u64,
     changes_of_controller: u64,
-    /// Looks at which the cluster was anything but healthy, and the last reason.
+    /// Number of checks that failed or found no confirmed leader. `last_complaint` has the last reason.
     unhealthy_looks: u64,
     looks: u64,
     last_complaint: Option<String>,
@@ -40,12 +40,12 @@ async fn main() -> anyhow::Result<()> {
     };
     tokio::select! {
         result = bench(minutes) => result,
-        // Dropped on the way out: every process of the nodes ends.
+        // Cancelling the benchmark drops the testbed, which kills every process of the nodes.
         _ = tokio::signal::ctrl_c() => bail!("interrupted"),
     }
 }
 
-/// Keeps every core busy until it is dropped.
+/// Threads that keep every core busy until this value is dropped.
 struct Burners {
     stop: Arc<AtomicBool>,
     count: usize,

@@ -1,4 +1,4 @@
-//! What management costs a node at rest: memory and processor time of its daemon, guards and gateway.
+//! Measures the memory and CPU time that the daemon, the guards and the gateway of an idle node use.
 
 use anyhow::Context;
 use pgstead_cluster_tests::{Process, Testbed};
@@ -7,18 +7,18 @@ use serde::Serialize;
 use std::fs;
 use std::time::Duration;
 
-/// Of the times in `/proc/<pid>/stat`: fixed for user space, whatever the kernel's own clock is.
+/// The unit of CPU times in `/proc/<pid>/stat`. It is fixed for user space, whatever the kernel's tick rate is.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Of one node.
+/// The memory and CPU use of pgstead's own processes on one node.
 #[derive(Clone, Debug, Serialize)]
 pub struct Usage {
     pub node: String,
     pub pss_kib: u64,
-    /// What the three would take on a host of their own, where no other node's processes share the program's pages.
+    /// Estimated memory of daemon, guards and gateway on a dedicated host, where no other node shares the program's pages.
     pub alone_kib: u64,
     pub pss_kib_of: Vec<(String, u64)>,
-    /// Percent of one core.
+    /// CPU use in percent of one core.
     pub cpu_percent: f64,
     pub cpu_percent_of: Vec<(String, f64)>,
 }
@@ -28,9 +28,9 @@ fn managers(bed: &Testbed, number: usize) -> Vec<Process> {
     bed.processes(number).into_iter().filter(ours).collect()
 }
 
-/// In KiB.
+/// The memory of one process in KiB, from `/proc/<pid>/smaps_rollup`.
 struct Memory {
-    /// What is shared with other processes is counted in equal parts.
+    /// Proportional set size: each shared page is divided equally among the processes that map it.
     pss: u64,
     private: u64,
     shared: u64,
@@ -51,7 +51,7 @@ fn memory(pid: i32) -> anyhow::Result<Memory> {
     })
 }
 
-/// User and system time since its start.
+/// Returns the user and system CPU time of a process since its start, in clock ticks.
 fn cpu_ticks(pid: i32) -> anyhow::Result<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let (_, rest) = stat.rsplit_once(") ").context("a stat line has the name in parentheses")?;
@@ -77,7 +77,7 @@ pub async fn measure(bed: &Testbed, time: Duration) -> anyhow::Result<Vec<Usage>
             let memory = memory(*pid)?;
             shares.push((role.clone(), memory.pss));
             private += memory.private;
-            // One program, so mostly the same pages: the most that one of them shares stands for all.
+            // Daemon, guards and gateway run the same binary and share mostly the same pages, so only the largest shared size is counted.
             shared = memory.shared.max(shared);
             let used = (cpu_ticks(*pid)? - ticks) as f64 / TICKS_PER_SECOND;
             cpu.push((role.clone(), 100.0 * used / passed));

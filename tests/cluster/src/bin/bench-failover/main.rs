@@ -1,5 +1,5 @@
-//! `make bench-failover`: how long clients are without an acknowledged write when the leader dies, beside a plain pair of
-//! Postgres whose standby is promoted the instant the primary dies; what is lost; and what management costs at rest.
+//! `make bench-failover` measures how long writes stop when the leader dies, how many rows are lost, and what pgstead costs when idle.
+//! The reference is a plain pair of Postgres servers whose standby is promoted the instant the primary dies.
 
 mod idle_usage;
 mod report;
@@ -14,17 +14,17 @@ use std::time::Duration;
 
 const CLUSTER: &str = "app";
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Writing before the fault and after it.
+/// How long the clients write before the fault (`BEFORE`) and after they have recovered (`AFTER`).
 const BEFORE: Duration = Duration::from_millis(1000);
 const AFTER: Duration = Duration::from_millis(300);
 const IDLE: Duration = Duration::from_secs(30);
-/// Clusters at rest beside each other, for the second measurement at rest.
+/// Number of clusters in the second measurement of idle cost.
 const MANY: usize = 5;
-/// Writes after which clients have gone on.
+/// Number of acknowledged writes that shows that clients have resumed after a fault.
 const ENOUGH: usize = 100;
-/// Attempts to find the controller on the leader's node: it moves away from there by itself.
+/// Attempts to have the controller on the leader's node at the fault. The controller moves away from that node automatically.
 const ATTEMPTS: usize = 10;
-/// Ids of one round never meet those of the next.
+/// Size of each round's range of row ids, so that ids of different rounds never collide.
 const IDS_PER_ROUND: i64 = 1_000_000;
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
@@ -39,7 +39,7 @@ async fn main() -> anyhow::Result<()> {
     };
     tokio::select! {
         result = bench(rounds, &faults) => result,
-        // Dropped on the way out: every process of both subjects ends.
+        // Cancelling the benchmark drops the testbed and the reference, which kills all their processes.
         _ = tokio::signal::ctrl_c() => bail!("interrupted"),
     }
 }
@@ -102,7 +102,7 @@ async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
     }
 }
 
-/// The same at rest with more clusters, which go again.
+/// Measures the idle cost with `MANY` clusters, and then deletes the additional clusters.
 async fn with_many(bed: &mut Testbed) -> anyhow::Result<Vec<idle_usage::Usage>> {
     println!("The same with {MANY} clusters.");
     let others: Vec<String> = (2..=MANY).map(|number| format!("{CLUSTER}{number}")).collect();
@@ -123,14 +123,14 @@ async fn with_many(bed: &mut Testbed) -> anyhow::Result<Vec<idle_usage::Usage>> 
     Ok(usages)
 }
 
-/// The node that leads the cluster, and whether the controller is there as well.
+/// Returns the node of the cluster's leader, and whether the controller runs on that node too.
 async fn leader_and_controller(bed: &Testbed) -> anyhow::Result<(usize, bool)> {
     let leader = bed.leader_node(CLUSTER).await?;
     let name = &bed.node(leader).name;
     Ok((leader, bed.client()?.nodes().await?.iter().any(|node| node.controller && node.name == *name)))
 }
 
-/// Waits for what the fault is about: the controller away from the leader's node, or there.
+/// Puts the leader on the controller's node if the fault kills both. Otherwise waits until the controller has left the leader's node.
 async fn arrange(bed: &Testbed, fault: Fault) -> anyhow::Result<()> {
     bed.wait_healthy(CLUSTER, PATIENCE).await?;
     match fault {
@@ -160,7 +160,8 @@ async fn arrange(bed: &Testbed, fault: Fault) -> anyhow::Result<()> {
     }
 }
 
-/// `None` where the fault could not be arranged: a node that leads hands the control plane on as soon as it can.
+/// Injects one fault into the pgstead cluster and measures it. Returns `None` if the controller never stayed where the fault needs it,
+/// since a leader's node gives the controller away as soon as it can.
 async fn measure_pgstead(bed: &mut Testbed, round: Round, load: Load, first_id: i64) -> anyhow::Result<Option<Round>> {
     let fault = round.fault;
     for attempt in 0..ATTEMPTS {
@@ -192,7 +193,7 @@ async fn measure_pgstead(bed: &mut Testbed, round: Round, load: Load, first_id: 
         }
         bed.wait_for_another_leader(CLUSTER, leader, PATIENCE).await?;
         if fault == Fault::NodeFrozen {
-            // Whoever came through its gateway waits with it; the others have gone on long before it wakes.
+            // Clients of the frozen node's gateway hang until the thaw. Clients of the other gateways must resume before that.
             let since = Tick::now();
             let gone_on = async || match writers.acknowledged_since(since) {
                 0..ENOUGH => Err("they do not".to_string()),
@@ -223,7 +224,8 @@ async fn measure_reference(
     let at = Tick::now();
     match fault {
         Fault::PostmasterKilled => reference.kill_postmaster_and_promote(&standby).await?,
-        // Whoever freezes the primary knows it at once as well; its clients would not, so that it is killed here.
+        // The reference kills its primary instead of freezing it. The promotion would be just as quick, but its clients would not notice a
+        // freeze.
         Fault::NodeKilled | Fault::ControllerNodeKilled | Fault::NodeFrozen => {
             reference.kill_all_and_promote(&standby).await?;
         }
@@ -235,7 +237,8 @@ async fn measure_reference(
     result
 }
 
-/// A loss made on purpose: acknowledged before it was on a second disk, and the standby stopped listening long ago.
+/// Loses rows on purpose, to prove that the check detects a loss: clients use `synchronous_commit = off`, and a lagging standby is
+/// promoted.
 async fn prove_the_check(reference: &mut Reference, load: Load, first_id: i64) -> anyhow::Result<Proof> {
     let target = reference.read_write();
     let careless = target.clone().with_options("-c synchronous_commit=off");
@@ -251,7 +254,7 @@ async fn prove_the_check(reference: &mut Reference, load: Load, first_id: i64) -
     Ok(Proof { acknowledged: checked.acknowledged, lost: checked.lost.len() })
 }
 
-/// Writers that have all written for a while.
+/// Starts the writers, and returns them after each has written for a while.
 async fn warm_up(target: &Target, load: Load, first_id: i64) -> anyhow::Result<Writers> {
     let writers = Writers::start_at(target, load, first_id).await?;
     writers.all_write_again(Tick::now(), PATIENCE).await?;
@@ -259,7 +262,7 @@ async fn warm_up(target: &Target, load: Load, first_id: i64) -> anyhow::Result<W
     Ok(writers)
 }
 
-/// Ends them once they all write again.
+/// Waits until every writer has resumed, and then stops the writers.
 async fn wind_down(writers: Writers) -> anyhow::Result<Written> {
     writers.all_write_again(Tick::now(), PATIENCE).await?;
     tokio::time::sleep(AFTER).await;

@@ -1,4 +1,4 @@
-//! The table and the JSON.
+//! The results of the failover benchmark, printed as a table and saved as JSON.
 
 use crate::idle_usage::Usage;
 use anyhow::Context;
@@ -11,9 +11,9 @@ use std::time::Duration;
 pub enum Fault {
     PostmasterKilled,
     NodeKilled,
-    /// The controller, which leads Raft, dies with the leader.
+    /// The leader's node is killed while it also runs the controller, which leads Raft.
     ControllerNodeKilled,
-    /// Every process stopped and every connection open: silence.
+    /// Every process of the leader's node gets SIGSTOP, so its connections stay open but never answer.
     NodeFrozen,
     Switchover,
 }
@@ -22,7 +22,7 @@ impl Fault {
     pub const ALL: [Fault; 5] =
         [Fault::PostmasterKilled, Fault::NodeKilled, Fault::ControllerNodeKilled, Fault::NodeFrozen, Fault::Switchover];
 
-    /// As in the JSON.
+    /// Parses a fault by the name that it has in the JSON report.
     pub fn parse(name: &str) -> anyhow::Result<Fault> {
         let faults = || Fault::ALL.iter().map(|fault| serde_json::to_value(fault).unwrap_or_default());
         let at = faults().position(|known| known == name);
@@ -52,25 +52,25 @@ pub enum Subject {
     Reference,
 }
 
-/// One fault in one round.
+/// The measurement of one fault in one round of the benchmark.
 #[derive(Clone, Debug, Serialize)]
 pub struct Round {
     pub subject: Subject,
     pub fault: Fault,
     pub round: usize,
-    /// Longest time in which no client was acknowledged a write.
+    /// The longest time in which no client had a write acknowledged.
     pub gap_ms: u64,
-    /// The same for the client that was hit hardest.
+    /// The longest time that any single client went without an acknowledged write.
     pub client_gap_ms: u64,
     pub acknowledged: usize,
     pub lost: usize,
-    /// Statements that failed, all clients together.
+    /// Number of failed statements, summed over all clients.
     pub failures: usize,
-    /// Whether the controller was on the leader's node.
+    /// Whether the controller ran on the leader's node at the time of the fault.
     pub controller_there: bool,
 }
 
-/// Whether the check finds a loss where there is one.
+/// The result of a run that loses rows on purpose. It proves that the check for lost rows can fail.
 #[derive(Clone, Debug, Serialize)]
 pub struct Proof {
     pub acknowledged: usize,
@@ -88,13 +88,13 @@ pub struct Report {
     pub proof: Proof,
     pub idle_seconds: u64,
     pub idle_fresh: Vec<Usage>,
-    /// With five clusters.
+    /// The idle cost of each node while it runs five clusters.
     pub idle_many: Vec<Usage>,
     pub idle_after_rounds: Vec<Usage>,
     pub elapsed_seconds: u64,
 }
 
-/// The value that nine in ten do not exceed.
+/// Returns the 90th percentile.
 fn p90(mut values: Vec<u64>) -> u64 {
     values.sort_unstable();
     let at = (values.len() * 9).div_ceil(10).saturating_sub(1);
@@ -191,7 +191,7 @@ impl fmt::Display for Report {
 }
 
 impl Round {
-    /// Before anything has happened.
+    /// Returns a round whose measurements are all still zero.
     pub fn of(subject: Subject, fault: Fault, round: usize) -> Self {
         Self {
             subject,

@@ -1,9 +1,9 @@
-//! The demonstration's last act: a backup, a dropped table, and a restore to the moment before.
+//! The last part of the demo: a backup, a dropped table, and a restore to the moment before the drop.
 
 use crate::screen::Screen;
 use pgstead_cluster_tests::{Acknowledged, Testbed, check};
 
-/// Returns how many acknowledged rows the restored cluster lacks.
+/// Shows the backup and the restore. Returns how many acknowledged rows the restored cluster lacks.
 pub async fn show(bed: &Testbed, screen: &mut Screen, cluster: &str, rows: &[Acknowledged]) -> anyhow::Result<usize> {
     screen.heading("Replicas do not help against a dropped table. Backups do");
     let [key, url] = ["recovery.key", "backups"].map(|name| bed.folder().join(name).display().to_string());

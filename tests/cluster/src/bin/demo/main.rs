@@ -1,5 +1,5 @@
-//! `make demo`: three nodes on loopback, a cluster with three members, writers, and the loss of every process of the
-//! leader's node; then a dropped table and its restore. With a terminal it stays up afterwards; without one its last line is the result.
+//! `make demo` starts three nodes on loopback and a cluster under load, kills the leader's node, and restores a dropped table.
+//! In a terminal the cluster keeps running afterwards. Without a terminal the demo exits, and its last line is the result.
 
 mod backups;
 mod prerequisites;
@@ -19,11 +19,11 @@ use tokio::signal::unix::{SignalKind, signal};
 
 const NODES: usize = 3;
 const CLUSTER: &str = "app";
-/// Nothing here takes that long; something is wrong when it does.
+/// Deadline for each step of the demo. Only a failure takes this long.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// What a node runs, in the order in which it is shown; all else are their children.
+/// The main processes of a node, in the order in which the demo lists them. All other processes are their children.
 const OURS: [&str; 4] = ["daemon", "guard", "gateway", "postmaster"];
-/// How long the writers write before the blow, so that there is something to lose.
+/// How long the clients write before the leader is killed, so that there are rows that could be lost.
 const BEFORE: Duration = Duration::from_secs(3);
 
 fn main() -> ExitCode {
@@ -41,7 +41,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whatever ends the demonstration, its testbed is dropped here, and with that every process of it is ended.
+/// Runs the demo until it finishes or gets a signal. Either way the testbed is dropped here, which kills all its processes.
 async fn until_stopped() -> anyhow::Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -49,7 +49,7 @@ async fn until_stopped() -> anyhow::Result<ExitCode> {
     let stays = std::io::stdin().is_terminal() && std::io::stdout().is_terminal() && std::env::var_os("CI").is_none();
     let mut screen = Screen::new();
     let mut bed = None;
-    // Set when there is nothing left to show, and the end is a person's choice.
+    // True once the demo has finished and only waits for Ctrl-C, which then counts as success.
     let mut shown = false;
     let result = {
         let demo = async {
@@ -124,7 +124,7 @@ async fn show(bed: &mut Testbed, screen: &mut Screen) -> anyhow::Result<Outcome>
     Ok(Outcome { failover, acknowledged: checked.acknowledged, lost })
 }
 
-/// Runs `pgstead` and shows it as it would look in a terminal.
+/// Runs a `pgstead` command, and prints the command line and its output as a terminal would show them.
 async fn run(bed: &Testbed, screen: &Screen, args: &[&str]) -> anyhow::Result<()> {
     let line = args.join(" ");
     screen.typed(&format!("pgstead {line}"));
@@ -184,7 +184,7 @@ async fn write(
     Ok(writers)
 }
 
-/// Where the string leads, whether that is a standby, and how many rows it shows.
+/// Returns the address of the server that `target` reaches, whether that server is a standby, and its number of rows.
 async fn read(target: &Target) -> anyhow::Result<(String, bool, i64)> {
     let client = target.connect_within(PATIENCE).await?;
     let sql = "select host(inet_server_addr()), pg_is_in_recovery(), (select count(*) from written)";
@@ -192,7 +192,7 @@ async fn read(target: &Target) -> anyhow::Result<(String, bool, i64)> {
     Ok((row.get(0), row.get(1), row.get(2)))
 }
 
-/// Kills everything on the leader's node and shows what follows. Returns the node, and the longest time without an
+/// Kills every process of the leader's node and prints the events of the failover. Returns that node, and the longest time without an
 /// acknowledged write.
 async fn lose_leader(bed: &mut Testbed, screen: &mut Screen, writers: &Writers) -> anyhow::Result<(usize, Duration)> {
     let leader = bed.leader_node(CLUSTER).await?;
@@ -232,7 +232,7 @@ async fn lose_leader(bed: &mut Testbed, screen: &mut Screen, writers: &Writers) 
     Ok((leader, gap.length))
 }
 
-/// Ours first, then Postgres' own.
+/// Groups pids by process role: first daemon, guard, gateway and postmaster, then the children of Postgres.
 fn by_role(processes: &[Process]) -> Vec<(String, Vec<String>)> {
     let mut roles: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for process in processes {
@@ -251,7 +251,7 @@ async fn follow_until_confirmed(
     killed: WallTime,
 ) -> anyhow::Result<()> {
     loop {
-        // The nodes that are left may be electing a controller just now.
+        // The request can fail while the surviving nodes elect a new controller, so retry.
         let Ok(news) = client.events(seen, None, Duration::from_secs(1)).await else {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
@@ -266,7 +266,7 @@ async fn follow_until_confirmed(
     }
 }
 
-/// All nodes of the demonstration read one clock.
+/// Returns the time from the kill to an event. The timestamps are comparable, because all nodes of the demo share one clock.
 fn since(killed: WallTime, event: &EventView) -> Duration {
     let at = event.at.parse::<jiff::Timestamp>().map_or(killed.0, |at| at.as_millisecond());
     Duration::from_millis(u64::try_from(at - killed.0).unwrap_or(0))
@@ -298,7 +298,7 @@ async fn bring_back(bed: &mut Testbed, screen: &mut Screen, number: usize) -> an
 }
 
 fn describe(member: &MemberView) -> String {
-    // Stale, or from before it died: nothing has been heard of it since.
+    // Ignore a report that is stale or still shows a primary, because it dates from before the node was killed.
     let old = [MemberState::Primary, MemberState::StrayPrimary];
     let Some(seen) = member.observed.as_ref().filter(|seen| !seen.stale && !old.contains(&seen.state)) else {
         return String::new();

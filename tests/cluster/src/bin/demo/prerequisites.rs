@@ -1,15 +1,15 @@
-//! What can be wrong before anything is started: one sentence each, with what to do about it.
+//! Checks the demo's prerequisites before it starts anything: Postgres, disk space and free ports. Each error says how to fix the problem.
 
 use anyhow::{Context, bail};
 use pgstead_cluster_tests::{Place, PlaceError};
 use std::path::{Path, PathBuf};
 
-/// Three members with their WAL take some 400 MB; more, so that nothing else on the disk suffers.
+/// Three members with their WAL take about 400 MB. The demo requires more, so that it does not fill the disk for other programs.
 const DISK_FREE_GB: u64 = 2;
 const NODE_PORT: u16 = 7480;
 const CLUSTER_PORTS: (u16, u16) = (6400, 6429);
 
-/// The demonstration's fixed place, so that what it prints can be pasted again and again.
+/// Reserves the demo's fixed directory and ports. They never change, so the commands that the demo prints work in every run.
 pub fn take_place(nodes: usize) -> anyhow::Result<Place> {
     let folder = PathBuf::from(format!("/tmp/pgstead-demo-{}", rustix::process::geteuid().as_raw()));
     has_postgres()?;

@@ -1,4 +1,4 @@
-//! What the demonstration prints: headings, commands as they are typed, what they answer, and times since a moment.
+//! Prints the demo's output: headings, command lines, their output, and events with relative times.
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -18,7 +18,7 @@ impl Screen {
         if self.colours { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_string() }
     }
 
-    /// Whoever closed the pipe wants to hear no more; the demonstration goes on to its end and its clean-up.
+    /// Prints a line and ignores write errors. If the reader has closed the pipe, the demo must still finish and clean up.
     fn line(&self, text: &str) {
         let mut out = std::io::stdout().lock();
         let _ = writeln!(out, "{text}").and_then(|()| out.flush());
@@ -35,15 +35,15 @@ impl Screen {
     pub fn say(&self, text: &str) {
         self.line(&format!("   {text}"));
     }
-    /// A command as a person would type it.
+    /// Prints a command line behind a shell prompt.
     pub fn typed(&self, text: &str) {
         self.line(&format!("   {}", self.painted("36", &format!("$ {text}"))));
     }
-    /// A line of what a command has printed.
+    /// Prints one line of a command's output, indented.
     pub fn answer(&self, text: &str) {
         self.line(format!("     {text}").trim_end());
     }
-    /// Something that happened so long after the moment that counts.
+    /// Prints an event with its time in milliseconds since a starting point, such as the kill of the leader.
     pub fn at(&self, since: Duration, text: &str) {
         self.line(&format!("   {:>+7} ms  {text}", since.as_millis()));
     }

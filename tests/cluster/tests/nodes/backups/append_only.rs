@@ -1,4 +1,4 @@
-//! A repository from which the database hosts cannot delete.
+//! Tests an append-only repository, from which the database hosts have no permission to delete.
 
 use super::s3_server::start_s3;
 use crate::support::Bed;
@@ -19,7 +19,7 @@ async fn backups_need_no_right_to_delete_and_retention_runs_with_another_key() -
     bed.run_command("cluster update app --repository far").await?;
     bed.wait_protected("app").await?;
     bed.insert(1).await?;
-    // The drafts of the first backup are still there.
+    // The hosts could not delete the draft objects of the first backup. The second backup must still be incremental.
     let second = bed.take_backup().await?;
     ensure!(second.read_bytes < second.size_bytes / 3, "{second:?}");
     let view = bed.client()?.cluster("app").await?;
@@ -40,7 +40,7 @@ async fn backups_need_no_right_to_delete_and_retention_runs_with_another_key() -
     ensure!(said.starts_with("0 B deleted") && !said.contains("; 0 B listed"), "{said}");
     ensure!(expire(&["daily keep 1", "--now"]).await.is_err_and(|why| why.to_string().contains("--yes")));
 
-    // After a rollback, two clusters have had the name.
+    // After a rollback, the repository holds two clusters that have had the name `app`.
     bed.run_command(&format!("cluster rollback app --backup {} --yes", second.id)).await?;
     bed.wait_protected("app").await?;
     ensure!(expire(&["daily keep 1"]).await.is_err_and(|why| why.to_string().contains("--all")));

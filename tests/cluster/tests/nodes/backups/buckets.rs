@@ -1,4 +1,4 @@
-//! Buckets as people have them: other ways to address and trust a store, temporary keys, and keys with fewer rights.
+//! Tests backups to S3 buckets with both styles of addressing, private CAs, temporary keys, and keys with fewer permissions.
 
 use super::s3_server::{refuse_reads, start_server};
 use crate::support::Bed;
@@ -7,7 +7,7 @@ use std::fs::{Permissions, rename, set_permissions, write};
 use std::os::unix::fs::PermissionsExt;
 
 impl Bed {
-    /// Replaces the files `@/s3` and `@/n1/s3`, each in one step, because a daemon may be reading them.
+    /// Replaces the credentials files `s3` and `n1/s3` in the testbed. Each is renamed into place, because a daemon may be reading it.
     fn put_credentials(&self, text: &str) -> anyhow::Result<()> {
         let new = self.folder().join("s3.new");
         for directory in [self.folder(), &self.node(1).folder] {
@@ -23,7 +23,8 @@ impl Bed {
     }
 }
 
-/// All that a store must do. `app` ends up with backups in `far`, which is virtual-hosted and has a prefix with unusual characters.
+/// Exercises every S3 request that pgstead needs. Afterwards `app` has backups in the repository `far`, which is virtual-hosted and has a
+/// prefix with unusual characters.
 async fn use_every_request(bed: &Bed, port: &str) -> anyhow::Result<()> {
     let options = "--credentials-file @/s3 --recovery-key-file @/key";
     let by_path = format!("--endpoint http://127.0.0.1:{port} {options}");
@@ -99,7 +100,7 @@ async fn a_bucket_works_with_any_addressing_and_a_key_that_the_hosts_renew() -> 
 async fn a_ca_file_trusts_its_own_certificates_and_those_that_they_signed() -> anyhow::Result<()> {
     let bed = Bed::start(1).await?;
     let in_bed = |name: &str| bed.folder().join(name).display().to_string();
-    // As `openssl req -x509` makes it: a CA's certificate that also names the server.
+    // Build the kind of certificate that `openssl req -x509` makes: a CA certificate that also names the server.
     let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_string()])?;
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let (ca_key, leaf_key) = (rcgen::KeyPair::generate()?, rcgen::KeyPair::generate()?);

@@ -1,4 +1,4 @@
-//! Processes die in the middle of backups and restores.
+//! Tests backups and restores during which a leader, a daemon or a whole host dies.
 
 use super::s3_server::{refuse_reads, start_s3};
 use crate::support::{Bed, LATER};
@@ -24,7 +24,7 @@ async fn leaders_die_during_backups_and_a_daemon_during_the_restore_and_no_row_i
             .await?;
             bed.crash_leader("app").await
         };
-        // The backup may succeed or fail. If it is listed, it must restore.
+        // The interrupted backup may succeed or fail. If the repository lists it, it must be restorable.
         let backups = async {
             let mut id = None;
             while count() <= before {
@@ -77,13 +77,14 @@ async fn a_restore_resumes_after_a_failure_of_the_store_and_the_death_of_its_hos
     bed.wait_for("all pages are restored, and the WAL is tried again", LATER, is_stuck).await?;
     bed.kill_node(1)?;
 
-    // A restore that began anew would never end. Only the index is smaller than 300 kB.
+    // The S3 server now refuses large reads of packs, so a restore that started from scratch would never finish. Only the index is smaller
+    // than 300 kB.
     refuse_reads(&mut s3, r"/packs/\S+ bytes=\d+-([3-9]|\d\d)\d{5}")?;
     bed.start_daemon(1)?;
     bed.wait_healthy("copy", LATER).await?;
     bed.has_rows("copy", "1").await?;
 
-    // An explicit refusal of one object does not pass, and blocks nothing that can do without the object.
+    // The store now refuses one backup's object permanently. Commands that do not need this object must still work.
     refuse_reads(&mut s3, "")?;
     bed.wait_healthy("app", LATER).await?;
     let oldest = bed.client()?.backups("app", None).await?.remove(0).backups.remove(0).id;
@@ -103,7 +104,8 @@ async fn a_second_replay_does_not_copy_later_rows_of_a_template() -> anyhow::Res
     bed.take_backup().await?;
     bed.as_superuser(1, "create database early template model strategy file_copy").await?;
     bed.as_superuser_in(1, ("app", "model"), "insert into t values (2)").await?;
-    // Replay writes the template's pages to disk for this copy. Then it ends at the prepared transaction, for which it has no room.
+    // Replay flushes the template's pages to disk for this second copy. It then stops at the prepared transaction, because
+    // `max_prepared_transactions` is too low.
     bed.as_superuser(1, "create database late template model strategy file_copy").await?;
     bed.run_command("cluster update app --set max_prepared_transactions=2 --restart now").await?;
     bed.as_superuser(1, "begin; insert into t values (3); prepare transaction 'p'").await?;

@@ -1,4 +1,4 @@
-//! The day after: the cluster is gone, its newest backup is damaged, and another cluster gets its name.
+//! Tests the backups of a deleted cluster whose newest backup is damaged and whose name another cluster takes.
 
 use crate::support::Bed;
 use anyhow::{Context, ensure};

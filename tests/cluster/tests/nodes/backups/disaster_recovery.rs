@@ -1,4 +1,4 @@
-//! Every host is lost. What is left is a repository and its recovery key.
+//! Tests restores after the loss of every host, when only a repository and its recovery key are left.
 
 use super::s3_server::start_s3;
 use crate::support::Bed;
@@ -6,11 +6,12 @@ use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{postgres_user, run, run_postgres};
 use std::path::Path;
 
-/// The rows, whether they have commit timestamps, the replication origins, the time zone, and whether a library is loaded.
+/// Reads the restored rows, whether they have commit timestamps, the number of replication origins, the time zone, and a setting of a
+/// preloaded library.
 const FOUND: &str = "select string_agg(id::text, ' ' order by id), count(pg_xact_commit_timestamp(xmin)) > 0, \
     (select count(*) from pg_replication_origin_status), current_setting('timezone'), \
     current_setting('pg_stat_statements.max') from t";
-/// Each needs a setting that the backup before them knows nothing of.
+/// Statements whose WAL replays only with settings that the preceding backup does not have.
 const AFTER_THE_BACKUP: [&str; 3] = [
     "begin; insert into t values (2); prepare transaction 'p'",
     "commit prepared 'p'",
@@ -18,7 +19,7 @@ const AFTER_THE_BACKUP: [&str; 3] = [
      from generate_series(1, 11) n",
 ];
 
-/// Starts a plain Postgres on a folder of the testbed, which ends it if this does not.
+/// Starts a plain Postgres on a restored data directory and returns the result of `FOUND`. If this fails, the testbed kills that Postgres.
 async fn rows_in(bed: &Bed, name: &str) -> anyhow::Result<String> {
     let folder = bed.folder().join(name).display().to_string();
     std::fs::write(format!("{folder}/pg_hba.conf"), "local all all trust\n")?;
@@ -81,12 +82,12 @@ async fn a_new_deployment_backup_fetch_and_the_script_each_restore_a_lost_cluste
         let found = rows_in(&bed, folder).await?;
         ensure!(found == format!("{rows}|t|11|Europe/Berlin|5000\n"), "{folder} has {found}");
     }
-    // The last pack has the index of the newest backup, so the next fetch must begin with an older one.
+    // Zero the last pack, which holds the index of the newest backup. The next fetch must then start from an older backup.
     let archive = std::fs::read_dir(bed.folder().join("near/clusters"))?.next().context("no cluster")??.path();
     let packs = std::fs::read_dir(archive.join("packs"))?.flatten();
     let pack = packs.max_by_key(|pack| pack.metadata().and_then(|found| found.modified()).ok()).context("no pack")?;
     std::fs::write(pack.path(), vec![0; pack.metadata()?.len() as usize])?;
-    // The reader has gone before the first byte is written.
+    // The command writes its output to a pipe whose reader has already exited.
     let unread = "exec > >(:); wait $!; \"$0\" backup fetch app --url \"$1/near\" --recovery-key-file \"$1/key\" --into \"$1/unread\"";
     let [binary, folder] = [bed.binary(), bed.folder()].map(|path| path.display().to_string());
     let said = run(Path::new("bash"), &["-c", unread, &binary, &folder], &[]).await?;

@@ -1,4 +1,4 @@
-//! A standby whose disk has lost a part of a table.
+//! Tests backups of a standby that has lost the end of a table's file.
 
 use crate::support::Bed;
 use anyhow::ensure;
@@ -22,7 +22,7 @@ async fn a_short_relation_file_fails_the_backup_but_a_drop_or_truncation_does_no
     }
     ensure!(bed.take_backup().await?.member == name, "the standby was not read");
 
-    // No later checkpoint may write the lost pages again.
+    // Freeze the table before its file is truncated, so that no later checkpoint writes the lost pages again.
     bed.as_superuser(leader, "vacuum freeze t").await?;
     bed.take_backup().await?;
     let file =

@@ -1,4 +1,4 @@
-//! Backups and restores of real clusters, by the commands that people type.
+//! Tests backups and restores of real clusters through the command line. This file has the helpers that those tests share.
 
 mod append_only;
 mod buckets;
@@ -22,7 +22,7 @@ use pgstead_cluster_tests::{Said, Setup, run_postgres, run_with};
 use std::path::PathBuf;
 
 impl Bed {
-    /// A node for each member of `app`, which has the table `t` and a backup in the folder `near`.
+    /// Starts `nodes` nodes and the cluster `app`, with the table `t` and a first backup in the directory repository `near`.
     async fn with_backups(nodes: usize, config: &str, options: &str) -> anyhow::Result<Self> {
         let bed =
             Self::start_with(Setup { nodes, config: format!("{config}\n{LONG_LEASE}"), ..Setup::default() }).await?;
@@ -34,13 +34,14 @@ impl Bed {
         Ok(bed)
     }
 
-    /// `@` stands for the testbed's folder. The error has all that the command has said.
+    /// Runs a `pgstead` command line and returns its stdout. `@` stands for the testbed's directory. The error has the command's whole
+    /// output.
     async fn run_command(&self, line: &str) -> anyhow::Result<String> {
         let line = line.replace('@', &self.folder().display().to_string());
         self.pgstead(&line.split_whitespace().collect::<Vec<_>>()).await?.output().context(line)
     }
 
-    /// For a command that must succeed: its answer, and its notes and warnings.
+    /// Runs a `pgstead` command line that must succeed. Returns its stdout, followed by the notes and warnings on its stderr.
     async fn run_with_stderr(&self, line: &str) -> anyhow::Result<String> {
         let line = line.replace('@', &self.folder().display().to_string());
         let ran = self.pgstead(&line.split_whitespace().collect::<Vec<_>>()).await?;
@@ -60,7 +61,7 @@ impl Bed {
         Ok(())
     }
 
-    /// The last value. The statements may run twice.
+    /// Runs SQL on the leader and returns the first column of the last row. A lost connection may make the statements run twice.
     async fn sql(&self, cluster: &str, text: &str) -> anyhow::Result<String> {
         let messages =
             self.read_write(cluster).await?.in_a_session(async |client| client.simple_query(text).await).await?;
@@ -74,7 +75,7 @@ impl Bed {
         Ok(messages.iter().rev().find_map(value).unwrap_or_default())
     }
 
-    /// On the member of `app` on that node, by its socket.
+    /// Runs SQL as the superuser on the member of `app` on `node`, through its Unix socket.
     async fn as_superuser(&self, node: usize, text: &str) -> anyhow::Result<String> {
         self.as_superuser_in(node, ("app", "app"), text).await
     }
@@ -100,7 +101,7 @@ impl Bed {
         taken.into_iter().flat_map(|archive| archive.backups).next().context("the backup is not shown")
     }
 
-    /// Restores `app` from `near` into a directory of the testbed, with `scripts/restore-backup.py`.
+    /// Restores `app` from the repository `near` into a directory of the testbed, with `scripts/restore-backup.py`.
     async fn run_script(&self, into: &str, options: &[&str]) -> anyhow::Result<Said> {
         let [script, near, into] =
             [in_checkout("scripts/restore-backup.py"), self.folder().join("near"), self.folder().join(into)]
@@ -115,7 +116,7 @@ impl Bed {
         Ok(())
     }
 
-    /// Commits a row in `app`; a time just after that.
+    /// Commits a row in `app`, and returns a timestamp just after the commit.
     async fn insert(&self, id: u32) -> anyhow::Result<String> {
         self.sql("app", &format!("insert into t values ({id}) on conflict do nothing")).await?;
         self.sql("app", "select replace(now()::text, ' ', 'T')").await
@@ -133,7 +134,7 @@ impl Bed {
         self.run_command("cluster delete copy --now --yes").await.map(drop)
     }
 
-    /// Waits until every repository can restore the present moment. Nothing is asked to be sent for that.
+    /// Waits until every repository can restore the present moment. It does not ask the cluster to send WAL early.
     async fn wait_protected(&self, cluster: &str) -> anyhow::Result<()> {
         let (client, now) = (self.client()?, pgstead_types::WallTime::now());
         let reaches = async || {

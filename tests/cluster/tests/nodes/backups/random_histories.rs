@@ -1,7 +1,7 @@
-//! Random histories of changes, backups, failovers, switchovers and forks. Each state is noted with its WAL position. A restore to
-//! that position must have the same rows, also after further writes.
+//! Tests point-in-time restores after random sequences of writes, backups, failovers, switchovers and forks.
+//! The test saves the table contents at several LSNs. A restore to such an LSN must have the same rows, also after further writes.
 //!
-//! `HISTORY_SEED` chooses another history, and `HISTORY_ROUNDS` a longer one.
+//! `HISTORY_SEED` chooses another sequence, and `HISTORY_ROUNDS` makes it longer.
 
 use crate::support::{Bed, LATER, newer_postgres};
 use anyhow::{Context, ensure};
@@ -10,7 +10,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 const SETUP: &str = "create table if not exists h (id int primary key, v int, pad text); create index if not exists by_v on h (v); \
     create index if not exists by_pad on h using hash (pad); create table if not exists small (id int)";
 
-/// `#` stands for a random number. Together they change pages, add and cut off pages, and replace files.
+/// Statements that change pages, extend and truncate relations, and replace relation files. `#` stands for a random number.
 const CHANGES: [&[&str]; 7] = [
     &["insert into h select n, #, md5(n::text) from generate_series(1, 5000 + #) n on conflict do nothing"],
     &["update h set v = v + # where id % 997 = # % 997"],
@@ -21,7 +21,7 @@ const CHANGES: [&[&str]; 7] = [
     &["vacuum full small", "reindex index by_v"],
 ];
 
-/// Reads the tables, and then two indexes.
+/// Computes checksums of the test tables, by reading the heap and by reading two indexes.
 const STATE: &str = "set enable_seqscan = off; select concat_ws(' ', (select sum(hashtext(h::text)) from h), (select sum(id) from small), \
     (select sum(v) from h where v >= 0), (select count(*) from generate_series(1, 9000, 7) n where exists (select from h where pad = md5(n::text) offset 0)))";
 
@@ -43,7 +43,7 @@ async fn change(bed: &Bed, statements: &[&str], random: &mut Random) -> anyhow::
     for statement in statements {
         bed.sql("app", &statement.replace('#', &random.below(4000).to_string())).await?;
     }
-    // A commit, so that no failover abandons the position.
+    // Commit a row first, so that the LSN is acknowledged and no failover can abandon it.
     bed.sql("app", "insert into t select count(*) from t").await?;
     let position = bed.sql("app", "select pg_current_wal_flush_lsn()").await?;
     bed.sql("app", "insert into t select count(*) from t").await?;
@@ -52,7 +52,8 @@ async fn change(bed: &Bed, statements: &[&str], random: &mut Random) -> anyhow::
 
 async fn compare(bed: &Bed, sample: &Sample) -> anyhow::Result<()> {
     bed.run_command(&format!("cluster restore app copy --position {}", sample.position)).await?;
-    // Pages from beyond the stop show only when new transactions take their ids.
+    // Pages from after the recovery target become visible only when new transactions reuse their transaction ids, so also compare after
+    // writes.
     for write in [
         "select 1",
         "do $$ begin set synchronous_commit = off; for n in 1..100 loop update h set v = v where id % 100 = n; commit; end loop; end $$",
@@ -81,7 +82,7 @@ async fn run_history(bed: Bed, seed: u64) -> anyhow::Result<()> {
             0 => bed.crash_leader("app").await.map(drop)?,
             1 => bed.lead_from(bed.standbys("app").await?[0]).await?,
             _ => {
-                // The fork sends WAL with the same positions to the same repository.
+                // The fork sends different WAL with the same LSNs to the same repository.
                 bed.run_command("cluster fork app side").await?;
                 bed.run_command("cluster update side --repository near").await?;
                 bed.sql("side", "update h set v = 7").await?;

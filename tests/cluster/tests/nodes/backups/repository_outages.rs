@@ -1,4 +1,4 @@
-//! A repository that is away while the cluster writes and fails over.
+//! Tests a backup repository that is unreachable while the cluster writes and fails over.
 
 use super::standby_from_repository::resize;
 use crate::support::{Bed, LATER};
@@ -16,7 +16,7 @@ impl Bed {
         self.wait_for(&format!("node {node}: {query}"), LATER, is_true).await
     }
 
-    /// Fills segments, and has every member remove all WAL that no slot keeps.
+    /// Switches WAL segments and runs checkpoints, so that every member removes all WAL that no slot retains.
     async fn recycle_wal(&self, segments: usize) -> anyhow::Result<()> {
         let leader = self.leader_node("app").await?;
         for _ in 0..segments {
@@ -25,7 +25,7 @@ impl Bed {
         let end = self.as_superuser(leader, "select checkpoint_lsn from pg_control_checkpoint()").await?;
         for standby in self.others(leader) {
             self.wait_true(standby, &format!("select pg_last_wal_replay_lsn() > '{end}'")).await?;
-            // The slots for other members would keep it too, for a minute.
+            // The standby's slots for other members would retain the WAL for another minute, so advance them.
             let others = "from pg_replication_slots where slot_name not like 'pgstead%'";
             self.wait_true(standby, &format!("select count(pg_replication_slot_advance(slot_name, pg_last_wal_replay_lsn())) >= 0 {others}; checkpoint")).await?;
         }
@@ -46,7 +46,7 @@ async fn the_next_leader_sends_the_wal_that_one_of_two_repositories_has_missed()
     rename(&far, &away)?;
     let during = bed.insert(1).await?;
     bed.recycle_wal(2).await?;
-    // The repository that is there lets go of its WAL on every member.
+    // On every member, the slot of the reachable repository advances, while the slot of the unreachable repository stays behind.
     for node in 1..=3 {
         bed.wait_true(node, &format!("select max(restart_lsn) - min(restart_lsn) > 16e6 {SLOTS}")).await?;
     }
@@ -91,7 +91,7 @@ async fn a_former_leader_sends_the_wal_that_a_leader_built_during_the_outage_lac
     bed.run_command("backup verify app").await.map(drop)
 }
 
-/// A write that was under way when the folder went may have made another one.
+/// Moves a repository's directory back. A write that was in flight when the directory was moved away may have recreated the path.
 pub fn reattach_repository(away: &std::path::Path, path: &std::path::Path) -> std::io::Result<()> {
     if path.exists() {
         std::fs::remove_dir_all(path)?;
@@ -116,7 +116,7 @@ async fn wal_beyond_the_slot_budget_is_dropped_and_a_new_backup_follows() -> any
     bed.restores(&format!("--at {before}"), "1").await?;
     bed.finding("app", "wal_gap").await?;
     bed.expect_refusal("backup verify app", "missing or damaged").await?;
-    // A deletion sends the last commits first.
+    // Deleting a cluster first sends its last commits to the repository.
     bed.insert(4).await?;
     let printed = bed.run_with_stderr("cluster delete app --now --yes").await?;
     ensure!(!printed.contains("warning"), "{printed}");

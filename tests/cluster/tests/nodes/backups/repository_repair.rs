@@ -1,4 +1,4 @@
-//! A directory that needs its operator: the key object is damaged, the share hangs, or the disk is full.
+//! Tests a directory repository that needs an operator: its key object is damaged, its network share hangs, or its disk is full.
 
 use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
@@ -13,7 +13,7 @@ async fn a_damaged_key_object_is_found_and_repaired_and_a_hanging_share_is_repor
     let bed = Bed::with_backups(1, "", "").await?;
     bed.expect_output("repository add silent --url @/silent --no-encryption", &["Created a new, empty repository"])
         .await?;
-    // Opening a named pipe blocks, as a hanging share does.
+    // Opening a named pipe blocks, which simulates a hanging network share.
     let pipe = bed.folder().join("silent/FORMAT");
     fs::remove_file(&pipe)?;
     mknodat(CWD, &pipe, FileType::Fifo, Mode::RUSR, 0)?;

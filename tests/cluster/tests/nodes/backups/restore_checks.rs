@@ -1,14 +1,14 @@
-//! What is checked in restored data: the sort order of indexes, and a user's query.
+//! Tests the checks on restored data: indexes whose collation has changed, and a user's query in a restore drill.
 
 use crate::support::Bed;
 use anyhow::ensure;
 
-/// The catalog names no collation for any of these indexes. The function catches an error.
+/// Indexes for which the catalog lists no collation, although some depend on one. The indexed function catches an error.
 const INDIRECT: &str = "create table docs as select 1 as id, '[]'::jsonb as doc; \
     create function number(jsonb) returns int immutable language plpgsql as 'begin return $1::int; exception when others then return 0; end'; \
     create index by_id on docs (id); create index by_json on docs (doc); create index by_function on docs (number(doc))";
 
-/// A database without PL/pgSQL, whose index needs the database's search path.
+/// A database without PL/pgSQL, with an index that can be rebuilt only under the database's `search_path`.
 const NEEDS_PATH: &str = "drop extension plpgsql; create schema shop; alter database bare set search_path = shop; set search_path = shop; \
     create function inner_one(text) returns text immutable language sql as 'select $1'; \
     create function outer_one(text) returns text immutable language sql as 'select inner_one($1)'; \
@@ -20,7 +20,8 @@ async fn indexes_of_another_sort_order_are_rebuilt_before_clients_connect() -> a
     let setup = "drop table if exists words; create collation if not exists old (provider = icu, locale = 'sv'); create table words (word text collate old); \
         insert into words values (chr(228)), ('z'); create index \"by;\n\nword\" on words (word)";
     bed.sql("app", setup).await?;
-    // Swedish sorts the umlaut last, and German first. The column with the locale has another name from Postgres 17 on.
+    // Change the collation from Swedish, which sorts "ä" after "z", to German, which sorts it before. Postgres 17 renamed the locale column
+    // of `pg_collation`.
     let column = bed
         .sql(
             "app",

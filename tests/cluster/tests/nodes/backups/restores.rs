@@ -1,4 +1,4 @@
-//! Every kind of target, a rollback in place, and drills.
+//! Tests restores to every kind of recovery target, a rollback from a backup, and restore drills.
 
 use crate::support::{Bed, LATER, newer_postgres};
 use anyhow::{Context, ensure};
@@ -10,7 +10,7 @@ async fn a_dropped_table_is_restored_at_every_kind_of_target_and_by_a_rollback()
     let first = bed.insert(1).await?;
     bed.insert(2).await?;
     bed.run_command("backup mark app two-rows").await?;
-    // Replay meets settings that a standby would stop at, and a transaction that needs one of them.
+    // The WAL gets raised settings at which a hot standby would pause replay, and a prepared transaction that needs one of these settings.
     bed.run_command("cluster update app --set max_connections=150 --set max_prepared_transactions=2 --restart now")
         .await?;
     bed.sql("app", "begin; insert into t values (3); prepare transaction 'p'").await?;
@@ -26,7 +26,7 @@ async fn a_dropped_table_is_restored_at_every_kind_of_target_and_by_a_rollback()
     let next: u64 = bed.sql("app", "select pg_current_xact_id()").await?.parse::<u64>()? + 1;
     bed.as_superuser(1, "drop database doomed").await?;
     let mut said = String::new();
-    // Autovacuum may have taken some ids in between.
+    // Autovacuum may have used some transaction ids too, so try every id in the range.
     for xid in next..bed.sql("app", "select pg_current_xact_id()").await?.parse()? {
         said += &format!(
             "{:?}",
@@ -52,7 +52,7 @@ async fn a_dropped_table_is_restored_at_every_kind_of_target_and_by_a_rollback()
     ensure!(bed.connection("app").await?.read_write == strings, "the connection string has changed");
     bed.client()?.cluster("app-kept").await?;
     bed.insert(5).await?;
-    // The cluster in its place has backups of its own.
+    // The rollback has replaced `app` with a new cluster, which takes its own backups.
     bed.wait_protected("app").await?;
     bed.restores("--latest", "1 2 3 4 5").await
 }
@@ -105,7 +105,7 @@ async fn a_drill_finds_a_broken_index_and_a_damaged_pack_fails_a_restore_until_t
     let bed = Bed::with_backups(1, "", "").await?;
     bed.insert(1).await?;
     bed.run_command("backup drill app").await?;
-    // All checksums stay right, and the index is in the wrong order.
+    // Corrupt the index logically: its sort order becomes wrong, while all page checksums stay valid.
     bed.sql("app", "create table words as select chr(code) as word from generate_series(65, 122) code; create index by_word on words (word)").await?;
     bed.as_superuser(1, "update pg_index set indoption = '1' where indexrelid = 'by_word'::regclass").await?;
     bed.expect_refusal(&format!("backup drill app --at {}", bed.insert(2).await?), "by_word").await?;

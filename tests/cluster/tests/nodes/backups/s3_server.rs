@@ -1,4 +1,4 @@
-//! An S3 server for one test.
+//! Starts an S3 server for one test, and tells that server which reads to refuse.
 
 use super::in_checkout;
 use anyhow::Context;
@@ -6,7 +6,7 @@ use pgstead_cluster_tests::spawn_piped;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Child;
 
-/// The server, which ends with its standard input, and the options that name its bucket.
+/// Starts the mock S3 server, which exits when its stdin closes. Returns the process and the command-line options for its bucket.
 pub fn start_s3() -> anyhow::Result<(Child, String)> {
     let (s3, port) = start_server("s3.py", &[])?;
     let bucket = format!("--url s3://backups/prod --endpoint http://127.0.0.1:{port}");
@@ -22,7 +22,7 @@ pub fn start_server(script: &str, arguments: &[&str]) -> anyhow::Result<(Child, 
     Ok((s3, port))
 }
 
-/// The pattern is a regular expression for the path, a space, and the range or `whole`.
+/// Makes the S3 server refuse reads that match a regular expression. The matched text is the path, a space, and the byte range or `whole`.
 pub fn refuse_reads(s3: &mut Child, pattern: &str) -> anyhow::Result<()> {
     writeln!(s3.stdin.as_mut().context("it is piped")?, "{pattern}")?;
     answer(s3).map(drop)

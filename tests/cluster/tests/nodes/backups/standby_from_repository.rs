@@ -1,4 +1,4 @@
-//! New standbys that get their data from a repository.
+//! Tests new standbys that are built from a backup repository instead of a copy of the leader.
 
 use crate::support::{Bed, LATER};
 

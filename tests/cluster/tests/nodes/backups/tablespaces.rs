@@ -1,4 +1,4 @@
-//! A replay of `CREATE TABLESPACE` would overwrite the live cluster's files.
+//! Tests that no restore replays `CREATE TABLESPACE`, because that would overwrite the files of the live cluster.
 
 use crate::support::Bed;
 use anyhow::ensure;
@@ -23,7 +23,7 @@ async fn no_restore_crosses_the_creation_of_a_tablespace_and_backups_resume_afte
     }
     bed.expect_refusal("cluster restore app copy", "CREATE TABLESPACE").await?;
 
-    // Version 0.2.0 has stored such WAL without marks.
+    // Hide the repository's tablespace marks: version 0.2.0 stored such WAL without them.
     let id = bed.client()?.cluster("app").await?.id;
     let (marks, hidden) = (bed.folder().join(format!("near/clusters/{id}/tablespaces")), bed.folder().join("marks"));
     std::fs::rename(&marks, &hidden)?;

@@ -1,4 +1,4 @@
-//! Three regions at the longest round trip that the default settings allow for.
+//! Tests a drill across three regions, with the longest round trip that the default settings support.
 
 use super::{ANY_SPEED, commits_take_at_least, has_root, measured};
 use crate::support::Bed;

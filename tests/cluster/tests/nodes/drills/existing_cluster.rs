@@ -1,4 +1,4 @@
-//! Drills with `--cluster`: the guards, and every way in which a fault is taken back.
+//! Tests drills on an existing cluster (`--cluster`): the safety checks before a fault, and every way in which a fault is reverted.
 
 use super::{ANY_SPEED, measured};
 use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use std::time::Duration;
 
 impl Bed {
-    /// A busy machine does not make its cluster unwell, and a frozen leader is not replaced soon.
+    /// Starts a cluster with long timeouts. A busy machine then cannot make it unhealthy, and a frozen leader is not replaced soon.
     async fn patient() -> anyhow::Result<Self> {
         let config =
             format!("{LONG_LEASE}\nsuspicion_ms = 60000\nraft_election_ms_min = 4000\nraft_election_ms_max = 5000");
@@ -78,7 +78,7 @@ async fn a_drill_loses_no_data_of_an_existing_cluster_unless_the_loss_is_accepte
     let shop = ClusterSpec { replace_after: "11s".parse()?, ..ClusterSpec::named("shop") };
     bed.create_cluster(&shop).await?;
     bed.refuses_drill("host-lost --confirm=app,shop", "would be replaced after 11s").await?;
-    // Without `for` it would last until the failover.
+    // This fault has no `for` duration, so it would normally last until the failover.
     let freeze = format!("{} --cluster=app --confirm=app,shop", bed.drill_file("[[fault]]\ndo = 'freeze-host'")?);
     let said = bed.drill(&freeze, &[&bed.via("{node}")], 1).await?;
     ensure!(said.stdout.contains("has lasted 1s, and a member would soon be replaced"), "{said:?}");
@@ -91,7 +91,7 @@ async fn a_drill_loses_no_data_of_an_existing_cluster_unless_the_loss_is_accepte
     in_shop.batch_execute("create unlogged table carts as select 1").await?;
     bed.refuses_drill("host-lost --confirm=app,shop", "the leader of cluster shop: 1 unlogged tables").await?;
 
-    // It comes after the check at the start.
+    // The setup command creates an unlogged table after the drill's first safety check.
     let setup = "psql -Xc 'create unlogged table cache as select 1' -c 'alter role app set synchronous_commit = off'";
     let said = bed.drill("rolling-restart --cluster=app --confirm=app", &["--setup", setup], 1).await?;
     ensure!(
@@ -124,7 +124,7 @@ async fn a_fault_ends_with_the_budget_and_with_a_runner_that_is_interrupted_kill
         let process = Process::read(runner.id().try_into()?).context("the runner has ended")?;
         process.signal(signal);
         if signal == Signal::INT {
-            // As a script does that has got the same Ctrl-C.
+            // A wrapper script that gets the same Ctrl-C also sends SIGTERM to the drill.
             process.signal(Signal::TERM);
         }
         let thawed = bed.wait_thawed().await;

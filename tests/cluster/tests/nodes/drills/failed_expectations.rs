@@ -1,4 +1,4 @@
-//! A deployment that is broken on purpose fails every expectation.
+//! Tests that a drill can fail: deployments that are broken on purpose must miss each kind of expectation.
 
 use super::{has_root, measured};
 use crate::support::Bed;
@@ -20,25 +20,26 @@ fn misses(bed: &Bed, measures: &[&str]) -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_timeout_of_twenty_seconds_fails_the_drill_and_the_application() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
-    // A new controller does not wait that long for a node that it never heard, so its election is as slow.
-    // The leader is then replaced for being cut from its standbys, which takes more than the 5 s that `host-frozen` allows.
+    // A new controller does not apply the 20 s of suspicion to a node that never reported to it, so the Raft election is made equally slow.
+    // The leader is then replaced because its standbys have lost it, which takes more than the 5 s that `host-frozen` allows.
     let file = bed.drill_file(
         "[timing]\nsuspicion_ms = 20000\nraft_election_ms_min = 20000\nraft_election_ms_max = 21000\n\
          [[fault]]\ndo = 'freeze-host'\n[expect]\nwrite_gap = '5s'\nclient_gap = '5s'\nerrors = 1\nrecovery = '1ms'",
     )?;
-    // An application that counts on one server.
+    // This application fails as soon as its connection reaches a different server than the first time.
     let server = "timeout 30 psql -XAtc 'select inet_server_addr() from pg_sleep(0.5)'";
     let (setup, command) = (format!("{server} >$TMPDIR/first"), format!("{server} | cmp $TMPDIR/first"));
     bed.drill(&file, &["--setup", &setup, "--command", &command, "--repeat"], 1).await?;
     misses(&bed, &["write_gap", "client_gap", "errors", "recovery", "command_failures"])
 }
 
-/// Its gateway is the first host's, which is alone in the leader's zone.
+/// The application uses the gateway of the first host, which is the only host in the leader's zone.
 #[tokio::test]
 async fn an_application_cannot_pass_by_starting_late_or_by_waiting_for_a_frozen_host() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
     let file = bed.drill_file("[[fault]]\ndo = 'freeze-host'\non = 'leader-zone'")?;
-    // It starts once the built-in load has written for longer than the warm-up, and ends well whenever its session ends.
+    // The command connects only after the built-in load has passed its warm-up. It succeeds however its session ends, unless the session
+    // hangs.
     let command = "until [ \"$(psql -XAtc 'select sum(cardinality(list)) > 1500 from lists, pg_sleep(0.2)' pgstead_drill)\" = t ]; do :; done; \
                    echo connecting with $PGPASSWORD >/dev/stderr; timeout 25 psql -Xc 'select pg_sleep(600)'; [ $? != 124 ]";
     let said = bed.drill(&file, &["--command", command], 1).await?;
@@ -56,7 +57,7 @@ async fn a_client_cannot_pass_by_waiting_for_a_frozen_host() -> anyhow::Result<(
     misses(&bed, &["client_gap"])
 }
 
-/// The leader that is cut off acknowledges commits that no standby has.
+/// With `synchronous_commit = local`, the partitioned leader acknowledges commits that no standby has.
 #[tokio::test]
 async fn commits_that_wait_for_no_standby_are_found_lost() -> anyhow::Result<()> {
     if !has_root()? {
@@ -72,7 +73,8 @@ async fn commits_that_wait_for_no_standby_are_found_lost() -> anyhow::Result<()>
 async fn a_needless_change_of_leader_and_a_slow_restore_fail_and_are_a_regression() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
     let file = bed.drill_file("[[fault]]\ndo = 'restore'\n[expect]\nleader_changes = 0\nrestore = '1ms'")?;
-    // It waits for the restored copy to be deleted, and in the end for the drill's clients to write under the new leader.
+    // The command waits until the restored copy is deleted, restarts the cluster, and waits until the drill's clients write to the new
+    // leader.
     let command = "rows() { psql -XAtc 'select sum(cardinality(list)) from lists' pgstead_drill; }; \
                    until \"$PGSTEAD_BIN\" operation list | grep -q 'delete.*succeeded'; do psql -Xqc 'select pg_sleep(0.2)'; done; \
                    \"$PGSTEAD_BIN\" cluster restart \"$PGSTEAD_CLUSTER\"; \

@@ -1,4 +1,4 @@
-//! Each drill of the library passes in its short form, and its report shows that the fault was real.
+//! Runs each built-in drill with `--short`. The drill must pass, and its report must show that the fault had an effect.
 
 use super::{ANY_SPEED, commits_take_at_least, has_root, measured};
 use crate::support::Bed;
@@ -28,7 +28,7 @@ fn loses_two_hosts(verdict: &Value) -> bool {
     changes_leader(1)(verdict) && verdict["timeline"]["faults"][0]["nodes"] == serde_json::json!(["n1", "n2"])
 }
 
-/// Without root, `region-lost` runs without delay.
+/// Checks that commits took at least the simulated network delay. Without root, `region-lost` runs without delay, so the check is skipped.
 fn has_real_delay(verdict: &Value, nearest_ms: u64) -> bool {
     commits_take_at_least(verdict, nearest_ms) || matches!(has_root(), Ok(false))
 }

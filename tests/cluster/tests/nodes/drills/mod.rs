@@ -1,4 +1,4 @@
-//! `pgstead drill`, as a pipeline runs it: through `ci/drill.sh`.
+//! Tests `pgstead drill` through `ci/drill.sh`, as a CI pipeline runs it. This file has the helpers that those tests share.
 
 mod distant_regions;
 mod existing_cluster;
@@ -13,11 +13,13 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::Child;
 
-/// No test fails on the speed of a busy machine; `make drill` holds the library to its own limits. Rows lost and anomalies stay at 0.
+/// Loose time limits, so that a busy machine fails no test. `make drill` checks the drills' own limits. Lost rows and anomalies must still
+/// be 0.
 const ANY_SPEED: &str =
     "--expect=write_gap=2m --expect=recovery=5m --expect=restore=5m --expect=errors=100000 --expect=leader_changes=100";
 
-/// CI must be able to cut networks and fill disks. Elsewhere, a machine that cannot says so.
+/// Returns whether this machine can partition networks and fill disks. If it cannot, a test fails in CI and is skipped with a note
+/// elsewhere.
 fn has_root() -> anyhow::Result<bool> {
     let Some(why) = Lab::missing() else { return Ok(true) };
     ensure!(std::env::var_os("CI").is_none(), "in CI this test must run: {why}");
@@ -30,7 +32,7 @@ fn measured(verdict: &Value, measure: &str) -> Option<u64> {
     found["measured"].as_object()?.values().next()?.as_u64()
 }
 
-/// A busy machine only makes them slower.
+/// Checks that commit latency never fell below `ms`. A busy machine only raises the latency, so the check is stable.
 fn commits_take_at_least(verdict: &Value, ms: u64) -> bool {
     let points = verdict["timeline"]["points"].as_array().into_iter().flatten();
     let latencies = points.filter_map(|point| point["latency_ms_max"].as_u64()).filter(|latency| *latency > 0);
@@ -38,7 +40,7 @@ fn commits_take_at_least(verdict: &Value, ms: u64) -> bool {
 }
 
 impl Bed {
-    /// A directory for drills that start their own nodes.
+    /// Returns a testbed without nodes, as a working directory for drills that start their own nodes.
     async fn empty() -> anyhow::Result<Self> {
         Self::prepared(Setup::default()).await
     }
@@ -49,7 +51,7 @@ impl Bed {
         Ok(path.display().to_string())
     }
 
-    /// The arguments of `env`. `line` is split at spaces, and `more` is not.
+    /// Builds the arguments for `env` that run `ci/drill.sh`. `line` is split at spaces, and `more` is passed unchanged.
     fn drill_words(&self, line: &str, more: &[&str]) -> Vec<String> {
         let (report, profile) = (self.folder().join("report"), self.profile());
         let paths = [
@@ -59,7 +61,7 @@ impl Bed {
             ("TMPDIR", self.folder()),
         ];
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ci/drill.sh");
-        // Hardened runners have this umask.
+        // Hardened CI runners use umask 077.
         let words = ["sh", "-c", "umask 077; exec \"$0\" \"$@\"", script]
             .into_iter()
             .chain(line.split(' '))
@@ -75,7 +77,7 @@ impl Bed {
         Ok(said)
     }
 
-    /// Returns when some process is frozen by the drill.
+    /// Starts a `freeze-host` drill in the background, and returns the drill's process once it has frozen a Postgres.
     async fn begin_freezing(&self, on: &str, line: &str, more: &[&str]) -> anyhow::Result<Child> {
         let line =
             format!("{} {line}", self.drill_file(&format!("[[fault]]\ndo = 'freeze-host'\non = '{on}'\nfor = '9m'"))?);
@@ -95,7 +97,7 @@ impl Bed {
         below_folder(self.folder()).iter().any(|process| process.state == 'T' && process.program == "postgres")
     }
 
-    /// Of the first drill of the last run.
+    /// Reads the verdict of the first drill from the report of the last run.
     fn verdict(&self) -> anyhow::Result<Value> {
         let report: Value = serde_json::from_slice(&std::fs::read(self.folder().join("report/drill.json"))?)?;
         report["drills"].get(0).cloned().context("the report has no drill")

@@ -1,4 +1,4 @@
-//! The runner itself: bad input, the user's command, and its own death.
+//! Tests the drill runner: invalid drill files, the user's `--command`, reports, and cleanup after the runner is killed.
 
 use super::{has_root, measured};
 use crate::support::{Bed, SOON};

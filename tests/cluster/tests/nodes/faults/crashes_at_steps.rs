@@ -1,5 +1,5 @@
-//! Whole nodes die at chosen moments of a switchover, a promotion and a rejoin. The daemon ends itself at a step, as in
-//! `kill_points`, and with it everything else on its node.
+//! Tests whole nodes that die at chosen steps of a switchover, a promotion and a rejoin. The daemon aborts at the step, as in
+//! `kill_points`, and the test then kills the node's other processes.
 
 use super::{Clients, LabSetup, another_leads, diverge_leader_and_kill_all, in_lab, leader_of};
 use crate::support::{Bed, LATER, LONG_LEASE};
@@ -8,7 +8,7 @@ use pgstead_cluster_tests::{Setup, until};
 use pgstead_types::{Step, Tick};
 use std::fs;
 
-/// `before:<step>` or `after:<step>`.
+/// Returns the kill point before a step, in the syntax of `PGSTEAD_TEST_ABORT`.
 fn before(step: Step) -> String {
     format!("before:{step}")
 }
@@ -16,17 +16,17 @@ fn after(step: Step) -> String {
     format!("after:{step}")
 }
 
-/// Starts the daemon of a node so that it ends at these points, once at each in all of the test.
+/// Starts a node's daemon so that it aborts at these kill points, once per point in the whole test.
 fn start_with_kill_points(bed: &mut Bed, node: usize, points: &[String]) -> anyhow::Result<()> {
     bed.start_daemon_with(node, &[("PGSTEAD_TEST_ABORT".to_string(), points.join(","))])
 }
 
-/// No claim is made about leases here.
+/// These tests use a long lease, because they do not test leases.
 fn lab_setup() -> LabSetup {
     LabSetup { setup: Setup { config: LONG_LEASE.to_string(), ..Setup::default() }, ..LabSetup::default() }
 }
 
-/// Where they have ended before they do again.
+/// Deletes the marker files of kill points that were hit, so that the daemons abort at those points again.
 fn remove_abort_marks(bed: &Bed, nodes: &[usize]) -> anyhow::Result<()> {
     for node in nodes {
         for note in fs::read_dir(bed.node(*node).data_dir().join("members"))? {
@@ -39,13 +39,13 @@ fn remove_abort_marks(bed: &Bed, nodes: &[usize]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Kills what is left of every node whose daemon has ended, and starts it again with the same points, until the cluster
-/// is well; how many died.
+/// Whenever a daemon aborts, kills the rest of its node and restarts it with the same kill points. Returns the number of deaths once there
+/// were `at_least` deaths and the cluster is healthy.
 async fn nodes_die(bed: &mut Bed, armed: &[(usize, Vec<String>)], at_least: usize) -> anyhow::Result<usize> {
     nodes_die_while(bed, armed, at_least, async |_| "nothing more is done".to_string()).await
 }
 
-/// The same. While too few have died and the cluster is well, `provoke` does something more that they may die of.
+/// Works like `nodes_die`, and calls `provoke` to reach a kill point whenever the cluster is healthy and too few nodes have died.
 async fn nodes_die_while(
     bed: &mut Bed,
     armed: &[(usize, Vec<String>)],
@@ -82,7 +82,7 @@ async fn nodes_die_while(
     }
 }
 
-/// Daemons without points again.
+/// Restarts the daemons without kill points and waits until the cluster is healthy.
 async fn clear_kill_points(bed: &mut Bed, nodes: &[usize]) -> anyhow::Result<()> {
     for node in nodes {
         if bed.daemon_runs(*node) {
@@ -100,7 +100,7 @@ async fn clear_kill_points(bed: &mut Bed, nodes: &[usize]) -> anyhow::Result<()>
 fn nodes_die_during_switchovers() -> anyhow::Result<()> {
     in_lab(lab_setup(), async |bed| {
         let clients = Clients::start(bed).await?;
-        // The old leader when it has stopped; its target when it has been chosen, and when it has just promoted itself.
+        // Kill the old leader after its clean stop, and the switchover's target after it is chosen and after its promotion.
         let moments = [after(Step::StopCleanly), before(Step::PreparePromotion), after(Step::Promote)];
         for moment in moments {
             bed.wait_healthy("app", LATER).await?;
@@ -109,7 +109,7 @@ fn nodes_die_during_switchovers() -> anyhow::Result<()> {
                 bed.kill_daemon(*node)?;
                 start_with_kill_points(bed, *node, points)?;
             }
-            // One that is blocked, or ends before this moment of it, kills nobody: then it is asked for again.
+            // A switchover that is blocked or ends before the kill point kills no node, so the test requests another.
             let switch_over = async |bed: &Bed| match bed.client() {
                 Ok(client) => {
                     let asked = client.switchover("app", &Default::default(), None).await;
@@ -124,7 +124,8 @@ fn nodes_die_during_switchovers() -> anyhow::Result<()> {
     })
 }
 
-/// The leader's node, the others, and the others with the moment at which they end from now on.
+/// Restarts the standbys' daemons with the kill point `moment`. Returns the leader's node, the standbys' nodes, and those nodes with their
+/// kill points.
 async fn arm_standbys(bed: &mut Bed, moment: &str) -> anyhow::Result<(usize, Vec<usize>, Vec<(usize, Vec<String>)>)> {
     let begun = Tick::now();
     loop {
@@ -136,7 +137,7 @@ async fn arm_standbys(bed: &mut Bed, moment: &str) -> anyhow::Result<(usize, Vec
             bed.kill_daemon(*node)?;
             start_with_kill_points(bed, *node, points)?;
         }
-        // An election because they were away, and who ends in that, is not what is meant.
+        // Restarting the daemons may cause an election that hits the kill point too early. Let it finish, and reset the kill points.
         nodes_die(bed, &armed, 0).await?;
         remove_abort_marks(bed, &others)?;
         if bed.leader_node("app").await? == leader {
@@ -147,7 +148,7 @@ async fn arm_standbys(bed: &mut Bed, moment: &str) -> anyhow::Result<(usize, Vec
     }
 }
 
-/// The second is the one whose set has not caught up: it ends as soon as it is a primary, and nobody follows it yet.
+/// At the second kill point the new leader dies just after its promotion, before any standby of its sync set follows it.
 #[test]
 fn new_leaders_die_before_and_right_after_they_promote() -> anyhow::Result<()> {
     in_lab(lab_setup(), async |bed| {
@@ -155,7 +156,7 @@ fn new_leaders_die_before_and_right_after_they_promote() -> anyhow::Result<()> {
         for moment in [before(Step::Promote), after(Step::Promote), before(Step::OpenClients)] {
             let (leader, others, armed) = arm_standbys(bed, &moment).await?;
             bed.kill_node(leader)?;
-            // One of them dies as the new leader. Of the three, one is left then: the old one has to come back.
+            // One standby dies as the new leader. Only one of three nodes is then left, so the old leader must return.
             let mut died = false;
             let dies = until(LATER, async || {
                 died = others.iter().any(|node| !bed.daemon_runs(*node));
@@ -178,7 +179,7 @@ fn new_leaders_die_before_and_right_after_they_promote() -> anyhow::Result<()> {
     })
 }
 
-/// Its log holds a row that nobody else has, so that it has to be rewound.
+/// The old leader has WAL that no standby received, so its rejoin includes `pg_rewind`.
 #[test]
 fn a_node_dies_at_every_step_of_its_rejoin() -> anyhow::Result<()> {
     in_lab(lab_setup(), async |bed| {

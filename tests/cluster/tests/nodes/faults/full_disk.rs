@@ -1,4 +1,4 @@
-//! The disk under the primary is full, and has space again.
+//! Tests members whose disk fills up and later has free space again.
 
 use super::{Clients, LabSetup, another_leads, in_lab, rounds};
 use crate::support::{Bed, LATER, LONG_LEASE, session};
@@ -11,13 +11,13 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::time::Duration;
 
-/// Somewhat more than the free space that a new volume is asked to have.
+/// Size of each node's disk: somewhat more than the free space that a pool needs to accept a new volume.
 const DISK_MIB: u64 = 1200;
 
-/// Less than a node wants to see free, and enough for a Postgres that has its segments.
+/// Free space that makes a node report its storage as unwritable, but suffices for a Postgres whose WAL segments already exist.
 const ROOM_LEFT: u64 = 24 << 20;
 
-/// Writes a file that takes all the space that is left.
+/// Fills the node's disk with a ballast file, and returns the file's path.
 fn fill(testbed: &Testbed, node: usize) -> anyhow::Result<std::path::PathBuf> {
     let path = testbed.lab()?.outside(&testbed.node(node).disk()).join("ballast");
     let mut file = File::create(&path)?;
@@ -32,8 +32,8 @@ fn fill(testbed: &Testbed, node: usize) -> anyhow::Result<std::path::PathBuf> {
     Ok(path)
 }
 
-/// Runs a statement again and again until it fails, or the session; why. That must be there before the disk is full: whoever leads
-/// leaves a full disk by itself, and then the next leader's would have to fill up.
+/// Repeats a statement until it or the session fails, and returns the error. Open the session before the disk is full: a leader with a full
+/// disk hands over automatically, and a later session would reach the next leader.
 async fn repeat_until_error(bed: &Bed, session: &tokio_postgres::Client, statement: &str) -> anyhow::Result<String> {
     let failed = async {
         loop {
@@ -48,8 +48,9 @@ async fn repeat_until_error(bed: &Bed, session: &tokio_postgres::Client, stateme
     }
 }
 
-/// The first statement finds no space for its table, and the primary goes on. The second finds none for the log, which ends
-/// the primary; another leads meanwhile, and the old one cannot even start before there is space.
+/// The first statement finds no space for its table, and the primary survives. The second finds no space for WAL, which crashes the
+/// primary.
+/// Another member then leads, and the old primary cannot start until space is freed.
 #[test]
 fn a_full_disk_on_the_primary_loses_no_commit_and_freeing_space_heals_it() -> anyhow::Result<()> {
     let setup = Setup { disk: Some(Disk::Memory { mib: DISK_MIB }), ..Setup::default() };
@@ -67,10 +68,10 @@ fn a_full_disk_on_the_primary_loses_no_commit_and_freeing_space_heals_it() -> an
                 let ballast = fill(bed, leader)?;
                 let why = repeat_until_error(bed, &before, statement).await?;
                 println!("the disk was full: {why}");
-                // A daemon begins there as well: somebody has to tell of it, and to remove what can go.
+                // The daemon must be able to start on a full disk, because it reports the problem and removes expendable files.
                 bed.kill_daemon(leader)?;
                 bed.start_daemon(leader)?;
-                // Through whomever leads then.
+                // Clients of the other nodes' gateways must be able to write, whichever member leads now.
                 let others = bed.others(leader);
                 if statement == for_wal {
                     another_leads(bed, leader, &others).await?;
@@ -86,8 +87,8 @@ fn a_full_disk_on_the_primary_loses_no_commit_and_freeing_space_heals_it() -> an
     })
 }
 
-/// The disk of the one standby that has what was acknowledged last takes no more: it would be chosen for its log, and could
-/// not lead. Its log is on its way to the other one before that is chosen; also where the daemon there dies before and after.
+/// Only one standby has the latest acknowledged WAL, and its disk is full, so it would win the election but could not lead.
+/// The other standby must fetch that WAL before it is chosen. In the second round, its daemon dies before and after the fetch.
 #[test]
 fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_disk() -> anyhow::Result<()> {
     let setup =
@@ -102,7 +103,7 @@ fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_dis
                 bed.kill_daemon(behind)?;
                 start_to_die_at(bed, behind, Step::FetchLog)?;
             }
-            // Its Postgres goes on in the segments that it has.
+            // Leave a little space, so that this standby keeps writing WAL into its existing segments.
             let ballast = fill(bed, holder)?;
             let length = fs::metadata(&ballast)?.len().saturating_sub(ROOM_LEFT);
             File::options().write(true).open(&ballast)?.set_len(length)?;
@@ -110,7 +111,7 @@ fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_dis
             bed.lab()?.cut(&between(&[leader], &[behind]))?;
             clients.all_write_through(bed, &[leader, holder], Tick::now()).await?;
             bed.kill_node(leader)?;
-            // The kernel would still deliver what the dead had sent, if the way were open again.
+            // Keep the partition for now: otherwise the kernel would still deliver the WAL that the dead leader had sent.
             for death in 1..=if daemon_dies { 2 } else { 0 } {
                 let ended =
                     until(LATER, async || if bed.daemon_runs(behind) { Err("it runs".to_string()) } else { Ok(()) });
@@ -129,7 +130,7 @@ fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_dis
             fs::remove_file(&ballast)?;
             bed.start_daemon(leader)?;
             bed.wait_healthy("app", LATER).await?;
-            // The next round waits for the next one to say so.
+            // Wait until the finding has cleared, so that the next round waits for a new finding.
             let has_room = async || {
                 let view = bed.client().map_err(|error| error.to_string())?.cluster("app").await;
                 let findings = view.map_err(|error| error.to_string())?.findings;
@@ -144,18 +145,18 @@ fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_dis
     })
 }
 
-/// At the first step it dies before and after, whichever daemon this is.
+/// Starts the node's daemon so that it aborts once before and once after `step`, counted across restarts.
 fn start_to_die_at(bed: &mut Bed, node: usize, step: Step) -> anyhow::Result<()> {
     let points = format!("before:{step},after:{step}");
     bed.start_daemon_with(node, &[("PGSTEAD_TEST_ABORT".to_string(), points)])
 }
 
-/// Of a pool that is a directory: below a quarter of the gibibyte that a new volume must leave it has little room, below a sixteenth
-/// hardly any.
+/// A new volume must leave 1 GiB free in a directory pool. Below a quarter of that the pool is low on space (`LITTLE`), and below a
+/// sixteenth it is almost full (`HARDLY_ANY`).
 const LITTLE: u64 = 160 << 20;
 const HARDLY_ANY: u64 = 56 << 20;
 
-/// Leaves so much of a node's disk, by a file that takes the rest.
+/// Fills the node's disk with a ballast file until only `room` bytes are free.
 fn leave_free(bed: &Bed, node: usize, room: u64) -> anyhow::Result<std::path::PathBuf> {
     let ballast = bed.lab()?.outside(&bed.node(node).disk()).join("ballast");
     let _ = fs::remove_file(&ballast);
@@ -165,8 +166,9 @@ fn leave_free(bed: &Bed, node: usize, room: u64) -> anyhow::Result<std::path::Pa
     Ok(ballast)
 }
 
-/// A leader whose pool gets full hands over; the last one that could lead takes no writes, and at the brim no clients, and goes on by
-/// itself when there is room. Its daemon dies before and after it is told to.
+/// A leader whose pool fills up hands over. The last eligible leader becomes read-only instead, and rejects clients when its pool is almost
+/// full.
+/// It resumes automatically when space is freed. Its daemon dies before and after the step that limits writes.
 #[test]
 fn a_leader_on_a_full_pool_hands_over_or_refuses_writes_until_space_is_freed() -> anyhow::Result<()> {
     let setup =

@@ -1,4 +1,4 @@
-//! The same on a newer major version of Postgres: failover, rejoin with and without a rewind, switchover, restart.
+//! Tests failover, rejoin with and without `pg_rewind`, switchover and restart on a newer major version of Postgres.
 
 use super::{Clients, LabSetup, another_leads, diverge_leader_and_kill_all, in_lab};
 use crate::support::{LATER, LONG_LEASE, newer_postgres, session};
@@ -45,7 +45,7 @@ fn a_newer_postgres_fails_over_rewinds_and_switches_over_like_the_oldest() -> an
         for node in [1, 2, 3] {
             bed.lead_from(node).await?;
         }
-        // A member that is slow to come back ends a restart, and a person asks again.
+        // A rolling restart fails if a member is slow to return. An operator would then run the command again.
         let restarted = async || {
             let said = bed.pgstead(&["cluster", "restart", "app"]).await.and_then(|said| said.output());
             said.map_err(|error| format!("{error:#}"))

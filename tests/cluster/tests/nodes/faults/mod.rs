@@ -1,6 +1,6 @@
-//! Faults with every kind of client watching: rows and lists are written through every gateway and straight to the members,
-//! and a client beside the primary goes on writing there whatever happens to the primary. In a lab, where each node has its
-//! own user, its own address and, if wanted, its own disk.
+//! Shared setup of the fault tests. Clients write rows and append to lists through every gateway and directly to the members. A pinned
+//! client keeps writing to the old primary during a fault.
+//! The tests run in a lab: kernel namespaces in which each node has its own user, its own address and optionally its own disk.
 
 mod crashes_at_steps;
 mod full_disk;
@@ -17,33 +17,33 @@ use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Whether the long form is asked for (`make faults`).
+/// Returns whether `make faults` has asked for the long form of these tests.
 fn is_long_run() -> bool {
     std::env::var_os("PGSTEAD_DRILL").is_some()
 }
 
-/// For a client to be acknowledged something, until it is looked whether its primary leads at all.
+/// How long the pinned client may wait for an acknowledgement before the test checks that its primary still leads.
 const PINNED_CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How often a course of faults is gone through.
+/// Returns how many times a test repeats its sequence of faults.
 fn rounds() -> usize {
     if is_long_run() { 5 } else { 1 }
 }
 
-/// The testbed of a test in a lab.
+/// Options for the nodes and the cluster that `in_lab` starts.
 #[derive(Default)]
 pub(crate) struct LabSetup {
     pub(crate) setup: Setup,
-    /// Of cluster `app`.
+    /// Postgres settings of the cluster `app`.
     pub(crate) settings: BTreeMap<String, String>,
     pub(crate) logical_replication: bool,
-    /// Raft's leader is moved to a node that leads no cluster. Where every node leads one it stays where it is, so that a
-    /// test can say what falls together.
+    /// Gives every node the leader of an extra cluster. Raft's leadership normally moves to a node that leads no cluster. With this option
+    /// it stays, so a test can choose whether both leaders share a node.
     pub(crate) every_node_leads: bool,
 }
 
-/// Runs a test on a testbed of its own in a lab, with cluster `app` of three members on it. CI must be able to; elsewhere
-/// a machine without what it takes says so and goes on.
+/// Runs a test in a new lab, with three nodes and the three-member cluster `app`. If the machine cannot create a lab, the test fails in CI
+/// and is skipped with a note elsewhere.
 pub(crate) fn in_lab(
     lab_setup: LabSetup,
     test: impl AsyncFnOnce(&mut Bed) -> anyhow::Result<()> + Send,
@@ -54,14 +54,14 @@ pub(crate) fn in_lab(
         return Ok(());
     }
     let LabSetup { setup, settings, logical_replication, every_node_leads } = lab_setup;
-    // The lab is for a thread and those that it starts, so the runtime is made in there.
+    // The lab's network namespace applies to this thread and the threads that it starts, so the tokio runtime is created inside it.
     let run = || {
         let lab = Lab::enter(3)?;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         runtime.block_on(async {
             let mut bed = Bed::start_with(Setup { nodes: 3, lab: Some(lab), ..setup }).await?;
             if every_node_leads {
-                // Each goes where the fewest lead.
+                // Placement puts each new leader on the node with the fewest leaders, so every node gets one.
                 for name in ["one", "two", "three"] {
                     bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named(name) }).await?;
                 }
@@ -76,26 +76,26 @@ pub(crate) fn in_lab(
     })
 }
 
-/// Everybody who writes.
+/// All clients that write during a fault test.
 struct Clients {
     rows: Writers,
-    /// Through the gateway of each node, and no other.
+    /// One appending client per node, which uses only that node's gateway.
     through: BTreeMap<usize, Appends>,
-    /// To whichever member says that it may be written to.
+    /// Appending clients that bypass the gateways and connect to any member that accepts writes.
     direct: Appends,
-    /// What clients saw that have ended.
+    /// The merged history of clients that have already stopped.
     ended: History,
 }
 
-/// A client that connects to one member and nowhere else: it is on the side of the primary when that is cut off.
+/// A client that connects only to one primary. It stays on that primary's side of a network partition.
 struct PinnedClient {
     node: usize,
     host: String,
     appends: Appends,
-    /// From here on nobody should acknowledge anything to it.
+    /// When the primary was isolated. From then on the primary must acknowledge no commit to this client.
     since: Tick,
     tried: usize,
-    /// The timeline of whoever led next, while this one was alone.
+    /// The timeline of the leader that was elected while this client's primary was isolated.
     newer: Option<u32>,
 }
 
@@ -118,7 +118,7 @@ impl Clients {
         Ok(clients)
     }
 
-    /// Waits until the clients of these gateways are acknowledged appends.
+    /// Waits until the clients of these nodes' gateways have had an append acknowledged after `since`.
     async fn all_write_through(&self, bed: &Bed, nodes: &[usize], since: Tick) -> anyhow::Result<()> {
         for node in nodes {
             if let Err(why) = self.through[node].all_append_again(since, LATER).await {
@@ -128,7 +128,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Begins a client at the primary on `node` alone.
+    /// Starts a client that connects only to the primary on `node`.
     async fn pinned(bed: &Bed, node: usize) -> anyhow::Result<PinnedClient> {
         let view = bed.connection("app").await?;
         let host = bed.node(node).host.clone();
@@ -136,7 +136,7 @@ impl Clients {
         let appends = Appends::start([target]);
         let acknowledged = async || {
             let Err(why) = appends.all_append_again(Tick::now(), PINNED_CLIENT_TIMEOUT).await else { return Ok(()) };
-            // It may have stopped leading since that was arranged.
+            // The member may have lost the leadership since the test arranged it, so switch back.
             bed.lead_from(node).await.map_err(|error| format!("{error:#}"))?;
             Err(format!("{why:#}"))
         };
@@ -144,7 +144,8 @@ impl Clients {
         Ok(PinnedClient { node, host, appends, since: Tick::now(), tried: 0, newer: None })
     }
 
-    /// All clients write again, the cluster is whole, and nothing in the whole history is wrong.
+    /// Waits until all clients write again and the cluster is healthy. Then checks the whole history for lost commits, anomalies and split
+    /// brain.
     async fn verify(mut self, bed: &Bed) -> anyhow::Result<ClusterView> {
         let now = Tick::now();
         self.all_write_through(bed, &[1, 2, 3], now).await?;
@@ -185,14 +186,14 @@ impl Clients {
 }
 
 impl PinnedClient {
-    /// From now on its primary must not acknowledge anything.
+    /// Notes that the primary is isolated from now on and must not acknowledge any commit.
     fn mark_isolated(&mut self) {
         self.since = Tick::now();
         self.tried = self.appends.tried();
     }
 
-    /// Another leads, as `well` know, while this one is still alone: what it acknowledges in an earlier epoch than that is
-    /// wrong. In a later one it may have been elected again.
+    /// Waits until `healthy_nodes` report another leader, and saves that leader's timeline. An acknowledgement by the isolated primary on
+    /// an earlier timeline is wrong. On a later timeline it may have been elected again.
     async fn is_replaced(&mut self, bed: &Bed, healthy_nodes: &[usize]) -> anyhow::Result<()> {
         let client = bed.client_of_any(healthy_nodes)?;
         let leads = async || {
@@ -207,14 +208,14 @@ impl PinnedClient {
         Ok(())
     }
 
-    /// It has gone on trying, and was told of no success until now.
+    /// Checks that the pinned client kept trying and that the isolated primary acknowledged none of its appends.
     async fn check_nothing_acknowledged(self, bed: &Bed, clients: &mut Clients) -> anyhow::Result<()> {
         let until = Tick::now();
         let tries = async || match self.appends.tried() {
             more if more > self.tried => Ok(()),
             _ => Err("it does not try".to_string()),
         };
-        // Its last attempt may have been under way for as long as a client waits.
+        // The client's last attempt may hang until its timeout, so wait for a new attempt.
         bed.wait_for("the client beside the primary tries", SOON, tries).await?;
         let history = self.appends.stop().await;
         let newer = self.newer.context("nobody has replaced it")?;
@@ -225,7 +226,7 @@ impl PinnedClient {
     }
 }
 
-/// The confirmed leader as those nodes know it, as soon as it is on another node than `old`.
+/// Waits until the `asked` nodes report a confirmed leader on another node than `old`, and returns the leader's node.
 async fn another_leads(bed: &Bed, old: usize, asked: &[usize]) -> anyhow::Result<usize> {
     let client = bed.client_of_any(asked)?;
     let leads = async || {
@@ -238,14 +239,14 @@ async fn another_leads(bed: &Bed, old: usize, asked: &[usize]) -> anyhow::Result
     bed.wait_for(&format!("another node than {old} leads"), LATER, leads).await
 }
 
-/// Lets everything pass again, and waits until nobody is behind what `well` know: a node that was cut off may still say what
-/// it knew then.
+/// Heals the network and waits until every node knows the epoch of `healthy_nodes`. A node that was partitioned may still report the old
+/// state.
 async fn heal(bed: &Bed, healthy_nodes: &[usize]) -> anyhow::Result<()> {
     bed.lab()?.heal()?;
     all_know(bed, healthy_nodes).await
 }
 
-/// Waits until nobody is behind what `well` know now.
+/// Waits until every node knows the epoch that `healthy_nodes` report now.
 async fn all_know(bed: &Bed, healthy_nodes: &[usize]) -> anyhow::Result<()> {
     let epoch = bed.client_of_any(healthy_nodes)?.cluster("app").await?.epoch;
     for node in bed.nodes() {
@@ -265,7 +266,7 @@ fn leader_of(bed: &Testbed, view: &ClusterView) -> Option<usize> {
     bed.nodes().iter().find(|node| node.name == member.node.name).map(|node| node.number)
 }
 
-/// The node that leads Raft.
+/// Waits until a node leads Raft, and returns its number.
 async fn raft_leader(bed: &Bed) -> anyhow::Result<usize> {
     let client = bed.client()?;
     let leads = async || {
@@ -277,9 +278,9 @@ async fn raft_leader(bed: &Bed) -> anyhow::Result<usize> {
     bed.wait_for("a node leads Raft", SOON, leads).await
 }
 
-/// The leader's node, which leads Raft as well, or, if `together` is false, does not.
+/// Moves the cluster's leader onto the Raft leader's node or away from it, as `together` says. Returns the node of the cluster's leader.
 async fn leader_and_raft(bed: &Bed, together: Together) -> anyhow::Result<usize> {
-    // Raft may change its leader at any moment, so this is arranged once more where it was in vain.
+    // Raft may change its leader at any moment, so check the result and repeat the switchover if needed.
     let arranged = async || {
         let arrange = async {
             let raft = raft_leader(bed).await?;
@@ -296,19 +297,19 @@ async fn leader_and_raft(bed: &Bed, together: Together) -> anyhow::Result<usize>
     bed.wait_for(&format!("the cluster's leader is with Raft's: {together:?}"), LATER, arranged).await
 }
 
-/// Whether the cluster's leader and Raft's are on one node.
+/// Whether the cluster's leader and the Raft leader run on the same node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Together {
     Yes,
     No,
 }
 
-/// Lets time pass in which a fault lasts; nothing is concluded from its length.
+/// Sleeps to give a fault a duration. No assertion depends on the length of the sleep.
 async fn let_it_last(time: Duration) {
     tokio::time::sleep(time).await;
 }
 
-/// Leaves the end of a row in the log of the leader that nobody else has and nobody was told of, and kills all three nodes.
+/// Makes the leader write an unacknowledged DELETE that no standby receives, and kills all three nodes. The leader will need `pg_rewind`.
 async fn diverge_leader_and_kill_all(bed: &mut Bed, leader: usize) -> anyhow::Result<()> {
     let view = bed.connection("app").await?;
     let host = bed.node(leader).host.clone();
@@ -318,7 +319,7 @@ async fn diverge_leader_and_kill_all(bed: &mut Bed, leader: usize) -> anyhow::Re
     for other in bed.others(leader) {
         bed.kill_node(other)?;
     }
-    // Nobody else deletes, so that it is this one that is seen to wait.
+    // No other client deletes rows, so a process title with "DELETE waiting" identifies this statement.
     let delete = tokio::spawn(async move { session.execute("delete from ahead", &[]).await });
     let waits = async || {
         let titles: Vec<String> =

@@ -1,4 +1,4 @@
-//! Packets between nodes are dropped: around the primary, in one direction only, and on and off.
+//! Tests network partitions: a primary that is isolated, packet loss in one direction only, and a flapping network.
 
 use super::{
     Clients, LabSetup, PinnedClient, Together, another_leads, heal, in_lab, is_long_run, leader_and_raft, leader_of,
@@ -11,10 +11,10 @@ use pgstead_cluster_tests::{Appends, Direction, Fault, Setup, Target, between};
 use pgstead_types::Tick;
 use std::time::Duration;
 
-/// For as long as a leader could think that it still leads, and longer than any lease.
+/// How long a partition lasts under `make faults`: longer than any lease, and so longer than an isolated leader can believe that it leads.
 const LONG: Duration = Duration::from_secs(14);
 
-/// Cuts around the leader, until another leads and the others' clients write again; then everything passes again.
+/// Partitions the leader until another member leads and clients of the other nodes write again. Then heals the network.
 async fn cut_around(bed: &Bed, clients: &mut Clients, leader: usize, cut: &[Direction]) -> anyhow::Result<()> {
     let others = bed.others(leader);
     let mut pinned: PinnedClient = Clients::pinned(bed, leader).await?;
@@ -62,7 +62,7 @@ fn a_primary_is_replaced_after_a_one_way_partition_in_either_direction() -> anyh
     })
 }
 
-/// A leader that answers nobody and is not known to be dead: whoever copies its slots waits for it.
+/// A partitioned leader neither answers nor closes its connections, so the standbys' slot synchronization blocks on it.
 #[test]
 fn a_logical_consumer_misses_no_change_when_the_leader_is_partitioned() -> anyhow::Result<()> {
     let setup = Setup { config: format!("postgres_bin = [{:?}]\n", newer_postgres()?), ..Setup::default() };
@@ -86,8 +86,8 @@ fn a_logical_consumer_misses_no_change_when_the_leader_is_partitioned() -> anyho
     })
 }
 
-/// Loses writes on purpose: a client that waits for no standby is acknowledged what its primary alone has. Were this not
-/// found, the other tests would prove nothing.
+/// Loses commits on purpose: with `synchronous_commit = local`, the isolated primary acknowledges commits that no standby has.
+/// If the history check missed this loss, the other tests would prove nothing.
 #[test]
 fn the_history_check_detects_commits_lost_under_synchronous_commit_local() -> anyhow::Result<()> {
     in_lab(LabSetup::default(), async |bed| {
@@ -109,7 +109,7 @@ fn the_history_check_detects_commits_lost_under_synchronous_commit_local() -> an
         ensure!(history.acknowledged_by(&host, cut, Tick::now()) > 0, "it was acknowledged nothing after the cut");
         let now =
             leader_of(bed, &healthy).filter(|now| *now != leader).context("the one that was cut off leads again")?;
-        // Not through a gateway, which could still know what was before the cut.
+        // Read from the new leader directly, because a gateway might still route to the old leader.
         let host = &bed.node(now).host;
         let lists = Appends::lists(&Target::under_name(&view, host, host.parse()?, view.direct.port)?).await?;
         let faults = history.faults(&lists);
@@ -118,14 +118,14 @@ fn the_history_check_detects_commits_lost_under_synchronous_commit_local() -> an
     })
 }
 
-/// The network comes and goes around the primary, then between the standbys, then around each in turn.
+/// Alternately partitions the primary from its standbys and the standbys from each other, with short healthy periods in between.
 #[test]
 fn a_flapping_network_loses_nothing_and_settles() -> anyhow::Result<()> {
     in_lab(LabSetup::default(), async |bed| {
         let clients = Clients::start(bed).await?;
         let leader = bed.leader_node("app").await?;
         let others = bed.others(leader);
-        // Shorter than what makes a node suspect, about as long, and longer.
+        // The partitions are shorter than the suspicion timeout, about as long, and longer.
         let times = [300, 900, 1600, 2400, 3200].map(Duration::from_millis);
         for _ in 0..rounds() {
             for time in times {

@@ -1,4 +1,4 @@
-//! Nodes and postmasters end, one after the other, together, or for a while.
+//! Tests postmasters and whole nodes that are killed one after another or together, or are frozen for a while.
 
 use super::{
     Clients, LabSetup, Together, all_know, another_leads, in_lab, is_long_run, leader_and_raft, let_it_last, rounds,
@@ -9,10 +9,10 @@ use pgstead_cluster_tests::Target;
 use pgstead_types::Tick;
 use std::time::Duration;
 
-/// Longer than any lease, in the long form.
+/// How long a node stays frozen under `make faults`: longer than any lease.
 const LONG: Duration = Duration::from_secs(14);
 
-/// A backend of the leader that computes and does not look at its postmaster meanwhile.
+/// Starts a long query on the leader. Its backend does not notice the death of the postmaster while it computes.
 async fn a_backend_is_busy(bed: &Bed, leader: usize) -> anyhow::Result<tokio::task::JoinHandle<bool>> {
     let view = bed.connection("app").await?;
     let host = bed.node(leader).host.clone();
@@ -48,7 +48,7 @@ fn postmasters_and_nodes_of_leaders_die_one_after_the_other() -> anyhow::Result<
                 clients.all_write_through(bed, &others, Tick::now()).await?;
                 bed.start_daemon(leader)?;
                 bed.wait_healthy("app", LATER).await?;
-                // The next one at once, on another member.
+                // Kill the new leader's node too, as soon as the cluster is healthy again.
                 bed.kill_node(second)?;
                 let others = bed.others(second);
                 another_leads(bed, second, &others).await?;
@@ -66,7 +66,7 @@ fn two_of_three_nodes_die_and_then_all_of_them() -> anyhow::Result<()> {
     in_lab(LabSetup::default(), async |bed| {
         let clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
-            // The leader and a standby, then both standbys: neither side can elect anybody.
+            // Kill the leader and a standby, and then both standbys. In both cases the remaining node cannot elect a leader.
             for leader_too in [true, false] {
                 let leader = bed.leader_node("app").await?;
                 let others = bed.others(leader);
