@@ -21,6 +21,8 @@ mod operator;
 mod pki;
 mod programs;
 #[cfg(test)]
+mod reference_pages;
+#[cfg(test)]
 mod released;
 mod reporting;
 mod stop;

@@ -14,6 +14,7 @@ mod faults;
 mod forks;
 mod generated_client;
 mod health;
+mod http_api_page;
 mod https;
 mod io_limits;
 mod kill_points;

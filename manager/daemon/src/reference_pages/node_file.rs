@@ -1,0 +1,73 @@
+//! `node-file.md`: every key of `node.toml`. Keys, types and defaults come from the code. The meanings are written in the page, so
+//! blessing gives a new key a row with an empty meaning, and the test fails until that cell is filled in.
+
+use super::fields::{expected_type, keys};
+use super::page::{Page, table_head, table_row};
+use crate::host::config::{NodeConfig, PoolConfig};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+/// The keys that have a section of their own.
+const TOML_TABLES: [&str; 4] = ["pool", "ports", "timing", "gateway"];
+
+fn type_name(expected: &str) -> &'static str {
+    match expected {
+        // "string or map" is an enum.
+        "a string" | "string or map" => "string",
+        "path string" => "path",
+        "IP address" => "IP address",
+        "a boolean" => "boolean",
+        "a sequence" => "list",
+        "u8" | "u16" | "u32" | "u64" | "usize" => "integer",
+        other => panic!("node-file.md has no name for the type {other:?}; a new TOML table needs a section"),
+    }
+}
+
+/// Generates one section's table, and returns its keys that lack a meaning. `defaults` was read from only the `required` keys.
+fn set_table<T: Serialize + DeserializeOwned>(
+    page: &mut Page,
+    block: &str,
+    defaults: &T,
+    required: &Value,
+) -> Vec<String> {
+    let defaults = json!(defaults);
+    let mut lines = table_head(&["key", "type", "default", "meaning"]);
+    let mut undocumented = Vec::new();
+    for key in keys::<T>(&[]).iter().map(String::as_str).filter(|key| !TOML_TABLES.contains(key)) {
+        let default = match &defaults[key] {
+            _ if required.get(key).is_some() => "required".to_string(),
+            Value::Null => String::new(),
+            Value::Array(items) if items.is_empty() => String::new(),
+            value => format!("`{value}`"),
+        };
+        let name = format!("`{key}`");
+        let row = page.block(block).lines().find(|line| line.starts_with(&format!("| {name} |")));
+        let meaning = row.and_then(|row| row.split('|').nth(4)).unwrap_or_default().trim();
+        if meaning.is_empty() {
+            undocumented.push(format!("{block}: {key}"));
+        }
+        lines.push(table_row(&[&name, type_name(&expected_type::<T>(key)), &default, meaning]));
+    }
+    page.set_block(block, &lines);
+    undocumented
+}
+
+#[test]
+fn the_node_file_page_has_every_key() {
+    let node_keys = json!({ "name": "db1", "host": "10.0.1.11", "data_dir": "/var/lib/pgstead" });
+    let pool_keys = json!({ "name": "nvme", "driver": "lvm" });
+    let node: NodeConfig = serde_json::from_value(node_keys.clone()).unwrap();
+    let pool: PoolConfig = serde_json::from_value(pool_keys.clone()).unwrap();
+    let mut page = Page::read("node-file.md");
+    let undocumented = [
+        set_table(&mut page, "node", &node, &node_keys),
+        set_table(&mut page, "pool", &pool, &pool_keys),
+        set_table(&mut page, "ports", &node.ports, &Value::Null),
+        set_table(&mut page, "timing", &node.timing, &Value::Null),
+        set_table(&mut page, "gateway", &node.gateway, &Value::Null),
+    ]
+    .concat();
+    page.assert_current();
+    assert!(undocumented.is_empty(), "write the meaning of these keys into node-file.md: {undocumented:?}");
+}
