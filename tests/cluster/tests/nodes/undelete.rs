@@ -1,4 +1,5 @@
-//! Clusters that are deleted, kept for a while and given back: clients are told, nothing is lost, and nothing goes before its time.
+//! Tests deleted clusters during their retention period: clients get a clear error, `cluster undelete` restores every commit, and the data
+//! is removed only when the period ends.
 
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{bail, ensure};
@@ -6,7 +7,7 @@ use pgstead_api::view::Health;
 use pgstead_cluster_tests::Target;
 use pgstead_types::Tick;
 
-/// The gateway sends it away with a sentence; it does not have it wait.
+/// Checks that the gateway rejects a client of a deleted cluster with an explanation, instead of holding the connection.
 async fn is_refused_as_deleted(target: &Target) -> anyhow::Result<()> {
     match target.connect().await {
         Ok(_) => bail!("a deleted cluster takes clients"),
@@ -57,7 +58,7 @@ async fn an_undeleted_cluster_has_every_acknowledged_commit() -> anyhow::Result<
         ensure!(bed.postmaster("app", number).await.is_err(), "Postgres runs on node {number}");
     }
 
-    // It is kept as it is, whatever is asked of it and whoever dies meanwhile.
+    // A deleted cluster refuses every change, and stays deleted when one of its nodes restarts.
     for args in [
         vec!["cluster", "restart", "app"],
         vec!["cluster", "switchover", "app"],
@@ -81,7 +82,7 @@ async fn an_undeleted_cluster_has_every_acknowledged_commit() -> anyhow::Result<
     ensure!(rows.get::<_, i64>(0) == 1000, "it is not what it was");
     bed.nothing_is_lost(writers).await?;
 
-    // The second time for ever, from the state in which it could be given back.
+    // Delete the cluster again, and then use `--now` to remove it for good during its retention period.
     bed.pgstead(&["cluster", "delete", "app", "--keep", "7d", "--yes"]).await?.output()?;
     bed.pgstead(&["cluster", "delete", "app", "--now", "--yes"]).await?.output()?;
     is_gone(&bed, "app").await?;
