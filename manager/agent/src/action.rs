@@ -1,23 +1,23 @@
-//! The steps with what they need to be executed.
+//! The actions that a node can take on a member, each with the parameters that the daemon needs to execute it.
 
 use pgstead_types::record::{EpochReason, SyncSet};
 use pgstead_types::report::{ClientAccess, SetBy, Upstream};
 use pgstead_types::{Epoch, Incarnation, MemberId, OperationId, Position, Step, Timeline};
 use std::collections::BTreeSet;
 
-/// One thing to do to a member. Executing the same action twice changes nothing the second time.
+/// One action on a member. Actions are idempotent: a second execution changes nothing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
     CreateVolume,
     InitDatabase {
         incarnation: Incarnation,
     },
-    /// The volume was made from a snapshot of another cluster's member, and still has its data.
+    /// Takes over the data on a volume that was created from a snapshot of another cluster's member.
     AdoptData {
         incarnation: Incarnation,
     },
     DiscardPartial,
-    /// Copy from the leader of `epoch`; complete data of an older incarnation is kept aside until the copy is complete.
+    /// Copies the data from the leader of `epoch`. Complete data of an older incarnation is set aside until the copy has finished.
     Clone {
         incarnation: Incarnation,
         from: MemberId,
@@ -28,7 +28,7 @@ pub enum Action {
         from: MemberId,
         epoch: Epoch,
     },
-    /// `alone`: the recorded sync set is empty, so its names may be empty too.
+    /// Starts Postgres in recovery. `alone` means that the cluster has one member, so `synchronous_standby_names` may be empty.
     StartStandby {
         access: ClientAccess,
         alone: bool,
@@ -41,15 +41,15 @@ pub enum Action {
     AnswerPromise {
         epoch: Epoch,
     },
-    /// Postgres is stopped, `from`'s log up to `upto` comes beside its own, and it answers anew. A part of it is as good as
-    /// nothing of it, so it ends well also where `from` does not give it.
+    /// Stops Postgres and copies the missing WAL up to `upto` from member `from`. The member then answers its promise again.
+    /// A partial copy does no harm, so the action also succeeds if `from` does not deliver the WAL.
     FetchLog {
         epoch: Epoch,
         from: MemberId,
         upto: Position,
     },
     Fence,
-    /// Prepare (sync set, holding access, identities, burned timelines), then promote to exactly `timeline`.
+    /// Loads the sync set, holds clients, admits the standbys and blocks the skipped timeline numbers. Then promotes to exactly `timeline`.
     Promote {
         epoch: Epoch,
         timeline: Timeline,
@@ -58,33 +58,34 @@ pub enum Action {
     },
     OpenClients,
     UpdateSyncSet {
-        /// The record that it is of; durably noted before anything is loaded.
+        /// The epoch and record revision that this sync set comes from. The node saves them durably before it loads the set.
         by: SetBy,
         epoch: Epoch,
         sync_set: SyncSet,
         admitted: BTreeSet<Incarnation>,
     },
-    /// Stream the leader's log, from itself or from the standby that `of` names.
+    /// Streams the leader's WAL, either directly or through the relay that `of` names.
     Follow {
         of: Upstream,
     },
-    /// Admit these members, in the epoch in which this standby streams itself, and nobody else.
+    /// Lets exactly the `admitted` members stream from this standby, in the epoch in which it streams itself.
     Relay {
         epoch: Epoch,
         admitted: BTreeSet<Incarnation>,
     },
     HoldClients {
-        /// The record that it is of, where none that is older may let clients in again: durably noted first.
+        /// The epoch and record revision that ordered the hold. If set, the node first saves them durably, so that no older record can
+        /// admit clients again.
         by: Option<SetBy>,
     },
-    /// Transactions are read-only from now on unless they say otherwise, and those that write are ended; or no more.
+    /// Makes transactions read-only by default and terminates writing sessions, or lifts that limit.
     LimitWrites {
         read_only: bool,
     },
     Checkpoint {
         operation: OperationId,
     },
-    /// `planned`: why, for the log; a clean stop that takes too long becomes a fence.
+    /// Shuts Postgres down cleanly, and fences it if that takes too long. `planned` is the reason, for the daemon's log.
     StopCleanly {
         planned: Option<EpochReason>,
     },
@@ -92,7 +93,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// The first step of it, as people and the kill tests know it.
+    /// The name of the action's first step, as reports and the kill tests show it.
     pub fn step(&self) -> Step {
         match self {
             Action::CreateVolume => Step::CreateVolume,
@@ -120,8 +121,8 @@ impl Action {
         }
     }
 
-    /// Whether a newer decision may interrupt it. Only the long copies, of which the making of a volume may be one: everything
-    /// else is short, and half of it is worse than all of it. Fetching log, which is long too, leaves off by itself while it may.
+    /// Whether a newer decision may interrupt the action. Only long copies may be interrupted, and creating a volume can be one.
+    /// The other actions are short, and worse half done than finished. Fetching WAL is long too, but stops early itself while that is safe.
     pub fn is_interruptible(&self) -> bool {
         matches!(self, Action::CreateVolume | Action::Clone { .. } | Action::Rewind { .. })
     }

@@ -1,4 +1,4 @@
-//! Control flow only: which of the situations a member is in.
+//! The agent's entry point: finds out whether a member must promise, lead, follow or be removed, and calls that module.
 
 use crate::action::Action;
 use crate::scene::{Next, Scene, lost, may_start_anew};
@@ -7,10 +7,10 @@ use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
 use pgstead_types::{Finding, MemberId};
 
-/// The next step for `member`, from the record and from what is seen now. A settled member gets no action.
+/// Returns the next action for `member`, given the record and the member's current state. A member that matches the record gets none.
 pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) -> Next {
     let Some(member) = cluster.members.get(&member) else {
-        // One that has left; or the record no longer knows it, and its volume was removed before that could happen.
+        // The member has left the cluster. If the record has forgotten it too, its volume was dealt with before, and nothing is left to do.
         let departed = cluster.departed.get(&member);
         return departed.map_or_else(Next::wait, |left| {
             let released = left.released == Some(seen.session);
@@ -25,7 +25,7 @@ pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) ->
     }
     if !seen.volume_present {
         return match &seen.data {
-            // Never carve a second volume over a lost one without the record's word.
+            // A lost volume is replaced only after the record has given the member a new incarnation.
             DataSeen::Lost { .. } if !may_start_anew(&scene) => lost(&scene),
             _ => Next::act(Action::CreateVolume),
         };
@@ -42,7 +42,7 @@ pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) ->
     if let Some(waits) = stale_order(&scene) {
         return waits;
     }
-    // A newer epoch than the one on disk is made durable before anything else is done for it.
+    // The node saves a newer epoch to disk before it takes any other action in that epoch.
     if seen.promised < scene.epoch() && seen.identity().is_some() {
         if let Some(refusal) = seen.refusing.filter(|refusal| refusal.epoch < scene.epoch()) {
             return Next::refuse(scene.finding(Finding::warning(
@@ -63,7 +63,7 @@ pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) ->
     }
 }
 
-/// After a restart the record may still be one that this node has seen before; nothing of it is an order any more.
+/// Refuses a record that is older than the member's promise. A restarted node can see such a record while it catches up with Raft.
 fn stale_order(scene: &Scene<'_>) -> Option<Next> {
     let Scene { member, seen, .. } = scene;
     if seen.promised > scene.epoch() {
@@ -78,8 +78,8 @@ fn stale_order(scene: &Scene<'_>) -> Option<Next> {
     None
 }
 
-/// A fork begins with the data of another cluster, which its first member makes its own, once. What a further member's volume was made
-/// from is first marked as unfinished, so that it is never taken for anything else.
+/// Whether the member may take over another cluster's data. A fork's first member does so once.
+/// A further member's seed is first marked as partial data, so that it is never mistaken for the member's own.
 fn adopts(scene: &Scene<'_>) -> bool {
     let Scene { cluster, member, seen } = scene;
     let begins = cluster.begins() && cluster.forked.as_ref().is_some_and(|forked| forked.first == member.id);
@@ -87,8 +87,9 @@ fn adopts(scene: &Scene<'_>) -> bool {
     is_new && matches!(seen.postgres, PostgresSeen::Down { .. })
 }
 
-/// The member has left its cluster. What nobody else may have is left for a person, however long ago it was given up.
-/// `released`: this very daemon was told that others have it all. To one that is started much later it may not be true any more.
+/// Removes the volume of a member that has left its cluster. Data that was given up may exist nowhere else, and stays for the operator.
+/// `released` means that the controller told this run of the daemon that other members have all the data. An older permission may be out of
+/// date.
 fn leave(scene: &Scene<'_>, released: bool) -> Next {
     if !scene.cluster.lifecycle.is_deleting() && matches!(scene.seen.postgres, PostgresSeen::Down { .. }) {
         if let DataSeen::Foreign { why } = &scene.seen.data {
@@ -98,7 +99,7 @@ fn leave(scene: &Scene<'_>, released: bool) -> Next {
                 format!("{name} has left the cluster; its data directory is not its own and is left untouched: {why}"),
             )));
         }
-        // Before an epoch is confirmed nobody knows that those who are left have it all, nor before the controller has seen that.
+        // The remaining members are known to have all commits only if the epoch is confirmed and the controller has released this data.
         let others_have_it = released && scene.cluster.is_confirmed();
         if scene.cluster.holds_abandoned_data(scene.seen) || (scene.seen.volume_present && !others_have_it) {
             return Next::wait();
@@ -107,7 +108,7 @@ fn leave(scene: &Scene<'_>, released: bool) -> Next {
     remove(scene)
 }
 
-/// The cluster is deleted and kept: end Postgres, and leave all that it has where it is.
+/// Stops Postgres of a deleted cluster that can still be undeleted. The data stays.
 fn stop(scene: &Scene<'_>) -> Next {
     match &scene.seen.postgres {
         PostgresSeen::Down { .. } => Next::wait(),
@@ -116,7 +117,7 @@ fn stop(scene: &Scene<'_>) -> Next {
     }
 }
 
-/// The cluster is being deleted, or the member has left it: end Postgres, then remove the volume.
+/// Fences Postgres and then removes the volume, because the cluster is being deleted or the member has left it.
 fn remove(scene: &Scene<'_>) -> Next {
     match &scene.seen.postgres {
         PostgresSeen::Down { .. } if !scene.seen.volume_present => Next::wait(),

@@ -1,4 +1,4 @@
-//! The record has chosen another member: be a standby of it, made anew where this member's history has left the cluster's.
+//! The actions of a standby after the record has chosen another member as leader: copy or rewind the data if needed, then stream.
 
 use crate::action::Action;
 use crate::scene;
@@ -7,7 +7,7 @@ use pgstead_types::record::Leadership;
 use pgstead_types::report::{ClientAccess, DataIdentity, DataSeen, PostgresSeen, StandbySeen, Unfinished, Upstream};
 use pgstead_types::{Finding, MemberId, Step, Trouble};
 
-/// A rewind that failed so often gives way to a copy.
+/// After this many attempts at `pg_rewind`, the member is copied from the leader instead.
 const REWINDS_MAX: u32 = 2;
 
 pub(crate) fn next(scene: &Scene<'_>, leader: MemberId) -> Next {
@@ -15,7 +15,7 @@ pub(crate) fn next(scene: &Scene<'_>, leader: MemberId) -> Next {
         DataSeen::Absent => clone(scene, leader),
         DataSeen::Lost { .. } if scene::may_start_anew(scene) => clone(scene, leader),
         DataSeen::Lost { .. } => scene::lost(scene),
-        // A copy in flight looks partial until it ends; only what nobody works on is left over.
+        // A running copy or rewind also looks like partial data. Partial data is discarded only if neither is running.
         DataSeen::Partial => match copying(scene) {
             Some(Step::Clone) => clone(scene, leader),
             Some(_) => rewind(scene, leader),
@@ -30,7 +30,7 @@ pub(crate) fn next(scene: &Scene<'_>, leader: MemberId) -> Next {
     }
 }
 
-/// Copies are taken only from a leader that runs on its epoch's timeline.
+/// Whether the leader has been promoted to its epoch's timeline. Before that, no member copies from it.
 fn leader_runs(scene: &Scene<'_>) -> bool {
     matches!(scene.cluster.leadership, Leadership::Promoted { .. } | Leadership::Confirmed { .. })
 }
@@ -42,7 +42,7 @@ fn clone(scene: &Scene<'_>, leader: MemberId) -> Next {
     Next::act(Action::Clone { incarnation: scene.member.current(), from: leader, epoch: scene.epoch() })
 }
 
-/// A seed is adopted where others are copied, and as late: before somebody leads there is nobody to follow.
+/// Adopts the member's seed. Like a copy, this waits for the leader's promotion, because there is no upstream before.
 fn adopt(scene: &Scene<'_>) -> Next {
     if !leader_runs(scene) {
         return Next::wait();
@@ -50,7 +50,7 @@ fn adopt(scene: &Scene<'_>) -> Next {
     Next::act(Action::AdoptData { incarnation: scene.member.current() })
 }
 
-/// The copy that is in flight now. One that failed and waits is not.
+/// The copy or rewind that is running now. A failed one that waits for its retry does not count.
 fn copying(scene: &Scene<'_>) -> Option<Step> {
     let working = scene.seen.working.as_ref().filter(|working| working.error.is_none())?;
     matches!(working.step, Step::Clone | Step::Rewind).then_some(working.step)
@@ -63,7 +63,7 @@ fn rewind(scene: &Scene<'_>, leader: MemberId) -> Next {
     Next::act(Action::Rewind { incarnation: scene.member.current(), from: leader, epoch: scene.epoch() })
 }
 
-/// The record has raised this member's incarnation: its data becomes a copy of the leader's, by rewinding if that works.
+/// Replaces the data after the record has raised the member's incarnation: with `pg_rewind` if possible, otherwise with a full copy.
 fn rebuild(scene: &Scene<'_>, leader: MemberId, identity: &DataIdentity) -> Next {
     if identity.incarnation.number > scene.member.incarnation {
         return Next::refuse(scene.finding(Finding::error(
@@ -80,7 +80,7 @@ fn rebuild(scene: &Scene<'_>, leader: MemberId, identity: &DataIdentity) -> Next
     match &scene.seen.postgres {
         PostgresSeen::Down { .. } => {}
         PostgresSeen::Standby(_) => return Next::act(Action::StopCleanly { planned: None }),
-        // Its data is given up, so there is nothing that its recovery could still be good for.
+        // The data is about to be replaced, so there is no reason to let recovery finish.
         PostgresSeen::Starting | PostgresSeen::Primary(_) | PostgresSeen::Unresponsive { .. } => {
             return Next::act(Action::Fence);
         }
@@ -89,16 +89,16 @@ fn rebuild(scene: &Scene<'_>, leader: MemberId, identity: &DataIdentity) -> Next
         Some(working) if working.step == Step::Rewind => working.attempt,
         _ => 0,
     };
-    // A rewind works on the only copy of what this member has. Until the epoch is confirmed that may be the last one of
-    // what was acknowledged; a copy sets it aside.
+    // `pg_rewind` overwrites the member's data. Until the epoch is confirmed, that may be the last copy of acknowledged commits.
+    // A full copy sets the old data aside instead.
     let may_rewind = scene.cluster.is_confirmed()
         && !wants_all_pages(scene)
-        // What it holds may be nowhere else, and a person may still want it: it is kept, and a copy takes its place.
+        // Data that was given up may hold commits that exist nowhere else. It is kept for the operator, and the member gets a full copy.
         && !scene.cluster.is_abandoned(identity.incarnation);
     if rewinds < REWINDS_MAX && may_rewind { rewind(scene, leader) } else { clone(scene, leader) }
 }
 
-/// A rewind keeps every page that the histories have in common, the broken ones among them, and needs a recovery that ends.
+/// Whether `pg_rewind` cannot repair the member: it keeps unchanged pages, even corrupt ones, and needs crash recovery to finish.
 fn wants_all_pages(scene: &Scene<'_>) -> bool {
     let of_pages = |trouble: &Trouble| matches!(trouble, Trouble::Corrupted { .. } | Trouble::RecoveryStuck { .. });
     scene.seen.troubles.iter().any(of_pages)
@@ -107,15 +107,15 @@ fn wants_all_pages(scene: &Scene<'_>) -> bool {
 fn stand_by(scene: &Scene<'_>, leader: MemberId) -> Next {
     match &scene.seen.postgres {
         PostgresSeen::Primary(_) => Next::act(Action::Fence),
-        // It may be a primary of an older epoch, of which only its end makes a standby; and one that hangs is none.
+        // A hung Postgres may be a primary of an older epoch, which becomes a standby only by a restart. A hung standby is useless too.
         PostgresSeen::Unresponsive { .. } if scene.hangs() => Next::act(Action::Fence),
         PostgresSeen::Starting | PostgresSeen::Unresponsive { .. } => Next::wait(),
         PostgresSeen::Down { .. } => {
-            // A seed has the passwords of its source until it has the leader's log.
+            // A seeded standby holds clients: it has the source cluster's passwords until it has replayed the leader's WAL.
             let access = if scene.is_seeded() { ClientAccess::Holding } else { access(scene) };
             Next::act(Action::StartStandby { access, alone: false, restarts: scene.member.restarts })
         }
-        // Whatever else it needs.
+        // A standby of a cluster that is kept aside disconnects its clients before it takes any other action.
         PostgresSeen::Standby(standby) if scene.cluster.aside.is_some() && standby.access == ClientAccess::Open => {
             Next::act(Action::HoldClients { by: None })
         }
@@ -123,7 +123,7 @@ fn stand_by(scene: &Scene<'_>, leader: MemberId) -> Next {
     }
 }
 
-/// What is kept aside is not read from either.
+/// Whether a standby may accept clients. In a cluster that is kept aside, it must not even serve reads.
 fn access(scene: &Scene<'_>) -> ClientAccess {
     if scene.cluster.aside.is_some() { ClientAccess::Holding } else { ClientAccess::Open }
 }
@@ -135,13 +135,13 @@ fn stream(scene: &Scene<'_>, leader: MemberId, standby: &StandbySeen) -> Next {
     let relay = scene.cluster.relay_of(scene.member.id);
     let wanted = Upstream { leader, epoch: scene.epoch(), relay };
     if standby.upstream == Some(wanted) {
-        // The record may name again what was about to be ended. What is half done is nobody's order, and is done to its end.
+        // The record may name an upstream again that the node had begun to disconnect. The node finishes the interrupted step first.
         match standby.unfinished {
             Some(Unfinished::Cut) => return Next::act(Action::CutUpstream),
             Some(Unfinished::Follow) => return Next::act(Action::Follow { of: wanted }),
             Some(Unfinished::Relay) | None => {}
         }
-        // What it passes on is the log that it streams itself: a promise, or another upstream, ends both.
+        // A relay forwards only the WAL that it streams itself. A promise or a new upstream ends the incoming and outgoing streams.
         let admitted = scene.cluster.relayed_by(scene.member.id);
         if standby.relays_to != admitted || !standby.slots.is_superset(&admitted) || standby.unfinished.is_some() {
             return Next::act(Action::Relay { epoch: scene.epoch(), admitted });
@@ -152,7 +152,7 @@ fn stream(scene: &Scene<'_>, leader: MemberId, standby: &StandbySeen) -> Next {
         };
     }
     if standby.upstream.is_some() {
-        // The older receiver is seen gone before a newer one is begun.
+        // The old WAL receiver must be gone before a new one starts.
         return Next::act(Action::CutUpstream);
     }
     let Some(position) = standby.position else { return Next::wait() };

@@ -1,7 +1,8 @@
-//! The record has chosen this member: be made, be promoted to the recorded timeline, let clients in once confirmed.
+//! The actions of the member that the record has chosen as leader: create the database, promote to the recorded timeline,
+//! and admit clients once the epoch is confirmed.
 //!
-//! A primary exists only by promotion in the recorded epoch. One that ended in its epoch is started as a standby and
-//! waits for the next epoch; it is never a primary again in this one.
+//! A primary exists only by promotion in the recorded epoch. A primary that stops is restarted as a standby and waits for the
+//! next epoch. It is never promoted twice in one epoch.
 
 use crate::action::Action;
 use crate::scene;
@@ -25,7 +26,7 @@ pub(crate) fn next(scene: &Scene<'_>) -> Next {
             )));
         }
         DataSeen::Absent => return make(scene),
-        // A restore goes on where it was interrupted.
+        // An interrupted restore continues with its partial data.
         DataSeen::Partial if scene.cluster.restoring().is_some() => return make(scene),
         DataSeen::Partial => return Next::act(Action::DiscardPartial),
         DataSeen::Lost { .. } => return scene::lost(scene),
@@ -51,7 +52,7 @@ pub(crate) fn next(scene: &Scene<'_>) -> Next {
     }
 }
 
-/// A new cluster's first member makes the database, empty or from a backup; nobody does once the record knows a system identifier.
+/// Creates a new cluster's database, empty or from a backup. Once the record has a system identifier, missing data counts as lost.
 fn make(scene: &Scene<'_>) -> Next {
     if scene.cluster.begins() {
         return Next::act(Action::InitDatabase { incarnation: scene.member.current() });
@@ -61,7 +62,7 @@ fn make(scene: &Scene<'_>) -> Next {
 
 fn promote(scene: &Scene<'_>, config: &EpochConfig, standby: &StandbySeen) -> Next {
     if !matches!(scene.cluster.leadership, Leadership::Chosen { .. }) {
-        // It was promoted in this epoch and has ended since. The controller opens the next one.
+        // The leader was promoted in this epoch and has stopped since. The controller will open the next epoch.
         return Next::wait();
     }
     if standby.upstream.is_some() || standby.receiver.is_some() {
@@ -69,7 +70,7 @@ fn promote(scene: &Scene<'_>, config: &EpochConfig, standby: &StandbySeen) -> Ne
     }
     let Some(position) = standby.position else { return Next::wait() };
     if position.timeline >= config.timeline {
-        // Promoted once already, and the timeline of an epoch is used once.
+        // The member was promoted to this timeline before. A second promotion would give one timeline number two contents.
         return Next::refuse(scene.finding(Finding::warning(
             "promotion_spent",
             format!(
@@ -78,12 +79,13 @@ fn promote(scene: &Scene<'_>, config: &EpochConfig, standby: &StandbySeen) -> Ne
             ),
         )));
     }
-    // Its own is the beginning of a promotion; any other would be named as the parent of what it makes.
+    // The history file of the assigned timeline is left from an interrupted promotion. Any other timeline that recovery is
+    // heading for would be recorded as the parent of the new one, so Postgres restarts without it.
     if standby.expects.is_some_and(|expected| expected != config.timeline) {
         return Next::act(Action::StopCleanly { planned: None });
     }
     let promised = scene.seen.answer.is_some_and(|answer| answer.epoch == config.epoch);
-    // The first epoch of a cluster is chosen with its creation: nobody could have acknowledged anything before it.
+    // A cluster's first leader needs no promise: it is chosen at creation, before any commit could be acknowledged.
     if !promised && !scene.cluster.begins() {
         return Next::act(Action::AnswerPromise { epoch: config.epoch });
     }
@@ -91,14 +93,14 @@ fn promote(scene: &Scene<'_>, config: &EpochConfig, standby: &StandbySeen) -> Ne
         epoch: config.epoch,
         timeline: config.timeline,
         sync_set: config.loaded().clone(),
-        // Nobody copies a fork before its passwords are its own, which the next step sees to.
+        // A forked or restored leader admits no standby while it has the source's passwords. The next action replaces them.
         admitted: if scene.cluster.has_source() { BTreeSet::new() } else { admitted(scene) },
     })
 }
 
 fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next {
     if primary.epoch != Some(config.epoch) || primary.timeline != config.timeline {
-        // A primary of another epoch, or one that nobody ordered.
+        // This primary belongs to another epoch, or was promoted outside of pgstead.
         return Next::act(Action::Fence);
     }
     if is_draining(scene) {
@@ -107,7 +109,7 @@ fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next 
             ClientAccess::Holding => Next::act(Action::StopCleanly { planned: Some(EpochReason::Switchover) }),
         };
     }
-    // Whatever the record says: it is this node that knows how full its pool is.
+    // The node limits writes without an order from the record, because only the node knows how full its storage pool is.
     let (full, brimming) = fullness(scene);
     if primary.read_only != full {
         return Next::act(Action::LimitWrites { read_only: full });
@@ -119,29 +121,30 @@ fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next 
     let lacks_admitted = primary.admitted != admitted;
     let wanted = config.loaded();
     let by = SetBy { epoch: config.epoch, revision: scene.cluster.revision };
-    // A daemon that was restarted may see a record from before the set became what is loaded: by that one Postgres would count
-    // members whom no election asks any more.
+    // A restarted daemon may see a record that is older than the loaded sync set. With the set from that record, Postgres would
+    // count acknowledgements from members that an election no longer asks.
     if scene.seen.set_by.is_some_and(|noted| noted > by) {
         let text = format!("{} has loaded a sync set by a newer record than this node knows", scene.member.name);
         return Next::refuse(scene.finding(Finding::warning("stale_order", text)));
     }
-    // Another cluster takes its place once this is reported, and then no older record may undo it.
+    // A rollback replaces this cluster as soon as the hold is reported. The node saves the revision, so that no older record undoes the
+    // hold.
     if let Some(aside) = scene.cluster.aside {
         let begun = SetBy { epoch: config.epoch, revision: aside.revision };
         if primary.access == ClientAccess::Open || scene.seen.set_by < Some(begun) {
             return Next::act(Action::HoldClients { by: Some(by) });
         }
     }
-    // A change is carried out by a record that has it, also where Postgres goes by that very set from before: then no older
-    // record is followed any more when that is reported.
+    // The node applies a change of the sync set under a revision that contains it, even if Postgres already has that set.
+    // Its report then proves that it will not follow an older record.
     let noted = config
         .target
         .as_ref()
         .is_none_or(|change| scene.seen.set_by >= Some(SetBy { epoch: config.epoch, revision: change.revision }));
     let alone = scene.is_alone() && wanted.members.is_empty();
     let sync_set_loaded = alone || (noted && primary.sync_set.as_ref() == Some(wanted));
-    // What it acknowledges alone it may acknowledge only while its guard counts a lease: before anybody else can have a copy and
-    // be made to lead, so also when a cluster of one gets more members.
+    // A leader may commit without a standby only while its guard enforces a lease. The lease must be in force before another
+    // member can get a copy and be elected, which includes a cluster of one that gains members.
     let admits_more = !admitted.is_subset(&primary.admitted);
     if (!sync_set_loaded || admits_more) && wanted.needed == 0 && !scene.is_alone() && !has_lease(scene) {
         return Next::refuse(scene.finding(Finding::warning(
@@ -149,14 +152,14 @@ fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next 
             format!("{} holds no lease yet: it acknowledges alone with it", scene.member.name),
         )));
     }
-    // One that streams elsewhere, or lives no more, has a slot here until it is seen to be idle and dropped.
+    // The slot of a cascaded standby or of an old incarnation remains on the leader until it is idle and has been dropped.
     let slots_are_wanted = primary.slots == admitted;
     let update = Action::UpdateSyncSet { by, epoch: config.epoch, sync_set: wanted.clone(), admitted };
     if !sync_set_loaded || lacks_admitted {
         return Next::act(update);
     }
     match (scene.cluster.is_confirmed(), primary.access) {
-        // What it acknowledges alone it may acknowledge only while its guard counts a lease.
+        // A leader that commits without a standby admits clients only while its guard enforces a lease.
         (true, ClientAccess::Holding)
             if !brimming
                 && scene.cluster.aside.is_none()
@@ -169,7 +172,7 @@ fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next 
                 format!("{} holds no lease yet: its clients are let in with it", scene.member.name),
             )));
         }
-        // Whatever else is to be done is done.
+        // Clients stay out, but the checkpoint and the slots below are still handled.
         (true, ClientAccess::Holding) if brimming || scene.cluster.aside.is_some() => {}
         (true, ClientAccess::Holding) => return Next::act(Action::OpenClients),
         (false, ClientAccess::Open) => return Next::act(Action::HoldClients { by: None }),
@@ -183,7 +186,7 @@ fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next 
         {
             Next::act(Action::Checkpoint { operation: switchover.operation })
         }
-        // After everything else: there may be no place for another slot, and whoever has one acknowledges.
+        // Slots come last: Postgres may have no free slot, and the standbys that have one can already acknowledge commits.
         _ if !slots_are_wanted => Next::act(update),
         _ => Next::wait(),
     }
@@ -193,7 +196,7 @@ fn begins_as_fork(scene: &Scene<'_>) -> bool {
     scene.cluster.begins() && scene.cluster.forked.is_some()
 }
 
-/// Whether the pool has little room left, and whether it has hardly any.
+/// Returns whether the storage pool is full (writes are limited), and whether it is brimming (clients are held too).
 fn fullness(scene: &Scene<'_>) -> (bool, bool) {
     let full = scene.seen.troubles.iter().find_map(|trouble| match trouble {
         Trouble::PoolFull { brimming } => Some(*brimming),
@@ -206,8 +209,8 @@ fn has_lease(scene: &Scene<'_>) -> bool {
     scene.seen.lease.is_some_and(|lease| lease.remaining_ms > 0)
 }
 
-/// Who may replicate from here: the present incarnation of every other member, but for those that another standby feeds. A
-/// slot here would keep log for one that never comes for it; its relay has one.
+/// The incarnations that may stream from the leader: all other members except cascaded standbys.
+/// A cascaded standby has its slot on its relay. A slot on the leader would retain WAL that is never read.
 fn admitted(scene: &Scene<'_>) -> BTreeSet<Incarnation> {
     let others = scene.cluster.members.values().filter(|other| other.id != scene.member.id);
     others.filter(|other| scene.cluster.relay_of(other.id).is_none()).map(|other| other.current()).collect()

@@ -1,8 +1,8 @@
-//! A leader's lease on its own node: whether its Postgres needs one, whom to ask to obey no election when the controller
-//! cannot be heard, and whether to do so when asked. The daemon and the simulation carry it out.
+//! A node's decisions about the leader's lease: whether its Postgres needs one, which members the leader asks to refuse elections
+//! when no controller answers, and whether a member agrees. The daemon and the simulation execute them.
 //!
-//! A leader whose lease runs out goes on only while so many have refused that nobody could be elected: `k` of the standbys
-//! that stream to it (fewer than `n - k + 1` are left to promise), or, where it acknowledges alone, every other member.
+//! A leader continues past its lease only while the refusals make an election impossible. It needs them from `k` streaming standbys,
+//! which leaves fewer than `n - k + 1` to promise. An asynchronous leader needs them from every other member.
 
 use pgstead_types::lease::{LeaseTimes, RefusalRequest};
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
@@ -10,23 +10,21 @@ use pgstead_types::report::{MemberReport, PostgresSeen, SetBy, Upstream};
 use pgstead_types::{Epoch, Incarnation, MemberId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The epoch in which `member` is to lead, if its Postgres must run under a lease then. A member alone needs none: only it
-/// can follow itself.
+/// The epoch in which `member` leads, if its Postgres needs a lease. A cluster's only member needs none, because no other can be elected.
 pub fn leads_under_lease(cluster: &ClusterRecord, member: MemberId) -> Option<Epoch> {
     let leads = cluster.lifecycle == Lifecycle::Active && cluster.leadership.leader() == Some(member);
     (leads && cluster.members.len() > 1).then_some(cluster.epoch)
 }
 
-/// Whether the member's node asks for a lease: it leads under one, or it has come to be alone and its guard counts one still,
-/// which it ends Postgres by until it is told to forget it.
+/// Whether the member's node must keep renewing its lease. A leader that has become the only member also does so while its guard
+/// still enforces a lease (`counted`). Otherwise the guard would stop Postgres.
 pub fn renews_lease(cluster: &ClusterRecord, member: MemberId, counted: bool) -> bool {
     let leads = cluster.lifecycle == Lifecycle::Active && cluster.leadership.leader() == Some(member);
     leads_under_lease(cluster, member).is_some() || (leads && counted)
 }
 
-/// Whether a Postgres that was given a lease needs none any more, by what is seen of it: it is a standby of this epoch, or the
-/// primary of a cluster that has come down to it alone. Not where a set, or who may copy from it, was loaded by a newer record:
-/// this node knew more members once.
+/// Whether the guard may drop its lease: Postgres is a standby of this epoch, or the primary of a cluster that now has one member.
+/// A primary keeps the lease if it loaded its sync set or admitted standbys under a newer record, which may have more members.
 pub fn may_forget_lease(cluster: &ClusterRecord, seen: &MemberReport) -> bool {
     match &seen.postgres {
         PostgresSeen::Standby(_) => seen.promised >= cluster.epoch,
@@ -42,19 +40,19 @@ pub fn may_forget_lease(cluster: &ClusterRecord, seen: &MemberReport) -> bool {
     }
 }
 
-/// Whose refusals a leader needs.
+/// The members that must agree to refuse elections, so that a leader can continue past its lease.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusals {
     pub epoch: Epoch,
     pub leader: Incarnation,
-    /// Whom to ask.
+    /// The members that the leader asks to refuse elections.
     pub ask: BTreeSet<MemberId>,
-    /// So many of them must refuse.
+    /// How many of the asked members must agree.
     pub enough: usize,
 }
 
-/// Whom to ask when the lease runs out, by what is seen of the leader's own Postgres. `None` where it may not go on
-/// whoever refuses: it does not run as the primary of a confirmed epoch, or too few stream to it.
+/// Returns the refusals that let the leader continue past its lease. `None` if no refusal would help: its Postgres is not the
+/// primary of a confirmed epoch, or too few standbys stream from it.
 pub fn refusals_needed(cluster: &ClusterRecord, seen: &MemberReport) -> Option<Refusals> {
     let epoch = leads_under_lease(cluster, seen.member)?;
     let config = cluster.config()?;
@@ -62,7 +60,7 @@ pub fn refusals_needed(cluster: &ClusterRecord, seen: &MemberReport) -> Option<R
     if !cluster.is_confirmed() || primary.epoch != Some(epoch) || seen.promised != epoch {
         return None;
     }
-    // This record is older than one by which a set was loaded: nobody here knows whom an election asks.
+    // The loaded sync set comes from a newer record, so this record does not say which members an election would ask.
     if seen.set_by > Some(SetBy { epoch, revision: cluster.revision }) {
         return None;
     }
@@ -71,15 +69,15 @@ pub fn refusals_needed(cluster: &ClusterRecord, seen: &MemberReport) -> Option<R
         let all = others.len();
         (others, all)
     } else {
-        // What it acknowledges alone no standby vouches for, and what it goes by is not known while that changes.
+        // Refusals cannot protect a leader that commits without a standby, or whose loaded sync set is unknown during a change.
         if primary.sync_set.as_ref().is_none_or(|set| set.needed == 0) {
             return None;
         }
         let streams = |life: &&Incarnation| {
             primary.senders.iter().any(|sender| sender.incarnation == Some(**life) && sender.streaming)
         };
-        // While the set changes, those who count in both: the record goes over to the new one only when this leader has
-        // loaded it, and so knows of it.
+        // While the sync set changes, only members of both the recorded and the target set count. The record moves to the target
+        // only after this leader has loaded it, so the leader cannot miss the switch.
         let (recorded, loaded) = (&config.sync_set, config.loaded());
         let counted = recorded.members.intersection(&loaded.members).filter(streams).map(|life| life.member).collect();
         (counted, if recorded.needed == 0 { 0 } else { usize::from(recorded.needed.max(loaded.needed)) })
@@ -100,8 +98,8 @@ impl Refusals {
         }
     }
 
-    /// Until when the leader may go on: enough of those who were asked refuse for so long. `until` counts each from the
-    /// moment at which it was asked.
+    /// The time until which enough members refuse elections, and so until which the leader may continue.
+    /// `until` has the end of each member's refusal, counted from the moment at which the request was sent.
     pub fn extended(&self, until: &BTreeMap<MemberId, Tick>) -> Option<Tick> {
         let mut ends: Vec<Tick> =
             until.iter().filter(|(member, _)| self.ask.contains(member)).map(|(_, end)| *end).collect();
@@ -110,8 +108,8 @@ impl Refusals {
     }
 }
 
-/// Whether this member may refuse elections for a leader that asks; else why not. `seen` is fresh, and nothing is done to
-/// the member until the refusal is durable.
+/// Checks whether this member may refuse elections for the leader that asks. The error gives the reason if not.
+/// The caller passes a fresh `seen`, and takes no action on the member until the refusal is durable.
 pub fn may_refuse(cluster: Option<&ClusterRecord>, seen: &MemberReport, asked: &RefusalRequest) -> Result<(), String> {
     let Some(cluster) = cluster else { return Err("it does not know this cluster".to_string()) };
     if cluster.lifecycle != Lifecycle::Active {
@@ -127,12 +125,12 @@ pub fn may_refuse(cluster: Option<&ClusterRecord>, seen: &MemberReport, asked: &
     if seen.promised != asked.epoch {
         return Err(format!("it has promised epoch {}", seen.promised));
     }
-    // One that the leader does not know of yet could be elected behind its back. One that it knows of no more, by a newer
-    // record, cannot: it has left.
+    // A new member that the leader does not know of could be elected despite the refusals. A member that the leader's newer
+    // record has removed cannot be elected.
     if cluster.revision > asked.revision && cluster.members.keys().any(|member| !asked.members.contains(member)) {
         return Err(format!("it knows revision {} of the cluster, which has more members", cluster.revision));
     }
-    // Its word is about elections, so it may come by way of another standby as well as from the leader itself.
+    // A refusal is only about elections, so a cascaded standby may give it too.
     let told = |upstream: Upstream| upstream.is_of(asked.leader.member, asked.epoch);
     match &seen.postgres {
         PostgresSeen::Standby(standby) if standby.upstream.is_some_and(told) => match standby.receiver {
@@ -192,7 +190,7 @@ mod tests {
         let needed = refusals_needed(&record(), &leads(&[B, C])).unwrap();
         let until = [(B, Tick::from_millis(5)), (C, Tick::from_millis(9))].into();
         assert_eq!(needed.extended(&until), Some(Tick::from_millis(9)));
-        // Whoever was not asked does not count.
+        // The refusal of a member that the leader did not ask does not count.
         assert_eq!(needed.extended(&[(A, Tick::from_millis(50))].into()), None);
     }
 
@@ -211,7 +209,7 @@ mod tests {
         stranger.revision -= 1;
         assert!(may_refuse(Some(&record), &streams_from_a(), &stranger).unwrap_err().contains("more members"));
         assert!(may_refuse(Some(&record), &leads(&[]), &asked).is_err());
-        // By a record that is no older than this one the leader knows that the other has left.
+        // The leader's record is newer than the standby's, so the missing member has left the cluster.
         stranger.revision = record.revision + 1;
         assert_eq!(may_refuse(Some(&record), &streams_from_a(), &stranger), Ok(()));
     }
@@ -251,7 +249,7 @@ mod tests {
         assert!(renews_lease(&record, A, false) && !renews_lease(&record, B, true));
         record.members.retain(|id, _| *id == A);
         assert_eq!(leads_under_lease(&record, A), None);
-        // Until its guard has forgotten the one that it counts.
+        // An only member keeps renewing its lease until its guard has dropped it.
         assert!(renews_lease(&record, A, true) && !renews_lease(&record, A, false));
     }
 }

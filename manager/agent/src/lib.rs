@@ -1,5 +1,5 @@
-//! What a node does with its slice of the record: for each member, the one next step that brings what is seen nearer
-//! to what is recorded. Pure and level-triggered: no IO, no clock, no memory; the daemon and the simulation execute.
+//! A node's decisions: for each of its members, the next action that brings the member closer to what the record says.
+//! The functions are pure and level-triggered, without I/O, clock or memory. The daemon and the simulation execute the actions.
 
 mod action;
 mod decide;

@@ -1,14 +1,14 @@
-//! An election is open: cut the older epoch's path, then say where the log on disk ends.
+//! The actions of a member during an election: stop acknowledging for the older epoch, then report the end of the WAL on disk.
 //!
-//! The epoch is durable before this is reached. Each part is seen done before the next begins: Postgres stopped if it
-//! was a primary, the WAL receiver gone if it was a standby, and only then the position is read and becomes the answer.
+//! The new epoch is already durable at this point. Each step is verified before the next: a primary has stopped, or a standby's WAL
+//! receiver is gone. Only then does the node read the position and answer with it.
 
 use crate::action::Action;
 use crate::scene::{Next, Scene};
 use pgstead_types::record::{EpochReason, LogFetch};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen};
 
-/// The record has this member fetch log, and it has not done so yet.
+/// The record's order that this member fetch missing WAL from another candidate, unless it has already tried in this epoch.
 fn ordered_fetch<'a>(scene: &Scene<'a>) -> Option<&'a LogFetch> {
     let fetch = scene.cluster.fetch().filter(|fetch| fetch.to == scene.member.current())?;
     (scene.seen.fetched != Some(scene.epoch())).then_some(fetch)
@@ -21,27 +21,27 @@ fn fetch_log(fetch: &LogFetch) -> Next {
 pub(crate) fn next(scene: &Scene<'_>, reason: EpochReason) -> Next {
     let seen = scene.seen;
     let DataSeen::Present(identity) = &seen.data else {
-        // Without complete data there is nothing to promise with.
+        // A member without complete data cannot promise.
         return match &seen.data {
-            // It is adopted once somebody leads.
+            // A fork's seed is not discarded. The member adopts it once there is a leader.
             DataSeen::Partial if scene.awaits_adoption() => Next::wait(),
             DataSeen::Partial => Next::act(Action::DiscardPartial),
             _ => Next::wait(),
         };
     };
     if identity.incarnation != scene.member.current() {
-        // It must be rebuilt from a leader first, and there is none now.
+        // The member must be rebuilt before it can promise, and there is no leader to copy from.
         return Next::wait();
     }
-    // Of any configuration that an election still asks about.
+    // True if this member led any configuration that the election must satisfy.
     let was_leader = scene.cluster.configs.iter().any(|config| config.leader.member == scene.member.id);
     match &seen.postgres {
         PostgresSeen::Primary(_) if reason.is_planned() => Next::act(Action::StopCleanly { planned: Some(reason) }),
         PostgresSeen::Primary(_) => Next::act(Action::Fence),
-        // It may still run as a primary, hung or in a shutdown that waits for its sessions; only an empty tree ends that.
+        // Postgres may still be a primary: hung, or in a shutdown that waits for sessions. It has stopped only when no process is left.
         PostgresSeen::Unresponsive { .. } if was_leader || scene.hangs() => Next::act(Action::Fence),
         PostgresSeen::Unresponsive { .. } | PostgresSeen::Starting => Next::wait(),
-        // Stopped for it, and cut short.
+        // Postgres was stopped in order to fetch WAL, and the fetch was interrupted.
         PostgresSeen::Down { .. } if let Some(fetch) = ordered_fetch(scene) => fetch_log(fetch),
         PostgresSeen::Down { .. } => Next::act(Action::StartStandby {
             access: ClientAccess::Holding,
@@ -52,8 +52,8 @@ pub(crate) fn next(scene: &Scene<'_>, reason: EpochReason) -> Next {
             if standby.upstream.is_some() || standby.receiver.is_some() {
                 Next::act(Action::CutUpstream)
             } else if standby.expects.is_some() {
-                // It has heard of a leader that is gone, and would follow nobody who has not: started anew, it can follow, and
-                // lead, whatever is chosen.
+                // Recovery is heading for the timeline of a leader that is gone, and would follow only descendants of that timeline.
+                // After a restart without that history file, the standby can follow any leader or be promoted.
                 Next::act(Action::StopCleanly { planned: None })
             } else if let (Some(fetch), Some(position)) = (ordered_fetch(scene), standby.position)
                 && position.timeline == fetch.upto.timeline

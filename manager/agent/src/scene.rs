@@ -1,11 +1,11 @@
-//! What each decision about a member starts from, and what it returns.
+//! The input and the result of each of the agent's decisions about a member.
 
 use crate::action::Action;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::{DataSeen, MemberReport};
 use pgstead_types::{Epoch, Finding, Timeline, Trouble};
 
-/// What comes next for a member, and what a person should know.
+/// The agent's decision for a member: at most one action, and findings for the operator.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Next {
     pub action: Option<Action>,
@@ -24,7 +24,7 @@ impl Next {
     }
 }
 
-/// One member, its record and what is seen of it: the arguments of every situation.
+/// The input of a decision: the cluster's record, the member's entry in it, and the member's observed state.
 pub(crate) struct Scene<'a> {
     pub cluster: &'a ClusterRecord,
     pub member: &'a MemberRecord,
@@ -35,23 +35,23 @@ impl Scene<'_> {
     pub fn epoch(&self) -> Epoch {
         self.cluster.epoch
     }
-    /// A cluster of one acknowledges alone.
+    /// Whether this is the cluster's only member, which commits without a standby.
     pub fn is_alone(&self) -> bool {
         self.cluster.members.len() == 1
     }
-    /// Its Postgres takes connections and has not answered for long.
+    /// Whether the member's Postgres accepts connections but has not answered for a long time.
     pub fn hangs(&self) -> bool {
         self.seen.troubles.iter().any(|trouble| matches!(trouble, Trouble::Hung { .. }))
     }
-    /// Its data began as a snapshot of another cluster's standby.
+    /// Whether the member's data started as a snapshot of another cluster's standby.
     pub fn is_seeded(&self) -> bool {
         self.cluster.seed_of(self.member).is_some()
     }
-    /// The same, and it was never this member's own: whatever is, has promised an epoch.
+    /// Whether the member has yet to adopt its seed. A member with data of its own has promised at least one epoch.
     pub fn awaits_adoption(&self) -> bool {
         self.is_seeded() && self.seen.promised == Epoch(0)
     }
-    /// Whether the leader's history goes through this timeline, or is it.
+    /// Whether `timeline` is the leader's timeline or one of its ancestors.
     pub fn leads_through(&self, timeline: Timeline) -> bool {
         let Some(own) = self.cluster.config().map(|config| config.timeline) else { return false };
         timeline == own || self.cluster.ancestry(own).iter().any(|(parent, _)| *parent == timeline)

@@ -1,36 +1,35 @@
-//! How much log a replication slot may keep on a member's volume (`max_slot_wal_keep_size`).
+//! Calculates how much WAL a replication slot may retain on a member's volume (`max_slot_wal_keep_size`).
 //!
-//! The leader's disk comes before any slot: beyond its budget a slot loses its log, the one that is furthest behind first,
-//! whosever it is. A member that loses its slot is made anew; a consumer of a logical slot must start over.
+//! The leader's free space matters more than any slot. A slot that exceeds the budget loses its WAL, whoever owns it, and the slot
+//! that is furthest behind goes first. A member that lacks this WAL is rebuilt. The consumer of a logical slot must start over.
 
 use pgstead_types::Bytes;
 
-/// What a member's node has measured.
+/// The space on a member's volume, as its node has measured it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Space {
-    /// On the volume, for Postgres.
+    /// The free space that Postgres can use.
     pub free: Bytes,
-    /// Log that is there now. Counted to the room, or a slot that keeps more would lower its own budget.
+    /// The current size of the WAL. It counts as available space, or a slot that retains more WAL would lower its own budget.
     pub log: Bytes,
 }
 
-/// Of the room for log and everything else, a slot may have one part in so many. Several clusters may share a file system, and
-/// tables grow too.
+/// A slot may retain a quarter of the available space. Several clusters may share a file system, and tables grow too.
 const SHARE: u64 = 4;
-/// Twice `wal_keep_size`, which Postgres keeps in any case: below it no standby could be restarted under load.
+/// The smallest budget: twice `wal_keep_size`, which Postgres keeps anyway. With less, no standby could be restarted under load.
 const LEAST: Bytes = Bytes(512 << 20);
-/// Beyond this a copy is made sooner than so much log is replayed.
+/// The largest budget. Copying a standby again is faster than replaying more WAL than this.
 const MOST: Bytes = Bytes(64 << 30);
 
-/// The budget to go by from now on. `held` is what it was: a share that changes a little changes nothing, for every change is
-/// a reload, and a lower budget may cost a slot.
+/// Returns the new WAL budget. The previous budget (`held`) stays if the space has changed only a little, because every change
+/// needs a reload, and a lower budget may invalidate a slot.
 pub fn calc_wal_budget(space: Space, held: Bytes) -> Bytes {
     let share = Bytes(space.free.0.saturating_add(space.log.0) / SHARE).clamp(LEAST, MOST);
     let fits = share.0 >= held.0 / 4 * 3 && share.0 < held.0.saturating_mul(2);
     if fits { held } else { step_below(share) }
 }
 
-/// The next lower of 1, 1.5, 2, 3, 4, 6... so that what is set anew lies well within what then stays.
+/// Rounds down to a step of the series 1, 1.5, 2, 3, 4, 6…, so that a new budget lies well inside the range in which it is kept.
 fn step_below(bytes: Bytes) -> Bytes {
     let power = 1u64 << bytes.0.max(1).ilog2();
     let between = power + power / 2;
@@ -75,7 +74,7 @@ mod tests {
             let space = Space { free: Bytes(free << 20), log: Bytes(256 << 20) };
             let first = calc_wal_budget(space, Bytes(u64::MAX));
             assert_eq!(calc_wal_budget(space, first), first, "{free}");
-            // A tenth more or less of the room, from where it was set, is no reason to change it.
+            // A tenth more or less free space does not change a budget that was just set.
             for other in [free * 9 / 10, free * 11 / 10] {
                 let space = Space { free: Bytes(other << 20), log: Bytes(256 << 20) };
                 assert_eq!(calc_wal_budget(space, first), first, "{free} {other}");

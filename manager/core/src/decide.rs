@@ -1,5 +1,5 @@
-//! Control flow only. The order of a change of leader stands here, in one `match`:
-//! record the epoch, fence by promises, promote, confirm, publish.
+//! The controller's entry point, which calls the module for the cluster's situation. One `match` holds the order of a change of
+//! leader: record the epoch, fence by promises, promote, confirm, publish.
 
 use crate::memory::Memory;
 use crate::observed::Observed;
@@ -8,8 +8,7 @@ use crate::situations::{deletion, election, members, overrides, promotion, recor
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 
-/// Decides once about one cluster. Deciding again on the same input gives the same plan; on a settled world the plan has
-/// no change.
+/// Makes one decision about a cluster. The same input gives the same plan. If the cluster matches its spec, the plan has no change.
 pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Plan {
     memory.phase_began(cluster, observed.now);
     if let Lifecycle::Deleted(deleted) = &cluster.lifecycle {
@@ -21,7 +20,7 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
     if let Some(plan) = record_behind::plan(cluster, observed, policy) {
         return plan;
     }
-    // Before any election step: the entry changes whose promises the election needs.
+    // Overridden settings are recorded before any election step, because they change which promises the election needs.
     let mut plan =
         overrides::plan(cluster, observed, policy).unwrap_or_else(|| situation(cluster, observed, policy, memory));
     plan.findings.extend(overrides::findings(cluster, observed));
@@ -40,15 +39,15 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
 
 fn situation(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Plan {
     match &cluster.leadership {
-        // The epoch is recorded. Members that see it promise; enough promises are the fence.
+        // The epoch is recorded, and members promise it. Enough promises fence the old leader.
         Leadership::Electing { reason, preferred } => {
             election::plan(cluster, observed, policy, memory, *reason, *preferred)
         }
-        // The choice is recorded. The chosen one promotes itself when it sees it.
+        // The new leader is recorded. Its node promotes it when it sees the record.
         Leadership::Chosen { leader } => promotion::await_promotion(cluster, observed, policy, memory, *leader),
-        // Promoted. Only what k of the set have flushed past its beginning makes it count.
+        // The leader is promoted. The epoch counts only when `k` standbys of the sync set have flushed past the end of recovery.
         Leadership::Promoted { leader } => promotion::await_confirmation(cluster, observed, policy, memory, *leader),
-        // Confirmed, and by that published: gateways route by the record.
+        // The epoch is confirmed, which also publishes the leader: gateways route by the record.
         Leadership::Confirmed { leader } => steady::plan(cluster, observed, policy, memory, *leader),
     }
 }

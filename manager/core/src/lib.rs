@@ -1,7 +1,7 @@
-//! The controller's decisions: `decide(record of one cluster, what is observed, memory) -> plan`. Pure: no IO, no clock,
-//! no randomness. It runs on the Raft leader only, once per change; a new controller resumes from the record alone.
+//! The controller's decisions: `decide` turns one cluster's record, the nodes' reports and the controller's memory into a plan.
+//! It has no I/O, clock or randomness, and runs only on the Raft leader, once per change. A new controller resumes from the record alone.
 //!
-//! Its layers, from the top: `decide` gives the order; `situations` and `placement` make plans; `judged` answers their questions;
+//! The layers, from the top: `decide` gives the order; `situations` and `placement` make plans; `assessments` answers their questions;
 //! `plan` and `memory` hold results; `observed`, `timeouts` and `quorum` are facts and arithmetic. No import goes up.
 
 mod decide;

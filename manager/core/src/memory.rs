@@ -6,28 +6,28 @@ use pgstead_types::record::{ClusterRecord, SetChange};
 use pgstead_types::{Epoch, Incarnation, Lsn, MemberId, OperationId, Tick};
 use std::collections::BTreeMap;
 
-/// What is remembered between decisions. Another controller waits anew.
+/// The controller's timers for cascading replication. A new controller starts them again.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct CascadeMemory {
-    /// Since when a relay, or a member that is fed, has not streamed.
+    /// The time since which each relay or cascaded standby has not streamed.
     pub(crate) broken: BTreeMap<MemberId, Tick>,
-    /// Whose order was taken back because it or its relay did not stream.
+    /// The members that are excluded from cascading for a while, because their stream failed.
     pub(crate) paused: BTreeMap<MemberId, Pause>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Pause {
-    /// From when on it may be tried again.
+    /// The time from which the member may be a relay or a cascaded standby again.
     pub(crate) until: Tick,
-    /// How often in a row.
+    /// The number of consecutive pauses.
     pub(crate) times: u32,
 }
 
-/// A pause is doubled so often at most: an hour.
+/// The pause after a failed cascade doubles at most this often, which makes about an hour.
 const PAUSE_DOUBLED_MAX: u32 = 6;
 
 impl CascadeMemory {
-    /// Since when `member` has been without a stream; forgotten when it has one.
+    /// Returns since when `member` has not streamed, and clears that time once it streams again.
     pub(crate) fn broken_since(&mut self, member: MemberId, is_broken: bool, now: Tick) -> Option<Tick> {
         if !is_broken {
             self.broken.remove(&member);
@@ -36,7 +36,7 @@ impl CascadeMemory {
         Some(*self.broken.entry(member).or_insert(now))
     }
 
-    /// One of the two did not stream: that is not tried again for a while.
+    /// Excludes the cascaded standby, its relay or both from cascading for a while, depending on whose stream failed.
     pub(crate) fn pause(&mut self, member: MemberId, relay: MemberId, now: Tick, policy: &Policy) {
         for id in [member, relay].into_iter().filter(|id| self.broken.contains_key(id)) {
             let times = self.paused.get(&id).map_or(0, |last| last.times);
@@ -50,77 +50,75 @@ impl CascadeMemory {
     }
 }
 
-/// How far enough standbys have come, and since when that has not moved though the leader has more.
+/// Tracks commits that wait for standbys: the LSN that `k` standbys have flushed, and since when it has not advanced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Stands {
     pub(crate) epoch: Epoch,
-    /// `None`: too few stream.
+    /// The LSN that `k` standbys have flushed. `None` if fewer than `k` stream.
     pub(crate) reached: Option<Lsn>,
     pub(crate) since: Tick,
 }
 
-/// When a member was last made anew for what its node said of it, and how often in a row.
+/// When a member was last rebuilt, and how many rebuilds it has had in a row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Rebuilds {
     pub(crate) incarnation: u32,
     pub(crate) times: u32,
     pub(crate) at: Tick,
-    /// When the leader of that time was promoted: [`ClusterRecord::leads_since`].
+    /// The epoch in which the leader of that time took over: [`ClusterRecord::leads_since`].
     pub(crate) under: Epoch,
 }
 
-/// A member that is well, and for how long that has been seen.
+/// The time since which the controller has seen a member healthy, within one epoch and one run of its daemon.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SeenWell {
     pub(crate) epoch: Epoch,
-    /// Of its node's daemon: one that has begun anew needs a while to find again what is wrong with its disk.
+    /// The run of the member's daemon. A restarted daemon needs time to detect disk faults again, so the count restarts too.
     pub(crate) session: u64,
     pub(crate) since: Tick,
 }
 
-/// What the controller keeps between two decisions about a cluster: since when something has been so. Losing it (a new
-/// controller) only makes it wait anew.
+/// The controller's timers for one cluster, kept between decisions. A new controller starts without them, and only waits longer.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Memory {
-    /// The cluster's revision at which the present phase was first seen, and when.
+    /// The cluster's current revision, and when the controller first saw it.
     pub(crate) phase: Option<(u64, Tick)>,
-    /// Since when enough promises are there.
+    /// The time since which the election has had enough promises.
     pub(crate) electable: Option<Tick>,
-    /// Since when the leader runs with too few standbys that hear it.
+    /// The time since which too few standbys can reach the running leader.
     pub(crate) cut: Option<Tick>,
-    /// Since when the leader's Postgres answers nobody while its standbys hear it.
+    /// The time since which the leader's Postgres has not answered its node, although standbys still receive messages from it.
     pub(crate) hung: Option<Tick>,
-    /// Leaders that were lost lately, with the epoch that each led, oldest first.
+    /// The recently lost leaders with their epochs and the time of each loss, oldest first.
     pub(crate) lost: Vec<(Epoch, MemberId, Tick)>,
-    /// Epochs whose promotion failed, since the last one that was confirmed, and when.
+    /// The epochs whose promotion has failed since the last confirmed epoch, with the time of each failure.
     pub(crate) failed: BTreeMap<Epoch, Tick>,
     pub(crate) rebuilds: BTreeMap<MemberId, Rebuilds>,
-    /// In an open epoch: when the old leader's lease is over, by what was granted before the epoch was seen open.
+    /// The end of the old leader's lease during an election. Only grants from before the controller saw the epoch open count.
     pub(crate) lease_until: Option<Tick>,
-    /// How far the asynchronous leader of that epoch had flushed, by its last report.
+    /// The epoch and the last reported flush LSN of an asynchronous leader.
     pub(crate) flushed: Option<(Epoch, Lsn)>,
-    /// Members, while they are well.
+    /// The members that are healthy now, and since when.
     pub(crate) well: BTreeMap<MemberId, SeenWell>,
-    /// While there are more members than asked for: since when one that was to stay is away or not well.
+    /// The time since which a member that is meant to stay has been unreachable or unhealthy. Kept only while there are surplus members.
     pub(crate) missed: BTreeMap<MemberId, Tick>,
     /// Since when this controller has waited for the volumes of departed members.
     pub(crate) departed: BTreeMap<MemberId, Tick>,
-    /// Of the present leader's sync set.
+    /// The timers for changes of the current leader's sync set.
     pub(crate) set: SetMemory,
     pub(crate) cascade: CascadeMemory,
-    /// In a restart: a standby was started once more.
+    /// Set when a cluster restart has restarted a standby a second time, to copy a logical slot.
     pub(crate) started_again: Option<StartedAgain>,
-    /// Since which revision a cluster that is being deleted is known to be: what nodes say by an older one may be of a time before
-    /// its volumes were made.
+    /// The revision at which the controller first saw the cluster being deleted. An older report may predate the creation of a volume.
     pub(crate) deleting: Option<u64>,
-    /// While commits wait for standbys.
+    /// Set while commits wait for standbys.
     pub(crate) commits: Option<Stands>,
-    /// Since when this controller has seen the cluster deleted, by the operation that is to remove it.
+    /// The operation that will remove a deleted cluster, and since when this controller has seen it deleted.
     pub(crate) deleted: Option<(OperationId, Tick)>,
 }
 
 impl Memory {
-    /// When the record of this cluster last changed, as far as this controller has seen.
+    /// Returns when this controller first saw the cluster's current revision. A new revision resets the timers of the previous one.
     pub(crate) fn phase_began(&mut self, cluster: &ClusterRecord, now: Tick) -> Tick {
         match self.phase {
             Some((revision, at)) if revision == cluster.revision => at,
@@ -136,23 +134,22 @@ impl Memory {
     }
 }
 
-/// A restart that has started a standby once more, for a slot that was made after the first time, and how often that one had been
-/// started by then.
+/// A cluster restart that restarted a standby again in order to copy a new logical slot, with the standby's restart count before that.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct StartedAgain {
     pub(crate) restart: OperationId,
     pub(crate) restarts: u32,
 }
 
-/// What is remembered of a set between decisions. Another controller waits anew.
+/// The controller's timers for one epoch's sync set. A new controller starts them again.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct SetMemory {
     pub(crate) epoch: Epoch,
-    /// Since when a member of the set has not streamed.
+    /// The time since which each member of the sync set has not streamed.
     pub(crate) away: BTreeMap<Incarnation, Tick>,
-    /// Since when fewer of the set stream than must acknowledge, seen all the while.
+    /// The time since which fewer than `k` standbys have streamed, as observed without a gap.
     short: Option<Tick>,
-    /// The set that is being loaded, and where the leader's log ended when every WAL sender was first seen to go by it.
+    /// The pending change of the sync set, and the leader's flush LSN when all WAL senders were first seen to use it.
     pub(crate) in_force: Option<(SetChange, Lsn)>,
 }
 
@@ -164,13 +161,12 @@ impl SetMemory {
         self
     }
 
-    /// The leader was not seen for a moment, or was seen with enough: whether commits waited meanwhile, nobody knows.
+    /// Restarts the wait before degrading, because enough standbys stream or the controller has lost sight of the leader.
     pub(crate) fn interrupted(&mut self) {
         self.short = None;
     }
 
-    /// Since when it is seen that too few acknowledge. What was so before this controller could rely on what it hears
-    /// (it is new, or its own clockwork stalled) does not count.
+    /// Returns since when too few standbys acknowledge commits. Time before this controller started or last stalled does not count.
     pub(crate) fn short_since(&mut self, epoch: Epoch, observed: &Observed) -> Tick {
         let short = &mut self.of(epoch).short;
         let since = short.unwrap_or(observed.now).max(observed.since);

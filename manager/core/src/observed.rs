@@ -1,4 +1,4 @@
-//! What the controller knows of the nodes, and how old that knowledge may be.
+//! The controller's view of the nodes: their last reports, the age of each, and the leases that it has granted.
 
 use crate::timeouts::Policy;
 use pgstead_types::lease::LeaseTimes;
@@ -9,67 +9,68 @@ use pgstead_types::{MemberId, NodeId, Tick, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// All that this controller has heard. A node that is absent was never heard: neither healthy nor dead.
+/// Everything that this controller knows from reports. A node without an entry has never reported, and is neither healthy nor dead.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
     pub now: Tick,
-    /// The time of day, for what people have asked to be done at some time. No safety rests on it.
+    /// The time of day, for scheduled operations. Safety does not depend on it.
     pub wall: WallTime,
-    /// Revision of the whole record that is decided on. A node that has applied a newer one shows that this is old news.
+    /// The revision of the whole record that the controller decides on. A report with a higher revision shows that the controller is
+    /// behind.
     pub revision: u64,
-    /// Evidence of silence counts from here: when this controller began, or when its own clockwork last stalled.
+    /// The time at which this controller started or last stalled. A node's silence counts only from then.
     pub since: Tick,
-    /// Nodes whose daemon was seen to have ended just before this controller began; counts until they report.
+    /// The nodes whose daemon was seen to exit just before this controller started. They count as gone until they report.
     pub ended: BTreeSet<NodeId>,
-    /// When this controller was elected, or later. Leases that others have granted began before.
+    /// A time at or after this controller's election. All leases of earlier controllers began before it.
     pub elected: Tick,
     pub nodes: BTreeMap<NodeId, NodeSeen>,
-    /// Where the nodes are, by the record.
+    /// The recorded region and zone of each node.
     pub places: BTreeMap<NodeId, Place>,
-    /// By when what this controller has granted to a node is over, margin included. One entry for each node that had any.
+    /// The end of the last lease that this controller has granted to each node, including the safety margin.
     pub leases: BTreeMap<NodeId, Tick>,
 }
 
-/// One node.
+/// A node's last report and the state of its connection.
 #[derive(Clone, Debug)]
 pub struct NodeSeen {
     pub connection: Connection,
     /// When the last report arrived.
     pub heard: Tick,
     pub report: NodeReport,
-    /// Earlier sessions of its daemon, the last few: a late report of one of them says nothing of now.
+    /// The last few sessions of the node's daemon before the current one. A late report from one of them is ignored.
     pub ended_sessions: Vec<u64>,
 }
 
-/// Restarts of a daemon within the time that a report can be late.
+/// How many ended sessions are remembered. This must cover all restarts of a daemon while one report is delayed.
 const ENDED_SESSIONS_MAX: usize = 8;
 
 /// The connection on which a node's reports arrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Connection {
     Open,
-    /// It was closed by the other side and no other has been opened since.
+    /// The node closed the connection and has not opened another since.
     Closed {
         at: Tick,
     },
 }
 
-/// How a node looks now.
+/// Whether a node is reachable now, judging by its reports and its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Presence {
-    /// Reports arrive.
+    /// The node's reports arrive in time.
     Fresh,
-    /// Not long enough gone to conclude anything.
+    /// The node is disconnected or has not reported yet, but for too short a time to count as gone.
     Doubtful { until: Tick },
-    /// Its connection is closed, or it never reported to this controller.
+    /// The node's connection is closed, or it has never reported to this controller.
     Gone,
-    /// Its connection is open and nothing comes.
+    /// The node's connection is open, but no reports arrive.
     Silent { since: Tick },
 }
 
 impl Observed {
-    /// Takes in a report that arrived at `at`, unless a newer one is known; says whether it did. What it does not repeat of its
-    /// storage is as it was.
+    /// Stores a report that arrived at `at`, and returns false if a newer one is known.
+    /// If the report omits storage or software, the previous values from the same session stay.
     pub fn hear(&mut self, mut report: NodeReport, at: Tick) -> bool {
         let Some(seen) = self.nodes.get_mut(&report.node) else {
             let node = report.node;
@@ -97,7 +98,7 @@ impl Observed {
         true
     }
 
-    /// The connection on which `session` of a node reported was closed by the other side; says whether it was its last.
+    /// Notes that a node closed the report connection of `session`. Returns true if that was its current, open connection.
     pub fn closed(&mut self, node: NodeId, session: u64, at: Tick) -> bool {
         match self.nodes.get_mut(&node) {
             Some(seen) if seen.report.session == session && seen.connection == Connection::Open => {
@@ -108,21 +109,21 @@ impl Observed {
         }
     }
 
-    /// A lease is granted to a node, and its answer leaves at `at`, not before this is called.
+    /// Notes a lease for a node. `at` is the time of the controller's answer, which must not be sent before this call.
     pub fn grant(&mut self, node: NodeId, at: Tick, lease: LeaseTimes) {
         let end = at + lease.lease + lease.margin();
         let held = self.leases.entry(node).or_default();
         *held = end.max(*held);
     }
 
-    /// From when on no lease that the node can know of lasts, as of the grants until now.
+    /// The time by which every lease that the node may have received so far has expired, including those of earlier controllers.
     pub(crate) fn lease_end(&self, node: Option<NodeId>, policy: &Policy) -> Tick {
         let of_others = self.elected + policy.lease.lease + policy.lease.margin();
         let own = node.and_then(|node| self.leases.get(&node)).copied().unwrap_or_default();
         of_others.max(own)
     }
 
-    /// What this controller or one before it has granted to the node that is good for `leader` is over.
+    /// Whether all leases have expired that this or an earlier controller granted to the leader's node.
     pub(crate) fn lease_is_over(&self, cluster: &ClusterRecord, leader: MemberId, policy: &Policy) -> bool {
         let node = cluster.members.get(&leader).map(|member| member.node);
         self.now >= self.lease_end(node, policy)
@@ -144,7 +145,7 @@ impl Observed {
         if self.now.since(since) < policy.suspicion { Presence::Fresh } else { Presence::Silent { since: seen.heard } }
     }
 
-    /// Nothing says that the node's daemon has ended, and it has not been silent for long.
+    /// Whether a report from the node is still expected: its daemon is not known to have exited, and it has been silent only briefly.
     pub(crate) fn may_report_soon(&self, node: NodeId, policy: &Policy) -> bool {
         let silent_since = match self.nodes.get(&node) {
             Some(seen) => (seen.connection == Connection::Open).then_some(seen.heard),
@@ -153,7 +154,7 @@ impl Observed {
         silent_since.is_some_and(|since| self.now.since(since) < policy.report_patience.max(policy.suspicion))
     }
 
-    /// The last report of a member, whatever its age. Also of one that has left.
+    /// The last report of a member, however old. This also works for a departed member.
     pub(crate) fn last(&self, cluster: &ClusterRecord, member: MemberId) -> Option<&MemberReport> {
         let node = cluster.held(member)?.node;
         self.nodes
@@ -164,7 +165,7 @@ impl Observed {
             .find(|report| report.member == member && report.cluster == cluster.id)
     }
 
-    /// The report of a member whose node is here now.
+    /// The report of a member, if its node is reachable now.
     pub(crate) fn fresh(&self, cluster: &ClusterRecord, member: MemberId, policy: &Policy) -> Option<&MemberReport> {
         let node = cluster.held(member)?.node;
         match self.presence(node, policy) {
@@ -173,28 +174,28 @@ impl Observed {
         }
     }
 
-    /// The standbys that do not count while `leader` leads.
+    /// The standbys in the zone or region of `leader` that `survive` keeps out of the sync set.
     pub(crate) fn neighbours(&self, cluster: &ClusterRecord, leader: MemberId) -> BTreeSet<MemberId> {
         cluster.neighbours(leader, |node| self.places.get(&node).cloned())
     }
 
-    /// Time since a member's node was heard, to be added to ages inside its report.
+    /// The age of the last report from a member's node. Durations inside the report must be increased by it.
     pub(crate) fn report_age(&self, cluster: &ClusterRecord, member: MemberId) -> Duration {
         let node = cluster.members.get(&member).map(|member| member.node);
         node.and_then(|node| self.nodes.get(&node)).map_or(Duration::MAX, |seen| self.now.since(seen.heard))
     }
 }
 
-/// What standbys say of the leader's Postgres.
+/// Counts the reachable standbys by whether they are in contact with the leader's Postgres.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Witnesses {
-    /// Fresh standbys that stream from it.
+    /// The number of standbys that receive messages from the leader.
     pub hearing: usize,
-    /// Fresh standbys that do not.
+    /// The number of standbys that should stream from the leader and receive nothing.
     pub deaf: usize,
-    /// Fresh standbys of which neither is known: another standby feeds them, or they may not have been let in yet.
+    /// The number of standbys that cannot tell: they are cascaded, or the leader may not have admitted them yet.
     pub mute: usize,
-    /// Hearing ones become deaf at the earliest after this, if they hear nothing more.
+    /// The time until the first connected standby counts as disconnected, if it receives nothing more.
     pub next: Option<Duration>,
 }
 
@@ -203,7 +204,7 @@ pub(crate) fn witnesses(cluster: &ClusterRecord, observed: &Observed, policy: &P
     for member in cluster.members.keys().filter(|id| **id != leader) {
         let Some(report) = observed.fresh(cluster, *member, policy) else { continue };
         let Some(standby) = report.as_standby() else { continue };
-        // One that another standby feeds hears that one, or is on its way to it.
+        // A cascaded standby streams from its relay, or is switching to it. Its silence says nothing about the leader.
         let is_fed =
             cluster.relay_of(*member).is_some() || standby.upstream.is_some_and(|upstream| upstream.relay.is_some());
         match hears(standby, Upstream::of(leader, cluster.epoch), observed.report_age(cluster, *member), policy) {
@@ -218,9 +219,9 @@ pub(crate) fn witnesses(cluster: &ClusterRecord, observed: &Observed, policy: &P
     count
 }
 
-/// Whether it says something of the leader that this standby does not hear it. One that was sent back from another standby gets
-/// in only when the leader's own node has seen that; when the lease is over, the leader acknowledges nothing alone, and
-/// synchronous ones are elected by those who never were elsewhere.
+/// Whether the leader should have admitted this standby, so that its silence is evidence. A standby that was sent back from a relay
+/// can connect only after the leader's node has seen that change. Once the leader's lease has expired this no longer matters: it
+/// cannot commit without a standby, and a synchronous election asks only members that were not cascaded.
 fn may_stream(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -238,7 +239,8 @@ fn may_stream(
     let_in || observed.lease_is_over(cluster, leader, policy)
 }
 
-/// Whether a standby's receiver hears its upstream, and for how long that statement is still good.
+/// How much longer a standby counts as being in contact with `upstream`. `None` if its WAL receiver does not stream or has been silent too
+/// long.
 pub(crate) fn hears(standby: &StandbySeen, upstream: Upstream, age: Duration, policy: &Policy) -> Option<Duration> {
     let receiver = standby.receiver.filter(|receiver| receiver.streaming && standby.upstream == Some(upstream))?;
     let silent = Duration::from_millis(receiver.silent_ms).saturating_add(age);

@@ -1,7 +1,6 @@
-//! Which nodes get members: hard rules first, then spread over zones and regions, then the best score. One function decides and tells
-//! why, so that what is explained is what is done. A function of the record and of what nodes have told; whole numbers only.
-//!
-//! `facts` is what nodes have told, `rules` are the hard ones, `score` is the arithmetic.
+//! Chooses the nodes for new members: hard rules first, then the spread over zones and regions, then the best score.
+//! One function both decides and explains, so the explanation always matches the decision. It uses only the record, the nodes'
+//! reports and integer arithmetic.
 
 mod facts;
 mod rules;
@@ -22,7 +21,7 @@ use pgstead_types::{MemberId, NodeId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What was found, and what keeps it from being done.
+/// The result of a placement: the assessment of every node, and the error if too few nodes qualify.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Placed {
     pub judgement: Judgement,
@@ -30,7 +29,7 @@ pub struct Placed {
 }
 
 impl Placed {
-    /// The nodes in their order, the first leader's first, and the version of Postgres.
+    /// Returns the chosen nodes, starting with the first leader's, and the major version of Postgres.
     pub fn nodes(self) -> Result<(Vec<NodeId>, u16), PlacementError> {
         match (self.refused, self.judgement.major) {
             (Some(refused), _) => Err(refused),
@@ -40,7 +39,7 @@ impl Placed {
     }
 }
 
-/// The decision. `spec` is the cluster's, or what it is to become.
+/// Chooses nodes for the requested members. `spec` is the cluster's spec, or the one that is about to replace it.
 pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, who: Who<'_>) -> Placed {
     let wanted = who.count(spec);
     let world = match who {
@@ -67,7 +66,7 @@ pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, who: Who<'_>) -
     Placed { judgement, refused }
 }
 
-/// Whether the cluster's members are far enough apart for a changed spec, or at least no worse off than under its present one.
+/// Whether the cluster's members are far enough apart for a changed spec, or at least no worse off than under its current spec.
 pub fn is_spread_for(record: &Record, facts: &Facts, cluster: &ClusterRecord, spec: &ClusterSpec) -> bool {
     let suffice = |members: &mut dyn Iterator<Item = &MemberRecord>| {
         let places: Vec<_> = members.filter_map(|member| record.place_of(member.node)).collect();
@@ -75,13 +74,14 @@ pub fn is_spread_for(record: &Record, facts: &Facts, cluster: &ClusterRecord, sp
     };
     let is_new = |member: &&MemberRecord| cluster.moves().any(|moving| moving.to == member.id);
     suffice(&mut cluster.lasting_members())
-        // A move may be taken back.
+        // The spread must also hold without the new members of moves, because a move may be cancelled.
         && suffice(&mut cluster.members.values().filter(|member| !is_new(member)))
-        // A healthy member would wait to leave for a lost one, which is not replaced meanwhile.
+        // When the cluster shrinks, only reachable members count. A healthy member would wait to leave for a lost one, which is not
+        // replaced meanwhile.
         && (spec.members >= cluster.spec.members || suffice(&mut cluster.lasting_members().filter(|member| facts.is_reachable(member.node))))
 }
 
-/// The version of Postgres with which most members find a node, the newest of those, unless the spec names one.
+/// Places a new cluster with the spec's version of Postgres. Without one, takes the newest version for which the most members find a node.
 fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, wanted: usize) -> World<'a> {
     let with = |major| World::new(record, facts, spec, Who::New, major).filled(wanted);
     if spec.postgres.is_some() {
@@ -92,7 +92,7 @@ fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, w
     best.unwrap_or_else(|| World::new(record, facts, spec, Who::New, None))
 }
 
-/// Of those that were chosen the one that leads least is to lead, and of these the one that was chosen first.
+/// Moves the chosen node with the fewest leaders to the front, so that it gets the first leader. The earlier choice wins a tie.
 fn lead_first(chosen: &mut [Judged]) {
     let least = chosen.iter().enumerate().min_by_key(|(place, judged)| (judged.load.leaders, *place));
     if let Some((place, _)) = least {
@@ -100,17 +100,17 @@ fn lead_first(chosen: &mut [Judged]) {
     }
 }
 
-/// Nodes while some are chosen.
+/// The state of a placement while its nodes are chosen one by one.
 struct World<'a> {
     spec: &'a ClusterSpec,
     major: Option<u16>,
     forced: Option<NodeId>,
     beside: Option<&'a BTreeSet<NodeId>>,
-    /// Nodes that no rule but the one of zones speaks against, or what does.
+    /// The nodes that are not chosen yet, each with its score and the hard rule that excludes it. The zone rule is checked later.
     left: Vec<(&'a NodeRecord, Judged)>,
-    /// Where members are that stay, and those that were chosen.
+    /// The nodes of the cluster's existing members, followed by the nodes chosen so far.
     held: Vec<&'a NodeRecord>,
-    /// Those of `held` whose members are on their way out.
+    /// The occupied nodes whose members are leaving or being replaced.
     passing: BTreeSet<NodeId>,
     chosen: Vec<Judged>,
 }
@@ -158,7 +158,7 @@ impl<'a> World<'a> {
         self
     }
 
-    /// Takes the best one, if there is any.
+    /// Chooses the best remaining node. Returns false if no node qualifies.
     fn pick(&mut self, wanted: usize) -> bool {
         let (held, round) = (self.held.len(), self.chosen.len());
         let zone = self.zone_rule(held, wanted - round - 1);
@@ -176,7 +176,7 @@ impl<'a> World<'a> {
         true
     }
 
-    /// Those that were chosen, and the others in the order in which the last choice, or the one that failed, saw them.
+    /// Returns the chosen nodes, and the other nodes ranked as for the last choice, or for the choice that failed.
     fn in_order(mut self, wanted: usize) -> (Vec<Judged>, Vec<Judged>) {
         let still = wanted.saturating_sub(self.chosen.len() + 1);
         let last = self.held.len() - usize::from(wanted > 0 && self.chosen.len() == wanted);
@@ -195,8 +195,8 @@ impl<'a> World<'a> {
         rules::ZoneRule::new(self.spec, &self.held[..held], &self.passing, still)
     }
 
-    /// Fewer of the cluster in the zone go first, then fewer in the region; the other way round for a cluster that survives a region.
-    /// Every further term is there so that equal nodes fill evenly, and the last so that two looks at one world agree.
+    /// A node's sort key. Nodes with fewer of the cluster's members in their zone come first, then in their region; `survive: region`
+    /// swaps the two. The load terms fill equal nodes evenly, and the node id makes the order deterministic.
     fn rank(&self, held: usize, node: &NodeRecord, judged: &Judged) -> impl Ord + use<> {
         let load = judged.load;
         let begins_there = self.beside.is_some_and(|beside| beside.contains(&node.id));
@@ -211,7 +211,7 @@ impl<'a> World<'a> {
         )
     }
 
-    /// How many of the first `held` are in the node's zone, and in its region.
+    /// Counts how many of the first `held` occupied nodes are in the zone of `node`, and how many in its region.
     fn crowd(&self, held: usize, node: &NodeRecord) -> (usize, usize) {
         let in_region = self.held[..held].iter().filter(|other| other.region == node.region);
         let in_zone = in_region.clone().filter(|other| other.zone == node.zone);
@@ -219,7 +219,7 @@ impl<'a> World<'a> {
     }
 }
 
-/// What nodes have to do, but for the member that goes.
+/// Counts the members and leaders on each node, without the member that is being replaced.
 fn load(record: &Record, goes: Option<MemberId>) -> BTreeMap<NodeId, Load> {
     let mut all: BTreeMap<NodeId, Load> = BTreeMap::new();
     for cluster in record.clusters.values() {

@@ -3,14 +3,14 @@
 use pgstead_types::record::ClusterChange;
 use pgstead_types::{Finding, OperationId, Tick};
 
-/// What to do about one cluster: at most one change of its record, decided on exactly that revision of it.
+/// The controller's decision for one cluster. It has at most one change, valid only for the revision that was decided on.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Plan {
     pub change: Option<ClusterChange>,
-    /// An operation of this cluster that has reached its end.
+    /// An operation of this cluster that has finished, with its error if it failed.
     pub ended: Option<(OperationId, Option<String>)>,
     pub findings: Vec<Finding>,
-    /// Decide again at this time even if nothing changes before.
+    /// The time at which the controller must decide again, even if no report or record has changed.
     pub wake_at: Option<Tick>,
 }
 

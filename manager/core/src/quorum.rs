@@ -1,44 +1,42 @@
-//! The arithmetic of elections: whose promises are enough.
+//! The arithmetic of elections: which promises are enough.
 //!
-//! For the last confirmed configuration, and for every later one that was chosen and not confirmed, an election needs
-//! either the promise of that configuration's leader (its own log holds all that it ever acknowledged) or so many of its
-//! sync set that no commit could have been acknowledged without one of them.
+//! An election must satisfy the last confirmed configuration, and every later one that was chosen but not confirmed. Each needs the
+//! promise of its leader, whose WAL holds every commit that it acknowledged, or of `n - k + 1` members of its sync set.
 //!
-//! The promise of a configuration's leader speaks for all earlier ones too: when it was chosen, enough had promised that
-//! nothing could be acknowledged in them any more, and its log held everything that had been. Without this, members that
-//! are made anew for its set could no longer promise for the earlier ones, and a chosen leader that merely restarts
-//! would wait for them for ever.
+//! A leader's promise also satisfies all earlier configurations. When it was chosen, promises had fenced them, and its WAL held all
+//! their acknowledged commits. Without this rule, a chosen leader that restarts would wait forever for members that were rebuilt
+//! for its set, because their new incarnations cannot promise for the earlier configurations.
 
 use pgstead_types::record::{EpochConfig, SyncSet};
 use pgstead_types::{Epoch, Incarnation};
 use std::collections::BTreeSet;
 
-/// What an election still lacks, for one configuration.
+/// The promises that an election still lacks for one configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Missing {
     pub epoch: Epoch,
     pub leader: Incarnation,
-    /// Members of its set that have not promised.
+    /// The members of the configuration's sync set that have not promised.
     pub absent: BTreeSet<Incarnation>,
-    /// How many of those would be enough.
+    /// How many more of the absent members must promise.
     pub more: usize,
 }
 
-/// Whether `promised` satisfies every configuration; else what the first unsatisfied one lacks. No configuration at all
-/// is never satisfied: it would elect without having asked anyone.
+/// Checks that `promised` satisfies every configuration. The error says what the oldest unsatisfied one lacks.
+/// An empty list of configurations is never satisfied, because no member's promise would be required.
 pub fn electable(configs: &[EpochConfig], promised: &BTreeSet<Incarnation>) -> Result<(), Option<Missing>> {
     electable_but(configs, promised, &BTreeSet::new())
 }
 
-/// The same, without asking the asynchronous configurations of the epochs in `over`: their leaders acknowledge nothing any
-/// more, and nobody else ever did.
+/// Like [`electable`], but skips the asynchronous configurations of the epochs in `over`. Their leaders can no longer commit,
+/// and they have no standby that acknowledged.
 pub(crate) fn electable_but(
     configs: &[EpochConfig],
     promised: &BTreeSet<Incarnation>,
     over: &BTreeSet<Epoch>,
 ) -> Result<(), Option<Missing>> {
     let mut missing = None;
-    // The latest first: its leader's promise ends the question.
+    // Start with the latest configuration, because its leader's promise also satisfies all earlier ones.
     for (earlier, config) in configs.iter().enumerate().rev() {
         if promised.contains(&config.leader) {
             break;
@@ -54,30 +52,29 @@ pub(crate) fn electable_but(
         if heard < needed {
             let mut absent: BTreeSet<Incarnation> = config.sync_set.members.difference(promised).copied().collect();
             if config.commits_without_standby() {
-                // No standby's promise would help.
+                // The leader committed without a standby, so no standby's promise would help.
                 absent.clear();
             }
-            // The oldest is named: it is the one that holds what was acknowledged.
+            // The loop ends with the oldest unsatisfied configuration, which is the one that has acknowledged commits.
             missing = Some(Missing { epoch: config.epoch, leader: config.leader, absent, more: needed - heard });
         }
     }
     match missing {
         Some(missing) => Err(Some(missing)),
-        // Somebody must be there to be chosen, whoever need not be asked.
+        // An election needs at least one candidate, even if every configuration is skipped.
         None if configs.is_empty() || promised.is_empty() => Err(None),
         None => Ok(()),
     }
 }
 
-/// Nobody but its leader could speak for such a configuration. Where it follows another one it was never confirmed, and never
-/// will be, for an epoch is open: no client was let in and nothing was acknowledged in it. So it need not be asked. One that
-/// was confirmed, and may have acknowledged alone, is the first.
+/// Whether a synchronous configuration's set has shrunk to empty. An election skips it unless it is the first, the confirmed one.
+/// A later one has admitted no clients and acknowledged nothing, and cannot be confirmed now that the next epoch is open.
 fn is_leader_alone(config: &EpochConfig) -> bool {
     config.sync_set.needed == 0 && !config.asynchronous
 }
 
 fn promises_needed(set: &SyncSet) -> usize {
-    // A set that acknowledges with nobody (a cluster of one) can only be elected by its leader itself.
+    // With `k` = 0, as in a cluster of one, only the leader's own promise can elect. No number of standbys is enough.
     if set.needed == 0 { usize::MAX } else { set.promises_needed() }
 }
 
@@ -123,7 +120,7 @@ mod tests {
 
     #[test]
     fn an_unconfirmed_epoch_does_not_excuse_the_one_before() {
-        // A commit of 1 acknowledged by 2 alone; 2 was elected with set {3} and died before 3 had it.
+        // Only member 2 acknowledged a commit of leader 1. It was elected with the set {3}, and died before member 3 had the commit.
         let configs = [config(1, 1, &[2, 3], 1), config(2, 2, &[3], 1)];
         let missing = electable(&configs, &lives(&[3])).unwrap_err().unwrap();
         assert_eq!((missing.epoch, missing.more), (Epoch(1), 1));
@@ -132,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_later_leaders_promise_speaks_for_the_earlier_configurations() {
-        // 2 was elected by 2 and 3, with 1 to be made anew for its set; it restarts before anything is confirmed.
+        // Member 2 was elected with the next incarnation of member 1 in its set. It restarts before the epoch is confirmed.
         let reborn = Incarnation { member: MemberId::from_u128(1), number: 2 };
         let mut second = config(2, 2, &[], 1);
         second.sync_set.members.insert(reborn);
@@ -163,15 +160,15 @@ mod tests {
 
     #[test]
     fn a_leader_alone_that_was_never_confirmed_has_acknowledged_nothing() {
-        // 2 was chosen after 1, came down to nobody, and died before that was confirmed.
+        // Member 2 was chosen after member 1. Its sync set shrank to empty, and it died before the epoch was confirmed.
         let configs = [config(1, 1, &[2], 1), config(2, 2, &[], 0)];
         assert!(electable(&configs, &lives(&[1])).is_ok());
         assert!(electable(&configs, &lives(&[2])).is_ok(), "its own promise still speaks for everything before");
         assert_eq!(electable(&configs, &lives(&[3])).unwrap_err().unwrap().epoch, Epoch(1));
-        // The same one confirmed is the first, and may have acknowledged alone.
+        // Once confirmed, the same configuration is the first. Its leader may then have committed without a standby.
         assert!(electable(&configs[1..], &lives(&[1, 3])).is_err());
         assert_eq!(electable(&configs[1..], &lives(&[])).unwrap_err().unwrap().epoch, Epoch(2));
-        // Nobody is nobody, whoever need not be asked.
+        // An election without any promise fails, even if every configuration is skipped.
         let configs = [alone(1, 1), config(2, 2, &[], 0)];
         assert_eq!(electable_but(&configs, &lives(&[]), &[Epoch(1)].into()), Err(None));
         assert!(electable_but(&configs, &lives(&[3]), &[Epoch(1)].into()).is_ok());
@@ -193,7 +190,7 @@ mod tests {
         let over = [Epoch(1), Epoch(2)].into();
         assert!(electable_but(&configs, &lives(&[3]), &over).is_err());
         assert!(electable_but(&configs, &lives(&[2]), &over).is_ok(), "the later leader speaks for the earlier one");
-        // A set that has come down to nobody is no asynchronous configuration.
+        // A synchronous set with `k` = 0 is not asynchronous, so an expired lease does not excuse it.
         assert!(electable_but(&[config(1, 1, &[2, 3], 0)], &lives(&[2, 3]), &[Epoch(1)].into()).is_err());
     }
 

@@ -1,76 +1,77 @@
-//! The controller's times: when a silent node counts as unreachable, and how long each step may take.
+//! The controller's timeouts: when a silent node counts as unreachable, and how long each step may take.
 
 use pgstead_types::lease::{LeaseTimes, SILENCE_MS_DEFAULT};
 use std::time::Duration;
 
-/// Times by which the controller judges. The defaults are for nodes within one region; see [`Policy::at_distance`].
+/// The controller's timeouts and limits. The defaults suit nodes within one region; see [`Policy::at_distance`].
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
-    /// Silence of a node for so long makes it suspect. Never below 1 s: a busy host is silent for parts of that. About as
-    /// long as a receiver waits before it ends, which is what a witness goes by.
+    /// A node that has not reported for this long counts as silent. It must be at least 1 s, because a busy host pauses for parts of that.
+    /// It is close to `wal_receiver_timeout`, after which a standby becomes a witness.
     pub suspicion: Duration,
-    /// A WAL receiver that has heard nothing for so long says that its sender is silent. On an idle leader it asks for a
-    /// sign of life after 0.8 s, and the report of that may be half a second old: anything near 1.4 s would make a
-    /// restart of the leader's daemon look like its death. A receiver ends by itself after 1.6 s, so more costs nothing.
+    /// A standby counts as disconnected when its WAL receiver has received nothing for this long. On an idle leader the receiver pings
+    /// after 0.8 s, and the report may be 0.5 s old. A value near 1.4 s would make a restart of the leader's daemon look like a dead host.
+    /// A higher value costs nothing, because the receiver times out after 1.6 s anyway.
     pub witness_silence: Duration,
-    /// A closed connection must stay closed for so long: a report on its way may still arrive.
+    /// A node counts as gone when its connection has been closed for this long. Until then, a report in transit may still arrive.
     pub disconnect_grace: Duration,
     /// How long a new controller waits for a node's first report before it treats the node as disconnected.
     pub first_report: Duration,
-    /// An operation that needs a node's word ends without it after this much silence. A busy host is silent for longer than
-    /// `suspicion` now and then. No failover waits for this.
+    /// An operation that needs a node's report ends without it after this much silence. A busy host is sometimes silent for longer than
+    /// `suspicion`. No failover waits for this.
     pub report_patience: Duration,
-    /// Once enough have promised, others of the set get so long to promise as well, so that the new set is larger.
+    /// How long an election with enough promises waits for the other standbys, so that the new sync set is larger.
     pub promise_patience: Duration,
-    /// A switchover's target gets so long to promise before another may be chosen.
+    /// How long an election waits for its preferred member, such as a switchover's target, before it chooses another.
     pub preferred_patience: Duration,
-    /// Where only a log that was abandoned could lead an asynchronous cluster, the others get so long to come back.
+    /// How long an asynchronous cluster waits for other members if its only candidate is on an abandoned timeline.
     pub astray_patience: Duration,
-    /// A leader that none of its standbys can reach is left for so long before another is elected.
+    /// How long a leader that its standbys cannot reach is kept before another member is elected.
     pub cut_patience: Duration,
-    /// A chosen leader gets so long to be promoted.
+    /// How long the promotion of a chosen leader may take.
     pub promotion_deadline: Duration,
-    /// Parts of a switchover: the checkpoint, and then the clean stop with the target catching up.
+    /// How long a switchover's checkpoint may take. `drain_deadline` limits the clean stop that follows, while the target catches up.
     pub checkpoint_deadline: Duration,
     pub drain_deadline: Duration,
-    /// A new leader that was asked for gets so long to let clients in before the switchover is called over.
+    /// How long a switchover waits for the new leader to admit clients before it is recorded as finished.
     pub open_patience: Duration,
-    /// One standby's restart.
+    /// How long the restart of one standby may take.
     pub restart_deadline: Duration,
-    /// One that fetches log from another promiser is waited for so long. Nobody leads meanwhile; what is fetched is what a
-    /// standby lagged by.
+    /// How long an election waits for a candidate to fetch missing WAL. The cluster has no leader meanwhile, and the amount is only a
+    /// standby's lag.
     pub fetch_deadline: Duration,
-    /// One that did not get it is told again after this, where nobody else can be elected.
+    /// The delay before an incomplete WAL fetch is retried, if no other member can be elected.
     pub fetch_again: Duration,
-    /// A leader whose Postgres accepts connections and answers nothing is left for so long, though its standbys hear its
-    /// senders: those go on beside backends that hang.
+    /// How long a leader is kept whose Postgres accepts connections but answers nothing. Standbys may still receive messages, because
+    /// WAL senders keep running while backends hang.
     pub hung_patience: Duration,
-    /// A member that was made anew and is no better is made anew again after this, then after twice as long, and so on.
+    /// The delay before a member is rebuilt again if the last rebuild did not help. It doubles each time.
     pub rebuild_pause: Duration,
-    /// So many leaders lost within `lost_window` slow the next change down, where the leader still runs.
+    /// After this many lost leaders within `lost_window`, the replacement of a leader that still runs is delayed.
     pub lost_max: usize,
     pub lost_window: Duration,
-    /// By how much, at most.
+    /// The minimum time between two such changes of leader.
     pub brake: Duration,
-    /// How long nodes may run primaries without hearing from a controller.
+    /// How long nodes may run primaries without an answer from a controller.
     pub lease: LeaseTimes,
-    /// A standby that has not streamed for so long leaves the sync set while enough others stream. Shorter than a
-    /// restart would only make it leave and come back.
+    /// A standby that has not streamed for this long leaves the sync set, if enough others stream.
+    /// With less time than a restart takes, it would only leave and rejoin.
     pub shrink_after: Duration,
-    /// An update or a move waits so long for the volume of a departed member to be removed. Longer than `shrink_after`, which a
-    /// new controller may need to trust the other copies. Other moves of the cluster wait meanwhile.
+    /// How long an update or a move waits for a departed member's volume to be removed. It exceeds `shrink_after`, which a new controller
+    /// may need before it trusts the other copies. Other moves of the cluster wait meanwhile.
     pub removal_patience: Duration,
-    /// Where commits may go on with fewer standbys, they wait for so long before. Longer than `cut_patience`, so that a
+    /// With durability `available`, how long commits wait before they continue with fewer standbys. It exceeds `cut_patience`, so that a
     /// leader that its standbys cannot reach is replaced first.
     pub degrade_after: Duration,
-    /// Commits that have waited for so long are an error that people are told of. Longer than any of the above, which may end it.
+    /// Commits that have hung for this long are reported as an error. It exceeds `cut_patience` and `degrade_after`, which may end the
+    /// wait.
     pub commits_patience: Duration,
-    /// A standby is fed by another one when nothing has changed for so long.
+    /// How long the record must be unchanged before a standby is cascaded.
     pub cascade_after: Duration,
-    /// A standby that feeds others, or is fed, may be without a stream for so long before that is taken back. On a host that is
-    /// loaded, letting go of one upstream and following another takes a second or two.
+    /// How long a relay or a cascaded standby may be without a stream before the cascade is ended.
+    /// On a busy host, changing the upstream takes a second or two.
     pub cascade_patience: Duration,
-    /// After that whichever of them had no stream is not tried again for so long, the next time for twice as long, and so on.
+    /// How long a member whose stream failed is excluded from cascading. The time doubles with each further failure.
     pub cascade_pause: Duration,
 }
 
@@ -111,18 +112,18 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// The same with more time for each wait that includes messages between nodes. `round_trip` is the longest one that was measured.
-    /// Leases stay as they are: no safety rests on a measurement.
+    /// Extends each timeout that includes messages between nodes. `round_trip` is the longest measured round trip.
+    /// Leases are not changed, because safety must not depend on a measurement.
     pub fn at_distance(self, round_trip: Duration) -> Self {
         Self {
-            // A node hears of the new controller and reports to it, or hears of the new epoch and promises.
+            // A node learns of the new controller and reports to it, or learns of the new epoch and promises.
             first_report: self.first_report + 2 * round_trip,
             promise_patience: self.promise_patience + round_trip,
             preferred_patience: self.preferred_patience + 2 * round_trip,
             witness_silence: self.witness_silence + round_trip,
             // A WAL receiver needs seven round trips to connect, and may try once before it is admitted.
             cut_patience: self.cut_patience + 14 * round_trip,
-            // It needs about twenty to confirm a new timeline.
+            // A WAL receiver needs about twenty round trips to confirm a new timeline.
             degrade_after: self.degrade_after + 20 * round_trip,
             commits_patience: self.commits_patience + 20 * round_trip,
             ..self

@@ -1,4 +1,4 @@
-//! The one next step in each situation, and nothing where there is nothing to do.
+//! Tests of the agent's next action for leaders and standbys, with the records and reports that the agent's other tests share.
 
 use super::*;
 use pgstead_types::record::{
@@ -36,7 +36,7 @@ pub(crate) fn others(all: &[MemberId]) -> BTreeSet<Incarnation> {
     all.iter().map(|member| life(*member, 1)).collect()
 }
 
-/// A confirmed cluster in epoch 2: A leads on timeline 3, which left timeline 2 at 500; B and C are its set.
+/// A confirmed cluster in epoch 2. A leads on timeline 3, which forked from timeline 2 at LSN 500. B and C are its sync set.
 pub(crate) fn record() -> ClusterRecord {
     let member = |id: MemberId, n: u128| MemberRecord {
         id,
@@ -111,11 +111,11 @@ pub(crate) fn record() -> ClusterRecord {
         restored: None,
     }
 }
-/// Epoch 3 is open.
+/// The cluster during the election of epoch 3.
 fn electing(reason: EpochReason) -> ClusterRecord {
     ClusterRecord { epoch: Epoch(3), leadership: Leadership::Electing { reason, preferred: None }, ..record() }
 }
-/// Epoch 3 has chosen B.
+/// The cluster after B was chosen as the leader of epoch 3, before its promotion.
 fn chosen() -> ClusterRecord {
     let mut record = ClusterRecord { epoch: Epoch(3), leadership: Leadership::Chosen { leader: B }, ..record() };
     record.configs.push(EpochConfig {
@@ -192,7 +192,7 @@ pub(crate) fn primary_seen() -> PrimarySeen {
         senders: vec![],
     }
 }
-/// A's primary, to which these stream.
+/// The report of leader A, with a WAL sender for each of the `streaming` members.
 pub(crate) fn leads(streaming: &[MemberId]) -> MemberReport {
     let sender = |member: &MemberId| SenderSeen {
         name: life(*member, 1).to_string(),
@@ -207,7 +207,7 @@ pub(crate) fn leads(streaming: &[MemberId]) -> MemberReport {
 pub(crate) fn streams_from_a() -> MemberReport {
     seen(B, 2, standby(Some((A, 2)), Some(at(3, 900))))
 }
-/// The same cluster as `record`, where A acknowledges alone.
+/// The same cluster as `record`, but asynchronous: leader A commits without a standby.
 pub(crate) fn alone() -> ClusterRecord {
     let mut record = record();
     record.spec.durability = Durability::Asynchronous;
@@ -250,7 +250,7 @@ fn a_leader_that_acknowledges_alone_lets_clients_in_only_under_a_lease() {
         primary.access = ClientAccess::Holding;
         primary.sync_set = Some(SyncSet::default());
     }
-    // Asynchronous, or left alone by a person's word.
+    // The leader commits without a standby in an asynchronous cluster, and also after a forced failover.
     let mut left_alone = alone();
     left_alone.configs[0].asynchronous = false;
     for record in [alone(), left_alone] {
@@ -336,7 +336,7 @@ fn no_sync_set_is_loaded_by_an_older_record_than_one_was_before() {
     let next = decide(&record(), A, &loaded(2, revision + 1));
     assert_eq!((next.action, next.findings[0].code.as_str()), (None, "stale_order"));
     assert_eq!(step(&record(), &loaded(2, revision)), Some(Step::UpdateSyncSet));
-    // A record that was recovered counts anew, in a later epoch.
+    // A recovered record may repeat revision numbers, but it has a later epoch. Revisions of an older epoch therefore block nothing.
     assert_eq!(step(&record(), &loaded(1, revision + 9)), Some(Step::UpdateSyncSet));
 }
 
@@ -392,7 +392,7 @@ fn a_leader_on_a_full_pool_takes_no_writes_and_at_the_brim_no_clients() {
     assert_eq!(on(None, false, Open), None);
     assert_eq!(on(Some(false), false, Open), Some(Step::LimitWrites));
     assert_eq!(on(Some(false), true, Open), None);
-    // Before it lets anybody in.
+    // The leader becomes read-only before it admits clients.
     assert_eq!(on(Some(false), false, Holding), Some(Step::LimitWrites));
     assert_eq!(on(Some(false), true, Holding), Some(Step::OpenClients));
     assert_eq!(on(Some(true), true, Open), Some(Step::HoldClients));
@@ -447,7 +447,7 @@ fn a_leader_that_acknowledges_alone_admits_nobody_before_its_lease_counts() {
     };
     assert_eq!(step(&record, &seen(None, &[])), None);
     assert_eq!(step(&record, &seen(Some(9000), &[])), Some(Step::UpdateSyncSet));
-    // Fewer are always fine.
+    // Admitting fewer standbys needs no lease.
     record.members.remove(&C);
     assert_eq!(step(&record, &seen(None, &[B, C])), Some(Step::UpdateSyncSet));
 }

@@ -1,4 +1,4 @@
-//! One standby feeds another: what each of the three does, and when it ends.
+//! Tests of cascading replication: the actions of the leader, the relay and the cascaded standby.
 
 use crate::action::Action;
 use crate::decide::decide;
@@ -10,7 +10,7 @@ use pgstead_types::report::{LeaseSeen, MemberReport, PostgresSeen, PrimarySeen, 
 use pgstead_types::spec::Cascade;
 use pgstead_types::{Epoch, MemberId, Step};
 
-/// C streams from B.
+/// An asynchronous cluster in which C streams from relay B.
 fn cascaded() -> ClusterRecord {
     let mut record = alone();
     record.spec.cascade = Cascade::Zone;
@@ -35,10 +35,10 @@ fn a_member_changes_its_upstream_by_cutting_the_old_one_first() {
     let mut report = seen(C, 2, standby(None, Some(at(3, 900))));
     assert_eq!(decide(&cascaded(), C, &report).action, Some(Action::Follow { of: FROM_B }));
     assert_eq!(step(&cascaded(), &told(C, FROM_B, &[])), None, "settled");
-    // The order is taken back.
+    // The record no longer names a relay, so C disconnects from B and follows the leader.
     assert_eq!(step(&alone(), &told(C, FROM_B, &[])), Some(Step::CutUpstream));
     assert_eq!(decide(&alone(), C, &report).action, Some(Action::Follow { of: FROM_A }));
-    // Diverged from the leader's history it streams from nobody.
+    // A standby whose WAL has diverged from the leader's history does not stream from a relay either.
     report.postgres = standby(None, Some(at(2, FORK + 1)));
     assert_eq!(decide(&cascaded(), C, &report).action, None);
 }
@@ -61,7 +61,7 @@ fn what_was_cut_half_way_is_cut_again_also_where_the_order_is_taken_back() {
         }
         report
     };
-    // It was to be fed by B, has begun to let go of A, and is sent back.
+    // C had begun to disconnect from leader A in order to follow relay B. Now the record sends it back to A.
     for receives in [true, false] {
         let mut report = with(Unfinished::Cut, told(C, FROM_A, &[]));
         if let PostgresSeen::Standby(standby) = &mut report.postgres {
@@ -84,10 +84,10 @@ fn what_a_relay_has_begun_to_admit_and_the_slots_that_it_lacks_are_looked_at_aga
         }
         report
     };
-    // Written and not loaded: C is refused.
+    // The relay has written its new configuration but not loaded it, so C cannot connect yet.
     let half = with(&[C], |standby| standby.unfinished = Some(Unfinished::Relay));
     assert_eq!(decide(&cascaded(), B, &half).action, relay(&[C]));
-    // It keeps slots for everybody in case it is to lead; one that is lost to the budget is made anew.
+    // A standby keeps slots for all members in case it is promoted. A relay recreates a needed slot that exceeded its budget.
     let kept = with(&[], |standby| standby.slots = others(&[A, C]));
     assert_eq!(decide(&alone(), B, &kept).action, None);
     let lost = with(&[C], |standby| standby.slots.clear());

@@ -1,4 +1,4 @@
-//! Log that only another promiser holds: when it is fetched, and when not any more.
+//! Tests of when a candidate fetches missing WAL from another candidate during an election.
 
 use crate::action::Action;
 use crate::decide::decide;
@@ -7,7 +7,7 @@ use pgstead_types::record::{ClusterRecord, EpochReason, Leadership, LogFetch};
 use pgstead_types::report::{MemberReport, PostgresSeen};
 use pgstead_types::{Epoch, Step};
 
-/// Epoch 3 is open, and C is to fetch what B holds.
+/// The election of epoch 3, in which C must fetch WAL from B.
 fn fetching() -> ClusterRecord {
     let mut open = alone();
     open.epoch = Epoch(3);

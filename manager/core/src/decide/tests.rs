@@ -1,4 +1,4 @@
-//! A test or a few per situation. What is asserted is the plan.
+//! Tests of the controller's plan when a leader is lost, promoted or confirmed, and when standbys join or leave.
 
 use super::*;
 use crate::observed::testing::*;
@@ -87,7 +87,7 @@ fn a_leader_that_its_standbys_cannot_hear_is_replaced_after_a_while() {
 
 #[test]
 fn a_leader_whom_nobody_can_follow_is_not_replaced_though_nobody_reaches_it() {
-    // It acknowledges alone by the record, and its Postgres asks for both already: only its own promise elects.
+    // The recorded sync set is empty while Postgres is to count B and C. Only the leader's own promise can elect a successor.
     let mut world = three().deaf("b").deaf("c").recorded(|record| {
         record.configs[0].sync_set = SyncSet::default();
         record.configs[0].target = Some(SetChange { set: set(&["b", "c"], 1), revision: record.revision });
@@ -109,7 +109,7 @@ fn a_receiver_that_is_still_connecting_hears_nothing() {
 
 #[test]
 fn who_is_cut_off_is_counted_in_the_set_that_postgres_has_loaded() {
-    // The third is recorded and not loaded: the two that Postgres counts are deaf, and nothing is acknowledged.
+    // Standby d is in the recorded set but not loaded. Both loaded standbys are disconnected, so no commit is acknowledged.
     let world = three().standby("d", lag(0)).deaf("b").deaf("c");
     let mut world = world.with_primary(|primary| primary.sync_set = Some(set(&["b", "c"], 1)));
     assert_eq!(world.findings()[0], "cut_from_standbys");
@@ -206,7 +206,7 @@ fn a_set_that_can_never_confirm_is_replaced() {
 
 #[test]
 fn a_set_that_stays_away_gives_way_to_others_that_are_here() {
-    // a's node was lost and is back, a standby by now; c, the only one of the new set, went before it confirmed.
+    // The old leader a is back as a standby. c, the only member of the new sync set, was lost before the confirmation.
     let standby = StandbySeen {
         upstream: None,
         receiver: None,
@@ -238,7 +238,7 @@ fn a_set_that_stays_away_is_waited_for_while_nobody_could_take_its_place() {
     assert_eq!(begins(&world.later(Duration::from_secs(60)).decide()), None);
 }
 
-/// c was told to stream from b, which was promoted, and cannot reach it.
+/// b was promoted. Standby c was told to stream from b, but cannot reach it.
 fn b_cut_off() -> World {
     let told = Upstream::of(member("b"), Epoch(2));
     let deaf = move |standby: &mut StandbySeen| standby.upstream = Some(told);
@@ -248,16 +248,16 @@ fn b_cut_off() -> World {
 #[test]
 fn a_leader_that_its_standbys_cannot_reach_is_replaced_before_it_is_confirmed_too() {
     let seconds = Duration::from_secs;
-    // a is back, and with it enough to elect without b.
+    // With a back, the other members are enough to elect a leader without b.
     let back = || b_cut_off().returned("a").promised("a", 2, at(2, END));
     let mut world = back();
     assert_eq!((begins(&world.decide()), world.findings()), (None, vec!["awaiting_confirmation".to_string()]));
     assert_eq!(begins(&world.later(seconds(6)).decide()), Some(EpochReason::CutFromStandbys));
-    // Without a, only b itself could be elected once more.
+    // Without a, an election could only choose b again, so none begins.
     let mut world = b_cut_off();
     world.decide();
     assert_eq!(begins(&world.later(seconds(6)).decide()), None);
-    // Of two whose way is cut in both directions, each has led: another change is no better.
+    // Replication between two members is cut in both directions. Both have been tried as leader, so another change would not help.
     let mut pair = two().gone("a").promised("b", 2, at(2, END)).chosen("b", set(&["a"], 1)).promotes("b").noted("b");
     pair = pair.returned("a").promised("a", 2, at(2, END));
     pair = pair.on_standby("a", |standby| standby.upstream = Some(Upstream::of(member("b"), Epoch(2))));
@@ -277,7 +277,7 @@ fn an_unconfirmed_leader_is_left_alone_only_where_nobody_else_could_lead() {
     let mut world = world.later(seconds(3));
     assert_eq!(world.decide().change, alone);
     assert_eq!({ world }.report("b", |report| report.lease = None).decide().change, None);
-    // Evidence that was interrupted is none.
+    // The wait before degrading starts again if the controller loses sight of the leader.
     let mut world = available(b_cut_off());
     world.decide();
     let mut world = world.later(seconds(6)).gone("b");
@@ -299,7 +299,7 @@ fn an_epoch_that_cannot_be_confirmed_gives_way_to_one_that_waits_for_nobody() {
 
 #[test]
 fn broken_and_away_members_of_a_set_are_counted_together() {
-    // One of the new set is away, the other has left the history: neither confirms, though each alone would do.
+    // One standby of the new sync set is unreachable and the other has diverged. Either would be enough, but neither can confirm.
     let diverged = StandbySeen {
         upstream: None,
         receiver: None,
@@ -319,13 +319,13 @@ fn broken_and_away_members_of_a_set_are_counted_together() {
     let mut world = world.later(Duration::from_secs(6));
     world.decide_and_apply().expect("the record takes it");
     assert_eq!(world.record.epoch, Epoch(3));
-    // The leader's own promise elects it, and the set names another life of the one that is here.
+    // The leader's own promise elects it again. The new sync set names the next incarnation of the diverged standby.
     let mut world = world.promised("b", 3, at(3, END + 100)).promised("a", 3, at(2, END + 50)).gone("c");
     world.decide_and_apply().expect("the record takes it");
     assert_eq!(world.record.configs.last().unwrap().sync_set.members, [life("a", 2), life("c", 1)].into());
 }
 
-// --- confirmed: tending members
+// --- a confirmed epoch: standbys join and are rebuilt
 
 #[test]
 fn a_member_that_has_caught_up_counts_from_then_on() {
@@ -346,7 +346,7 @@ fn a_diverged_member_outside_the_set_is_made_anew() {
 
 #[test]
 fn a_member_of_the_set_leaves_it_before_it_forgets() {
-    // In place where another streams, by an epoch where nobody else could acknowledge.
+    // The member leaves the sync set in place if another standby streams. Otherwise it takes a new epoch.
     let leaves = ClusterChange::SetSyncSet { epoch: Epoch(1), set: set(&["b"], 1) };
     assert_eq!(three().lost_data("c").decide().change, Some(leaves));
     assert_eq!(begins(&two().lost_data("b").decide()), Some(EpochReason::SyncSetChange));
@@ -364,7 +364,7 @@ fn two_senders_of_one_name_are_a_finding() {
     assert_eq!({ doubled }.findings(), ["doubled_sender"]);
 }
 
-// --- what is heard
+// --- receiving reports
 
 #[test]
 fn a_late_report_of_an_earlier_one_or_an_earlier_session_is_dropped() {

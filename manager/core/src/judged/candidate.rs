@@ -1,4 +1,4 @@
-//! Who is chosen, and with whom: the promiser with the greatest (timeline on disk, LSN).
+//! Chooses the new leader, which is the candidate with the greatest timeline and LSN on disk, and its first sync set.
 
 use super::lease;
 use super::promising::Promises;
@@ -9,11 +9,14 @@ use pgstead_types::spec::Durability;
 use pgstead_types::{Epoch, Incarnation, MemberId, Timeline};
 use std::collections::BTreeSet;
 
-/// The one to be chosen among `promises`. The suspected old leader is taken only when the others are not enough without it
-/// or when it is `preferred`: its log may reach further, but only with commits that nobody was told of. An asynchronous
-/// leader has told its clients of all of them, so it is ranked like the others, and all of them by how much of its log they
-/// have. The `unfit` are passed over where whoever is left is enough without them, so that nothing acknowledged is passed
-/// over with them; of an asynchronous cluster what that may lose is recorded. `over`: see [`crate::lease`].
+/// Returns the best candidate among `promises`, or the promises that are missing.
+///
+/// The old leader is chosen only if it is `preferred`, or if the other promises are not enough. Its WAL may reach further, but only
+/// with unacknowledged commits. An asynchronous leader has acknowledged all its commits, so it is ranked like the others, and all
+/// candidates rank by how much of its WAL they have.
+///
+/// The `unfit` members are passed over if the remaining promises are enough, so no acknowledged commit is lost with them. In an
+/// asynchronous cluster the possible loss is recorded. For `over`, see [`lease::Leases`].
 pub(crate) fn rank(
     cluster: &ClusterRecord,
     promises: &Promises,
@@ -31,7 +34,7 @@ pub(crate) fn rank(
     let without = |passed_over: &dyn Fn(&Incarnation) -> bool| -> BTreeSet<Incarnation> {
         all.iter().copied().filter(|life| !passed_over(life)).collect()
     };
-    // Of an asynchronous cluster one that leaves may have what nobody else has.
+    // Leaving members are not passed over after an asynchronous leader: they may have commits that no other member has.
     let leaves = |life: &Incarnation| cluster.is_leaving(life.member);
     let passes_leaving = |life: &Incarnation| leaves(life) && !acknowledged_alone;
     let fields = [
@@ -40,10 +43,10 @@ pub(crate) fn rank(
         without(&is_unfit),
         without(&is_suspect),
     ];
-    // They have acknowledged nothing, so their promises are as good as any; but what they have is not this cluster.
+    // A fork's standby that has only its seed may promise, since it has acknowledged nothing. It must not lead: its data predates the fork.
     let may_lead =
         |life: &&Incarnation| promises.get(life).is_some_and(|answer| !cluster.precedes_fork(**life, answer.position));
-    // Whether the others are enough, a record that was recovered and may not know the last configuration cannot say.
+    // A recovered record may lack the last configuration and cannot tell which promises are enough, so no candidate is passed over.
     let others = fields.iter().filter(|_| cluster.recovering().is_none());
     let field = { others }
         .find(|field| field.iter().any(|life| may_lead(&life)) && electable_but(&cluster.configs, field, over).is_ok());
@@ -52,17 +55,17 @@ pub(crate) fn rank(
         .iter()
         .filter(may_lead)
         .filter_map(|life| promises.get(life))
-        // Of equals, one that is well, is to stay, and has not just been lost or failed to be promoted.
+        // Among equal positions, prefer a member that is healthy, is not leaving, and was not the last chosen leader.
         .max_by_key(|answer| {
             let life = &answer.incarnation;
             let shared = lease::shared(cluster, answer.position);
             (shared, answer.position, !is_unfit(life), !leaves(life), Some(*life) != suspect)
         })
         .ok_or(None)?;
-    // Whoever holds as much and is well, even where the others would not be enough without the unfit one.
+    // A healthy member with the same position replaces an unfit winner, even if the unfit member's promise is needed.
     let equal = |answer: &&PromiseAnswer| answer.position == best.position && !is_unfit(&answer.incarnation);
     let fit = promises.values().find(equal).filter(|_| is_unfit(&best.incarnation)).unwrap_or(best);
-    // The preferred one only where it holds as much.
+    // The preferred member wins only if it has as much WAL as the best candidate.
     let wanted = field
         .iter()
         .filter_map(|life| promises.get(life))
@@ -71,9 +74,9 @@ pub(crate) fn rank(
     Ok(*wanted.unwrap_or(fit))
 }
 
-/// The change that names `chosen`, with a timeline never given before and the set that it starts with: whoever has
-/// promised and is part of its history. Where those are too few, the missing ones are waited for, under a new
-/// incarnation if they must be made anew. Its `neighbours` never count.
+/// Builds the change that makes `chosen` the leader, on a timeline number that was never assigned before.
+/// The sync set starts with the candidates whose WAL is a prefix of the leader's. If they are too few, the other members are added,
+/// under a new incarnation if they must be rebuilt. The leader's `neighbours` never count.
 pub(crate) fn choice(
     cluster: &ClusterRecord,
     promises: &Promises,
@@ -84,16 +87,16 @@ pub(crate) fn choice(
 ) -> ClusterChange {
     let mut members: BTreeSet<Incarnation> = promises
         .values()
-        // In an asynchronous cluster nobody counts.
+        // An asynchronous cluster has an empty sync set.
         .filter(|answer| answer.incarnation != chosen.incarnation && !cluster.spec.is_asynchronous())
         .filter(|answer| cluster.is_prefix(answer.position, chosen.position))
         .filter(|answer| !neighbours.contains(&answer.incarnation.member))
         .filter(|answer| !must_rebuild.contains(&answer.incarnation.member))
         .map(|answer| answer.incarnation)
         .collect();
-    // Never more than was asked for last, or than are here to acknowledge: what is still being raised is raised again under
-    // the new leader. Never fewer than are here either: a leader that was left alone for want of standbys has these now. After
-    // one that was to acknowledge alone, or went on with fewer and must not any more, all of it.
+    // `k` is the previous `k` or the number of usable candidates, whichever is greater, and at most the spec's. So a leader that ran
+    // without standbys starts with those that are back, and an unfinished increase continues under the new leader.
+    // The spec's `k` applies after an asynchronous leader, and after a degraded set was made strict.
     let waits_again = |config: &&EpochConfig| config.degraded && cluster.spec.durability == Durability::Strict;
     let last = cluster.configs.last().filter(|config| !config.asynchronous && !waits_again(config));
     let here = u8::try_from(members.len()).unwrap_or(u8::MAX);
@@ -108,8 +111,8 @@ pub(crate) fn choice(
                 continue;
             }
             let mut life = member.current();
-            // One that promised and is no part of the chosen one's history is made anew as well: as it is, it could never
-            // follow. The chosen one holds all that its promise vouched for.
+            // A candidate whose WAL has diverged from the new leader's could never follow it, and is rebuilt too.
+            // The new leader has every acknowledged commit that this candidate has.
             if must_rebuild.contains(&member.id) || promises.contains_key(&life) {
                 life.number = cluster.next_incarnation(member);
                 rebuild.push(member.id);

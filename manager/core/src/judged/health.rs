@@ -1,4 +1,4 @@
-//! Members that are here and not well: who must not lead, who can go on only with other data, and how often that is tried.
+//! Assesses unhealthy members: which must not lead, which need a rebuild, and how long a repeated rebuild is delayed.
 
 use super::lease;
 use crate::memory::{Memory, Rebuilds};
@@ -9,7 +9,7 @@ use pgstead_types::report::DataSeen;
 use pgstead_types::{Finding, MemberId, Tick, Trouble};
 use std::collections::BTreeSet;
 
-/// By the last word of its node, whatever the age: these do not pass by themselves.
+/// The faults that a member's node last reported for its current incarnation. The report's age is ignored, because they persist.
 pub(crate) fn troubles<'a>(
     cluster: &ClusterRecord,
     observed: &'a Observed,
@@ -25,8 +25,8 @@ pub(crate) fn unfit(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<Me
     cluster.members.keys().copied().filter(speaks_against).collect()
 }
 
-/// Its node is here and says that its data is the present life of it, with nothing against it. Data that cannot be read, or is
-/// gone, says nothing of troubles.
+/// Whether the member is reachable, has the data of its current incarnation, and has no fault that speaks against leading.
+/// Unreadable or missing data is not healthy, although no fault is reported for it.
 pub(crate) fn is_well(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> bool {
     let current = cluster.members.get(&member).map(MemberRecord::current);
     observed.fresh(cluster, member, policy).is_some_and(|report| report.incarnation() == current)
@@ -37,9 +37,9 @@ pub(crate) fn is_corrupted(cluster: &ClusterRecord, observed: &Observed, member:
     troubles(cluster, observed, member).any(|trouble| matches!(trouble, Trouble::Corrupted { .. }))
 }
 
-/// Why no change of this member's Postgres helps, only other data.
+/// The reported fault that only a rebuild of the member can repair, if there is one.
 pub(crate) fn wants_other_data(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Option<String> {
-    // What another standby cannot feed, the leader may.
+    // A stream that a relay refuses is no reason for a rebuild: the leader may still have the WAL.
     let report = observed.last(cluster, member).and_then(|report| report.as_standby());
     let by_relay = cluster.relay_of(member).is_some()
         || report.and_then(|standby| standby.upstream).is_some_and(|upstream| upstream.relay.is_some());
@@ -48,7 +48,7 @@ pub(crate) fn wants_other_data(cluster: &ClusterRecord, observed: &Observed, mem
     troubles.find(|trouble| trouble.needs_rebuild()).map(ToString::to_string)
 }
 
-/// The leader has removed the log that a standby which is here would have to stream next.
+/// Returns a reason for a rebuild if the leader has removed the WAL that a reachable standby must stream next.
 pub(crate) fn lacks_log(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -73,8 +73,7 @@ pub(crate) fn only_corrupted(cluster: &ClusterRecord, member: MemberId) -> Findi
     Finding::error("data_corruption", text).on_cluster(cluster.id).on_member(member)
 }
 
-/// Why nobody is made anew now: a copy would be one of pages with wrong checksums, and the data that gives way to it may be
-/// the last that is good.
+/// The finding that blocks a rebuild while the leader has corrupt pages. The rebuild would copy them, and could replace the last good data.
 pub(crate) fn no_good_source(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -91,7 +90,7 @@ pub(crate) fn no_good_source(
     })
 }
 
-/// Why a member that has no data yet gets none now: what copies it verifies every page.
+/// The finding for a member that has no data and cannot be copied from a corrupt leader, because the copy verifies page checksums.
 pub(crate) fn cannot_be_copied(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -113,7 +112,7 @@ pub(crate) fn cannot_be_copied(
     })
 }
 
-/// Where a leader with broken pages stays one until a person asks for another.
+/// Advice for the findings of an asynchronous cluster, whose corrupt leader stays until the operator requests a switchover.
 fn who_takes_over(cluster: &ClusterRecord) -> String {
     match lease::is_asynchronous(cluster) {
         true => format!(
@@ -124,7 +123,7 @@ fn who_takes_over(cluster: &ClusterRecord) -> String {
     }
 }
 
-/// What is wrong with members, for people.
+/// One finding for each fault that a node reports for a member.
 pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Finding> {
     let about = |member: &MemberRecord, trouble: &Trouble| {
         let leads = cluster.leadership.leader() == Some(member.id) && matches!(trouble, Trouble::Corrupted { .. });
@@ -136,9 +135,8 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Find
     cluster.members.values().flat_map(|member| of(member.id).map(move |trouble| about(member, trouble))).collect()
 }
 
-/// From when on the member may be made anew once more. Another copy that ends as the last one did is tried ever more
-/// rarely, for it may not be the data that is at fault. A change of leader since then is why this data has to go: the last
-/// copy may have been as good as any.
+/// The earliest time at which the member may be rebuilt again. The delay doubles with each rebuild that did not help, because the data
+/// may not be the cause. There is no delay after a change of leader, which can make even a good copy unusable.
 pub(crate) fn may_rebuild_from(
     cluster: &ClusterRecord,
     policy: &Policy,
@@ -167,7 +165,7 @@ pub(crate) fn note_rebuild(
         return;
     }
     let under = cluster.leads_since();
-    // Long after the last time, and under another leader, it is another story.
+    // The count of rebuilds starts again after a long pause, or under another leader.
     let again = last.filter(|last| now.since(last.at) < policy.rebuild_pause * 128 && last.under == under);
     let times = again.map_or(1, |last| last.times.saturating_add(1));
     memory.rebuilds.insert(member.id, Rebuilds { incarnation, times, at: now, under });

@@ -1,5 +1,5 @@
-//! Is the leader still there? Told apart: its Postgres ended (its guard's word), its node closed its connections, its node
-//! is silent, or it runs and its standbys cannot reach it. Only the first needs no witness.
+//! Decides whether the leader is lost: its Postgres has exited or hangs, its node is disconnected or silent, or its standbys cannot
+//! reach it. Only an exit that its own node reports needs no standby as a witness.
 
 use super::{lease, reach};
 use crate::memory::Memory;
@@ -9,11 +9,11 @@ use pgstead_types::record::{ClusterRecord, EpochReason};
 use pgstead_types::report::{PostgresSeen, PrimarySeen};
 use pgstead_types::{Finding, MemberId, Tick};
 
-/// What is concluded of the leader of a promoted or confirmed epoch.
+/// The controller's conclusion about the leader of a promoted or confirmed epoch.
 pub(crate) enum LeaderSeen<'a> {
-    /// It runs as this epoch's primary, by its node's fresh word.
+    /// A fresh report shows the leader as the primary of this epoch.
     Runs(&'a PrimarySeen),
-    /// Nothing can be concluded yet; look again then.
+    /// The evidence is not enough yet. The controller decides again at `until`.
     Unsure {
         until: Option<Tick>,
         finding: Finding,
@@ -99,18 +99,18 @@ pub(crate) fn leader_seen<'a>(
                 finding: about(Finding::error("leader_ended", text)),
             }
         }
-        // Its senders go on beside backends that hang on a disk or a lock of their own, so that a standby hears it proves
-        // nothing of commits.
+        // WAL senders keep running while backends hang on a disk or a lock. A standby that still receives messages therefore does not
+        // prove that commits work.
         PostgresSeen::Unresponsive { why } => {
             let since = *memory.hung.get_or_insert(observed.now);
             let until = since + policy.hung_patience;
             let text = format!("the Postgres of leader {name} does not answer its node: {why}");
-            // Nor does it wait for those whom another standby feeds.
+            // Any reachable standby that could take over is enough here, even a cascaded one that is no witness.
             if observed.now >= until && heard.hearing + heard.mute > 0 {
                 let finding = about(Finding::error("leader_hung", text));
                 return LeaderSeen::Lost { reason: EpochReason::PostgresHung, finding };
             }
-            // With its patience over and nobody hearing it, only news can change what this says.
+            // After the timeout, and with no standby in contact, only a new report can change this result. No timer is needed.
             let patience = (until > observed.now).then_some(until);
             let next = heard.next.map(|left| observed.now + left).into_iter().chain(patience).min();
             LeaderSeen::Unsure { until: next, finding: about(Finding::warning("leader_unresponsive", text)) }
@@ -118,14 +118,14 @@ pub(crate) fn leader_seen<'a>(
     }
 }
 
-/// Standbys beside the leader do not count. That they hear it is of no use while its whole set does not.
+/// Whether the whole sync set has lost the leader while it has neighbours. Their contact is useless, because they do not acknowledge.
 fn only_neighbours_hear(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> bool {
     let set = cluster.config().map(|config| &config.sync_set).filter(|set| set.needed > 0);
     !observed.neighbours(cluster, leader).is_empty()
         && set.is_some_and(|set| reach::deaf(cluster, observed, policy, leader, set).count() == set.members.len())
 }
 
-/// A leader that runs while its standbys, which are here, cannot reach it: another is elected before anything degrades.
+/// Treats a running leader as lost if its reachable standbys cannot connect to it. A failover is preferred to degraded durability.
 fn cut<'a>(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -134,20 +134,20 @@ fn cut<'a>(
     leader: MemberId,
     primary: &'a PrimarySeen,
 ) -> LeaderSeen<'a> {
-    // Before it is confirmed, what its set still lacks has other causes as well: see `promotion`.
+    // Before the confirmation, standbys may be disconnected for other reasons. `promotion` handles that case.
     if !cluster.is_confirmed() {
         return LeaderSeen::Runs(primary);
     }
     let Some(set) = reach::counted(cluster, primary) else { return LeaderSeen::Runs(primary) };
     let deaf = reach::deaf(cluster, observed, policy, leader, set).count();
-    // With so many deaf, no commit can be acknowledged.
+    // Commits can still be acknowledged unless `n - k + 1` standbys are disconnected.
     if set.needed == 0 || deaf < set.promises_needed() {
         memory.cut = None;
         return LeaderSeen::Runs(primary);
     }
     let since = *memory.cut.get_or_insert(observed.now);
     let until = since + policy.cut_patience;
-    // Where nobody else can be elected, or not yet, another epoch would only stop what is left.
+    // If no other member can be elected, a new epoch would only stop the replication that still works.
     if observed.now >= until && !reach::another_could_lead(cluster, observed, policy, leader) {
         return LeaderSeen::Runs(primary);
     }

@@ -1,10 +1,9 @@
-//! Leases: when the leader of an asynchronous configuration can acknowledge nothing any more, and what choosing another may
-//! lose. A synchronous configuration asks nothing here: promises are its fence.
+//! Elections after an asynchronous leader: when it can no longer commit, and which commits a successor may lose. A synchronous
+//! configuration needs none of this, because promises fence it.
 //!
-//! While an epoch is open no lease is granted for the older one: a grant is good only for what the record says at the
-//! revision that it names. So the old leader's lease ends, at the latest, when the last one ends that was granted
-//! before this controller saw the epoch open. A controller that has just been elected knows of no grants of its
-//! predecessors, and waits for as long as the longest of them can last.
+//! A lease is valid only for the record revision that it names, so no grant renews the old leader's lease once the next epoch is open.
+//! That lease therefore ends no later than the last grant made before this controller saw the epoch open. A new controller does not
+//! know its predecessors' grants, and waits for the longest time that they could last.
 
 use super::promising;
 use super::promising::Promises;
@@ -18,37 +17,37 @@ use pgstead_types::{Epoch, Finding, Incarnation, Lsn, MemberId, Position, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// What leaders that acknowledge alone mean for an election.
+/// The state of the leases of old leaders that committed without a standby, as an election needs it.
 pub(crate) struct Leases {
-    /// Asynchronous configurations that need no promise: their leader can acknowledge nothing any more.
+    /// The epochs of asynchronous configurations that need no promise, because their leader can no longer commit.
     pub over: BTreeSet<Epoch>,
-    /// When the lease of the one whose leader may still acknowledge is over. Also of a synchronous set that has come down to
-    /// nobody: only its leader elects there, whatever the time, but a forced choice must not lead beside it.
+    /// The end of the lease of a leader that may still commit. This includes a synchronous set that has shrunk to empty: only its
+    /// leader's promise can elect a successor there, but a forced failover must wait for the lease.
     pub until: Option<Tick>,
 }
 
-/// Whether commits wait for nobody, now or as soon as the spec is followed: then the set cannot be changed in place.
+/// Whether the cluster is asynchronous, or its spec asks for that. The sync set is then not changed in place.
 pub(crate) fn is_asynchronous(cluster: &ClusterRecord) -> bool {
     cluster.spec.is_asynchronous() || cluster.config().is_some_and(|config| config.asynchronous)
 }
 
-/// The lease, if any, that this election must wait for. Called first when an epoch is first seen open, and from then on.
+/// Returns the lease that this election must wait for. The first call in an open epoch fixes its end, so every decision must call this.
 pub(crate) fn leases(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Leases {
     let mut leases = Leases { over: BTreeSet::new(), until: None };
     if cluster.recovering().is_some() {
-        // The last leader may be one that the record does not know, on a node that was given up.
+        // A recovered record may not know the last leader, which may still run on a node that was given up.
         leases.until = Some(observed.lease_end(None, policy)).filter(|until| observed.now < *until);
     }
     for config in cluster.configs.iter().filter(|config| config.commits_without_standby()) {
         let is_last = cluster.configs.last().map(|last| last.epoch) == Some(config.epoch);
-        // An earlier one's leader was out when the next was chosen, and an unconfirmed one has let no client in and never
-        // will: this epoch is open.
+        // Only a confirmed last leader may still commit. An earlier leader had stopped when its successor was chosen.
+        // An unconfirmed leader has admitted no clients, and never will now that the next epoch is open.
         let may_acknowledge = is_last && cluster.configs.len() == 1;
         if may_acknowledge {
             let node = cluster.members.get(&config.leader.member).map(|member| member.node);
             let until = memory.lease_until.get_or_insert_with(|| observed.lease_end(node, policy));
             if is_out(cluster, observed, config) {
-                // It stays so, whatever its next start looks like.
+                // Remember that the old leader has stopped. Later reports of a starting Postgres must not undo this.
                 *until = observed.now.min(*until);
             }
             if observed.now < *until {
@@ -63,10 +62,9 @@ pub(crate) fn leases(cluster: &ClusterRecord, observed: &Observed, policy: &Poli
     leases
 }
 
-/// By its own node's word, which cannot become untrue: it has promised the open epoch or a newer one, so it will never be the
-/// primary of the older one again, and its guard sees no process of that primary. Or its data is gone, and so is every
-/// process. One that takes no connections is no such word: a primary that is shut down takes none either, and its last
-/// backends still acknowledge.
+/// Whether the old leader's node has reported that its primary has stopped for good. Either no process of that primary is left and
+/// the member has promised the open epoch or a newer one, or its data and all its processes are gone.
+/// Refused connections are no proof: a primary refuses them during shutdown, while its last backends still commit.
 fn is_out(cluster: &ClusterRecord, observed: &Observed, config: &EpochConfig) -> bool {
     let Some(report) = observed.last(cluster, config.leader.member) else { return false };
     let ended = match &report.postgres {
@@ -78,23 +76,23 @@ fn is_out(cluster: &ClusterRecord, observed: &Observed, config: &EpochConfig) ->
     lost || (ended && report.promised >= cluster.epoch)
 }
 
-/// Whether an epoch that is opened now could elect someone, sooner or later, with the promises of `here`.
+/// Whether the promises of `here` could elect a leader in a new epoch, at the latest when all leases have expired.
 pub(crate) fn has_prospect(cluster: &ClusterRecord, here: &BTreeSet<Incarnation>) -> Result<(), Option<Missing>> {
     let all = cluster.configs.iter().filter(|config| config.asynchronous).map(|config| config.epoch).collect();
     electable_but(&cluster.configs, here, &all)
 }
 
-/// The leader that may have acknowledged what the others lack: that of the last confirmed configuration.
+/// The last confirmed configuration, if it is asynchronous. Its leader may have acknowledged commits that no standby has.
 pub(crate) fn acknowledged_alone(cluster: &ClusterRecord) -> Option<&EpochConfig> {
     cluster.configs.first().filter(|config| config.asynchronous)
 }
 
-/// How far a log that ends at `position` is the same as that of the leader that acknowledged alone, by the record: what was
-/// acknowledged is nowhere else. Where nobody has, all of it counts.
+/// How far WAL that ends at `position` matches the asynchronous leader's WAL, according to the recorded history. Only that part can
+/// hold acknowledged commits. Without an asynchronous leader, this is `position` itself.
 pub(crate) fn shared(cluster: &ClusterRecord, position: Position) -> Position {
     let Some(config) = acknowledged_alone(cluster) else { return position };
     let its_log = Position { timeline: config.timeline, lsn: Lsn(u64::MAX) };
-    // Whoever was chosen from there ended there, inside a record perhaps, and forked before it.
+    // The leader was elected at this position. Its WAL may have ended inside a record, so its timeline may fork slightly earlier.
     let at_its_start = position.timeline == config.start.timeline && position.lsn <= config.start.lsn;
     if at_its_start || cluster.is_prefix(position, its_log) {
         return position;
@@ -104,8 +102,8 @@ pub(crate) fn shared(cluster: &ClusterRecord, position: Position) -> Position {
     shared.filter(|at| cluster.is_prefix(*at, its_log)).max().unwrap_or_default()
 }
 
-/// Whether a log had left the history before the leader that acknowledged alone led: it lacks everything since. Not one that was
-/// chosen in a later epoch, nor any before the first promotion is noted.
+/// Whether WAL at `position` diverged before the asynchronous leader took over, and so lacks all commits since.
+/// False for the timeline of a later chosen leader, and before the asynchronous leader's promotion is recorded.
 fn is_astray(cluster: &ClusterRecord, position: Position) -> bool {
     let Some(config) = acknowledged_alone(cluster).filter(|_| cluster.recovering().is_none()) else { return false };
     let has_led = cluster.history.iter().any(|entry| entry.timeline == config.timeline);
@@ -114,8 +112,8 @@ fn is_astray(cluster: &ClusterRecord, position: Position) -> bool {
     has_led && !was_chosen && shared != position && shared.timeline != config.timeline
 }
 
-/// Until when others are worth waiting for where only a log that is astray could lead: choosing it gives up not a tail, but all that
-/// was committed since, which others have on their disks. After that it is chosen, with what that may lose on record.
+/// How long the election waits for other members if the best candidate is on an abandoned timeline. Choosing it loses every commit
+/// since it diverged, which the others have on disk. After the wait it is chosen, and the possible loss is recorded.
 pub(crate) fn awaits_better(
     cluster: &ClusterRecord,
     policy: &Policy,
@@ -139,14 +137,14 @@ pub(crate) fn awaits_better(
     Some((until, Finding::error("promise_missing", text).on_cluster(cluster.id)))
 }
 
-/// What the old leader was last seen to have flushed. Forgotten by a new controller.
+/// Remembers an asynchronous leader's flush LSN, to measure the loss after a failover. A new controller does not have it.
 pub(crate) fn note_flushed(cluster: &ClusterRecord, primary: &PrimarySeen, memory: &mut Memory) {
     if cluster.config().is_some_and(|config| config.asynchronous) {
         memory.flushed = Some((cluster.epoch, primary.flushed));
     }
 }
 
-/// What choosing `chosen` may leave behind; `None` where the old leader itself says that it is nothing.
+/// The WAL of the asynchronous leader that choosing `chosen` may lose. `None` if the old leader's promise shows that nothing is lost.
 pub(crate) fn possible_loss(
     cluster: &ClusterRecord,
     memory: &Memory,
@@ -163,7 +161,7 @@ pub(crate) fn possible_loss(
     }
     let seen = memory.flushed.filter(|(epoch, _)| *epoch == config.epoch).map(|(_, flushed)| flushed);
     let last = own.filter(|position| position.timeline == config.timeline).map(|position| position.lsn).or(seen);
-    // Up to where the chosen one's log is the same as the old leader's.
+    // The LSN up to which the chosen member's WAL matches the old leader's.
     let shared = if chosen.position.timeline == config.timeline {
         Some(chosen.position.lsn)
     } else {
@@ -174,8 +172,8 @@ pub(crate) fn possible_loss(
     Some(PossibleLoss { bytes })
 }
 
-/// The leader that acknowledged alone and was stopped in good order with its cluster, while that is brought back. What it has and nobody
-/// else does was acknowledged, and nothing has failed that would be a reason to give it up.
+/// The asynchronous leader of a cluster that is being undeleted. The election must wait for it: it may have acknowledged commits
+/// that no standby has, and no failure justifies losing them.
 pub(crate) fn stopped_leader(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Incarnation> {
     let comes_back = matches!(cluster.leadership, Leadership::Electing { reason: EpochReason::Undeleted, .. });
     let leader = acknowledged_alone(cluster).filter(|_| comes_back)?.leader;
@@ -193,8 +191,8 @@ pub(crate) fn awaits_stopped(cluster: &ClusterRecord, leader: Incarnation) -> Fi
     Finding::error("promise_missing", text).on_cluster(cluster.id)
 }
 
-/// Until when the old leader's own promise is worth waiting for, beyond the necessary: its log may hold what the others lack,
-/// and its node is here.
+/// How long the election waits for an asynchronous leader whose node is reachable. Its promise is not needed, but its WAL may hold
+/// commits that the others lack.
 pub(crate) fn awaits_old_leader(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -211,7 +209,7 @@ pub(crate) fn awaits_old_leader(
     (here && observed.now < until).then_some(until)
 }
 
-/// Enough have promised and the old leader's lease is not over.
+/// The finding for an election that has enough promises and waits for the old leader's lease to expire.
 pub(crate) fn waiting(cluster: &ClusterRecord, until: Tick, now: Tick) -> Finding {
     let name = cluster.configs.last().and_then(|config| cluster.members.get(&config.leader.member));
     let name = name.map_or("?", |member| member.name.as_str());
@@ -222,13 +220,13 @@ pub(crate) fn waiting(cluster: &ClusterRecord, until: Tick, now: Tick) -> Findin
     Finding::warning("lease_runs", text).on_cluster(cluster.id)
 }
 
-/// How long members that are here go on refusing elections, the last of them.
+/// The time until the last reachable member stops refusing elections.
 pub(crate) fn longest_refusal(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Duration {
     let left = |member: &MemberId| Some(observed.fresh(cluster, *member, policy)?.refusing?.remaining_ms);
     Duration::from_millis(cluster.members.keys().filter_map(left).max().unwrap_or(0))
 }
 
-/// Members that would promise and obey no election now, because a leader that could not hear the controller has asked them to.
+/// The finding that names the members that refuse elections, at the request of a leader that could not reach the controller.
 pub(crate) fn refusing(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Finding> {
     let mut left = 0;
     let names: Vec<&str> = cluster
@@ -250,7 +248,7 @@ pub(crate) fn refusing(cluster: &ClusterRecord, observed: &Observed, policy: &Po
     Some(Finding::warning("refusing_elections", text).on_cluster(cluster.id))
 }
 
-/// The change of leader that made this epoch may have lost something: shown for as long as the epoch lasts.
+/// The finding that the failover into this epoch may have lost commits. It is shown until the next epoch.
 pub(crate) fn may_have_lost(cluster: &ClusterRecord) -> Option<Finding> {
     let entry = cluster.promotion()?;
     let loss = entry.possible_loss?;

@@ -1,7 +1,7 @@
-//! Nodes that members have to leave, because a person drains them or because they are lost, and which member may begin to.
+//! Decides which nodes must be evacuated because they are drained or lost, and which of their members may start to move.
 //!
-//! One member of a cluster moves at a time, but for those of lost nodes: a set that has lost more standbys than it can do without
-//! lets none of them go before each of them is replaced.
+//! A cluster moves one member at a time, except members of lost nodes. If a sync set has lost more standbys than it can spare,
+//! none of them can leave until each has a successor.
 
 use super::health::unfit;
 use crate::observed::{Connection, Observed};
@@ -11,11 +11,11 @@ use pgstead_types::record::{ClusterRecord, Lifecycle, MemberRecord, NodeRecord, 
 use pgstead_types::report::SenderSeen;
 use std::time::Duration;
 
-/// Why a node is to have no members.
+/// The reason why all members must move off a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Emptied {
     Drained,
-    /// It has not been heard for so long.
+    /// The node has not reported for the duration `silent`.
     Lost {
         silent: Duration,
     },
@@ -24,13 +24,13 @@ pub enum Emptied {
 pub fn emptied(node: &NodeRecord, observed: &Observed, policy: &Policy) -> Option<Emptied> {
     match node.service {
         NodeService::Draining => Some(Emptied::Drained),
-        // Somebody knows of it, and waits for it.
+        // A cordoned node is not treated as lost: the operator knows about it and expects it back.
         NodeService::Cordoned => None,
         NodeService::Open => silence(node.id, observed, policy).map(|silent| Emptied::Lost { silent }),
     }
 }
 
-/// Whether a member may begin to leave its node now: by handing over, where it leads, else by a move.
+/// Whether a member may start to leave its node now. A leader starts with a switchover, and a standby with a move.
 pub fn may_leave(
     cluster: &ClusterRecord,
     member: &MemberRecord,
@@ -39,7 +39,7 @@ pub fn may_leave(
     policy: &Policy,
 ) -> bool {
     if let Emptied::Lost { .. } = why {
-        // A leader is replaced by an election, and the only member by nobody.
+        // A lost leader is replaced by an election instead. A cluster's only member cannot be replaced.
         let silent = standby_silence(cluster, member, observed, policy);
         let replaced = cluster.spec.replace_after.0.zip(silent).is_some_and(|(after, silent)| silent >= after);
         if !replaced || cluster.spec.members == 1 {
@@ -98,28 +98,28 @@ fn standby_silence(
     silence(member.node, observed, policy).filter(|_| !leads && !is_fed(cluster, member, observed))
 }
 
-/// A new member is being copied to take the place of this one.
+/// Whether a move is still copying the new member that will replace `member`.
 pub fn is_being_copied(cluster: &ClusterRecord, member: &MemberRecord) -> bool {
     let counts = |life| cluster.config().is_some_and(|config| config.sync_set.members.contains(&life));
     let new = cluster.moves().find(|moving| moving.member == member.id).and_then(|it| cluster.members.get(&it.to));
-    // One beside the leader never counts.
+    // A successor in the leader's zone never joins the sync set. Its copy is done when the old member is marked as leaving.
     new.is_some_and(|new| !counts(new.current())) && !cluster.is_leaving(member.id)
 }
 
-/// For how long nothing was heard of a node; `None` while it is heard.
+/// How long a node has not reported. `None` while its reports arrive.
 fn silence(node: NodeId, observed: &Observed, policy: &Policy) -> Option<Duration> {
     let heard = match observed.nodes.get(&node) {
         Some(seen) if seen.connection == Connection::Open && observed.now.since(seen.heard) < policy.suspicion => {
             return None;
         }
-        // Before this controller began nobody listened.
+        // Silence counts only from this controller's election, because it received no reports before.
         Some(seen) => seen.heard.max(observed.elected),
         None => observed.elected,
     };
     Some(observed.now.since(heard))
 }
 
-/// Its Postgres goes on though its daemon is not heard. Where the leader does not say, it may.
+/// Whether the standby's Postgres may still stream although its daemon is unreachable. True if the leader's report does not tell.
 fn is_fed(cluster: &ClusterRecord, member: &MemberRecord, observed: &Observed) -> bool {
     let leader = cluster.leader().and_then(|leader| observed.last(cluster, leader.id));
     let Some(primary) = leader.and_then(|report| report.as_primary()) else { return true };
@@ -134,7 +134,7 @@ mod tests {
     use pgstead_types::OperationId;
     use pgstead_types::record::{Moving, Standing};
 
-    /// `a` leads `b`, `c` and `d`, of which `d` takes the place of `b`. The nodes of `b` and `c` are lost.
+    /// `a` leads `b`, `c` and `d`, and `d` is replacing `b`. The nodes of `b` and `c` are lost.
     fn two_lost() -> World {
         let moving = Moving { operation: OperationId::from_u128(9), member: member("b"), to: member("d") };
         let all = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).standby("d", lag(0));
@@ -162,7 +162,7 @@ mod tests {
         assert!(may(&lost, "c", why) && may(&lost, "c", Emptied::Drained));
         assert!(!may(&lost, "b", why), "it is being replaced");
         assert!(!may(&two_lost(), "c", why), "it may come back");
-        // Of those that are here one moves after the other.
+        // Reachable members move one at a time.
         let here = lost.returned("c").later(Duration::ZERO);
         assert!(!may(&here, "c", Emptied::Drained));
         let free = here.recorded(|record| {

@@ -1,4 +1,5 @@
-//! Questions about a member or a cluster that several situations ask. No answer changes the record.
+//! Assessments of a member or a cluster that several situations need, such as whether a standby has caught up. They do not change the
+//! record.
 
 pub mod candidate;
 pub mod health;

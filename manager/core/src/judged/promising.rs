@@ -8,10 +8,10 @@ use pgstead_types::report::{DataSeen, PromiseAnswer};
 use pgstead_types::{Finding, Incarnation, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Promises of the present epoch by incarnations that the record knows, from members that are here.
+/// The promises for the current epoch, from reachable members whose incarnation is the recorded one.
 pub(crate) type Promises = BTreeMap<Incarnation, PromiseAnswer>;
 
-/// Present incarnations with complete data whose nodes are here: those who would answer.
+/// The members that would promise now: they are reachable, have their current data, and do not refuse elections.
 pub(crate) fn could_promise(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> BTreeSet<Incarnation> {
     let refuses = |life: &Incarnation| {
         observed.fresh(cluster, life.member, policy).is_some_and(|report| report.refusing.is_some())
@@ -19,7 +19,7 @@ pub(crate) fn could_promise(cluster: &ClusterRecord, observed: &Observed, policy
     here_with_data(cluster, observed, policy).into_iter().filter(|life| !refuses(life)).collect()
 }
 
-/// The same with those who refuse elections for a moment yet: they answer as soon as their word is over.
+/// The reachable members that have their current data. Those that refuse elections are included: they promise when the refusal expires.
 pub(crate) fn here_with_data(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> BTreeSet<Incarnation> {
     let has_data = |life: &Incarnation| {
         observed.fresh(cluster, life.member, policy).is_some_and(|report| report.incarnation() == Some(*life))
@@ -27,7 +27,7 @@ pub(crate) fn here_with_data(cluster: &ClusterRecord, observed: &Observed, polic
     cluster.members.values().map(|member| member.current()).filter(has_data).collect()
 }
 
-/// By its node's fresh word, the present incarnation's data is gone.
+/// The member's current incarnation, if a fresh report says that its data is gone.
 pub(crate) fn has_lost_data(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -37,7 +37,7 @@ pub(crate) fn has_lost_data(
     let current = cluster.members.get(&member)?.current();
     match &observed.fresh(cluster, member, policy)?.data {
         DataSeen::Lost { incarnation } if *incarnation == current => Some(current),
-        // A life that a recovered record never knew is gone as well.
+        // The lost data may be a newer incarnation that the recovered record does not know. The recorded one is then gone too.
         DataSeen::Lost { incarnation }
             if cluster.recovered.is_some()
                 && incarnation.member == current.member

@@ -1,4 +1,4 @@
-//! How long members have been healthy, and so when another member may leave.
+//! Tracks how long each member has been healthy. A member may leave only after the remaining ones have been healthy for some time.
 
 use super::health;
 use crate::memory::{Memory, SeenWell};
@@ -7,7 +7,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::{MemberId, Tick};
 
-/// Takes note of who is well. Whoever asks nothing of its members now may do so in a moment.
+/// Updates since when each member has been healthy. This runs even if no member is leaving, because the spec can shrink at any time.
 pub(crate) fn note_well(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) {
     let (epoch, mut before) = (cluster.epoch, std::mem::take(&mut memory.well));
     for member in cluster.members.keys().filter(|member| health::is_well(cluster, observed, policy, **member)) {
@@ -20,7 +20,7 @@ pub(crate) fn note_well(cluster: &ClusterRecord, observed: &Observed, policy: &P
     }
 }
 
-/// From when on a member has been seen well for a while, in this epoch. `None` where it is not well.
+/// The time at which a member will have been healthy for `shrink_after` in this epoch. `None` if it is unhealthy.
 pub(crate) fn proven_from(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -29,12 +29,12 @@ pub(crate) fn proven_from(
     member: MemberId,
 ) -> Option<Tick> {
     let well = memory.well.get(&member).filter(|well| well.epoch == cluster.epoch)?;
-    // Maybe not any more, where nobody took note meanwhile.
+    // The memory may be out of date, so the latest report is checked again.
     health::is_well(cluster, observed, policy, member).then_some(well.since.max(observed.since) + policy.shrink_after)
 }
 
-/// From when on members may leave under the present leader, and others count for less: once it has been seen well for a while.
-/// `None` where it is not well.
+/// The time from which surplus members may leave the sync set and the cluster: when the leader has been healthy for `shrink_after`.
+/// `None` if the leader is unhealthy.
 pub(crate) fn may_leave_from(
     cluster: &ClusterRecord,
     observed: &Observed,

@@ -12,8 +12,8 @@ use pgstead_types::report::{PrimarySeen, StandbySeen, Upstream};
 use pgstead_types::{Finding, Incarnation, MemberId};
 use std::collections::BTreeSet;
 
-/// Standbys of `set` that are here, were told to stream from this leader, and hear nothing. A receiver that is still
-/// trying to connect hears nothing either, and what the leader's senders say of a cut connection is old.
+/// The reachable standbys of `set` that were told to stream from this leader and receive nothing, including those still connecting.
+/// The standbys' reports decide this, because the leader's WAL senders notice a broken connection late.
 pub(crate) fn deaf<'a>(
     cluster: &'a ClusterRecord,
     observed: &Observed,
@@ -33,12 +33,12 @@ pub(crate) fn deaf<'a>(
     })
 }
 
-/// Postgres asks its upstream for more only when it has replayed what it has.
+/// Whether the standby is still replaying its local WAL. Postgres connects to its upstream only after that.
 fn is_replaying(standby: &StandbySeen) -> bool {
     standby.position.is_some_and(|position| position.lsn.bytes_since(standby.replayed) > CAUGHT_UP)
 }
 
-/// Whom Postgres counts now. A member is recorded before it is loaded, and until then it lets no commit through.
+/// The sync set that Postgres has loaded. It can lag behind the record, and only the loaded set acknowledges commits.
 pub(crate) fn counted<'a>(cluster: &'a ClusterRecord, primary: &'a PrimarySeen) -> Option<&'a SyncSet> {
     Some(primary.sync_set.as_ref().unwrap_or(cluster.config()?.loaded()))
 }
@@ -48,8 +48,8 @@ pub(crate) fn finding(cluster: &ClusterRecord, leader: MemberId) -> Finding {
     Finding::error("cut_from_standbys", text).on_cluster(cluster.id).on_member(leader)
 }
 
-/// A member that could lead in this one's place: others that are well are enough to elect, and one of them has not led since
-/// an epoch was confirmed. Where replication is cut both ways, another leader is no better, and every one is tried once.
+/// Whether a failover could help: the other healthy members are enough to elect, and one of them has not led since the last confirmed
+/// epoch. If replication is cut in both directions, no leader does better, so each member is tried only once.
 pub(crate) fn another_could_lead(
     cluster: &ClusterRecord,
     observed: &Observed,

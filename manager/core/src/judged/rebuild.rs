@@ -1,4 +1,4 @@
-//! Why a member needs a new copy of the data.
+//! Decides whether a member needs a new copy of the data, and gives the reason.
 
 use super::promising::has_lost_data;
 use super::{health, recovered};
@@ -6,7 +6,7 @@ use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 
-/// Why a member cannot go on with the data that it has.
+/// The reason why a member must be rebuilt. `None` if it can continue with its data.
 pub(crate) fn why_rebuild(
     cluster: &ClusterRecord,
     observed: &Observed,

@@ -1,8 +1,8 @@
-//! Elections after the record went on from one survivor's copy. Configurations that were recorded last may be unknown, so the
-//! arithmetic of those that are known is not enough: until an epoch is confirmed, everybody who is left has to promise. How
-//! many acknowledged a commit is not known either: the spec may have been changed, commits may have gone on with fewer, or a
-//! leader been forced to go on alone, by entries that are lost. So where a member was given up, a commit may have been on its
-//! disk alone, and only a person can say that this is given up too.
+//! Elections after the record was recovered from one surviving node. The last configurations may be missing, so until an epoch is
+//! confirmed, every remaining member must promise.
+//!
+//! The number of copies of a commit is unknown too: lost entries may have changed the spec, degraded the sync set or forced a leader.
+//! A commit may therefore exist only on a member that was given up. In that case only a forced failover can elect a leader.
 
 use crate::observed::Observed;
 use crate::timeouts::Policy;
@@ -11,7 +11,7 @@ use pgstead_types::report::DataSeen;
 use pgstead_types::{Finding, Incarnation};
 use std::collections::BTreeSet;
 
-/// What an election by `promised` lacks beyond the configurations that are known. `None` where it lacks nothing.
+/// The finding that says what blocks an election by `promised` after a recovery of the record. `None` if the recovery blocks nothing.
 pub(crate) fn waits_for(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -19,7 +19,7 @@ pub(crate) fn waits_for(
     promised: &BTreeSet<Incarnation>,
 ) -> Option<Finding> {
     let recovered = cluster.recovering()?;
-    // Chosen since, it was chosen with everything that is left.
+    // A leader that was chosen after the recovery has the WAL of all remaining members, so its promise is enough.
     if cluster.configs.iter().any(|config| config.epoch >= recovered.epoch && promised.contains(&config.leader)) {
         return None;
     }
@@ -49,13 +49,14 @@ pub(crate) fn waits_for(
     Some(Finding::error("promise_missing", text).on_cluster(cluster.id))
 }
 
-/// It was chosen to acknowledge alone. Whether that was ever confirmed may be among what is lost; then nobody else has it.
+/// Whether the member was chosen to commit without a standby. The record may have lost the confirmation, so it may have the only copy of
+/// commits.
 fn led_alone(cluster: &ClusterRecord, member: &MemberRecord) -> bool {
     cluster.configs.iter().any(|config| config.commits_without_standby() && config.leader.member == member.id)
 }
 
-/// By its node's fresh word it holds nothing that was ever acknowledged in a configuration of its present life: whoever
-/// forgets has left every set before.
+/// Whether a fresh report shows that the member has no data of its recorded incarnation, so that its promise is not needed.
+/// An older incarnation has left every sync set before it was replaced.
 fn has_nothing(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: &MemberRecord) -> bool {
     observed.fresh(cluster, member.id, policy).is_some_and(|report| match &report.data {
         DataSeen::Absent | DataSeen::Partial => true,
@@ -65,7 +66,7 @@ fn has_nothing(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, me
     })
 }
 
-/// A life of data that entries which are lost have made counts in the election as what it is.
+/// Records a member's incarnation that only lost entries had assigned, so that the member can promise under its real identity.
 pub(crate) fn adoption(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<ClusterChange> {
     let recovered = cluster.recovering()?;
     let left = cluster.members.values().filter(|member| !recovered.lost.contains(&member.node));
@@ -74,7 +75,7 @@ pub(crate) fn adoption(cluster: &ClusterRecord, observed: &Observed, policy: &Po
         .next()
 }
 
-/// The number of a member's data, where it is newer than the record knows.
+/// The incarnation number of a member's data, if it is higher than the recovered record knows.
 pub(crate) fn unknown_life(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -94,7 +95,7 @@ mod tests {
     use pgstead_types::report::MemberReport;
     use pgstead_types::{Epoch, NodeId, RecoveryId, Timeline, WallTime};
 
-    /// The record of epoch 1 was recovered, with these members' nodes lost, and everyone else is here and has promised.
+    /// The record was recovered in epoch 1. The nodes of the `lost` members were given up, and all other members have promised.
     fn recovered(mut world: World, lost: &[&str]) -> World {
         let node = |name: &str| world.record.members[&member(name)].node;
         let lost_nodes: BTreeSet<NodeId> = lost.iter().map(|name| node(name)).collect();
@@ -143,7 +144,7 @@ mod tests {
 
     #[test]
     fn everyone_who_is_left_has_to_promise() {
-        // By the one configuration that is known a's own promise would be enough.
+        // Without the recovery, the promise of leader a alone would be enough.
         let mut world = recovered(three(), &[]);
         assert_eq!(chosen(&mut world), Some(life("a", 1)));
         let mut world = recovered(three(), &[]).gone("c");
@@ -155,7 +156,7 @@ mod tests {
 
     #[test]
     fn with_a_member_lost_only_a_person_elects() {
-        // b may have led since, with a set that came down to nobody, or was asked for by a spec that is lost.
+        // Lost entries may have made b a leader that committed without a standby.
         for lost in [&["b"][..], &["a", "b"], &["b", "c"]] {
             let left = ["a", "b", "c"].into_iter().find(|name| !lost.contains(name)).unwrap();
             let mut world = recovered(three(), lost);
@@ -180,7 +181,7 @@ mod tests {
     fn the_longest_log_leads_though_the_known_set_would_pass_it_over() {
         let world = recovered(three(), &[]);
         let epoch = world.record.epoch.0;
-        // The leader that is known reaches further; in a configuration that is not it may be what was acknowledged.
+        // The old leader has more WAL. In a configuration that the record has lost, that WAL may have been acknowledged.
         let mut world = world.promised("a", epoch, at(2, END + 50));
         assert_eq!(chosen(&mut world), Some(life("a", 1)));
     }
@@ -191,7 +192,7 @@ mod tests {
         let change = world.decide_and_apply().unwrap();
         assert_eq!(change, Some(ClusterChange::AdoptIncarnation { member: member("c"), incarnation: 3 }));
         assert_eq!(chosen(&mut world), Some(life("a", 1)));
-        // Not a's known set, but c alone: its third life promised nothing of what the first one acknowledged.
+        // With a lost, no leader is elected. The third incarnation of c cannot promise for commits that its first one acknowledged.
         let world = recovered(three(), &["a"]).report("c", |report| holds(report, 3));
         let mut world = world;
         world.decide_and_apply().unwrap();
@@ -253,7 +254,8 @@ mod tests {
         assert_eq!((world.record.epoch, world.record.last_timeline), (Epoch(1001), Timeline(1002)));
         world.decide_and_apply().unwrap();
         assert_eq!(world.record.config().map(|config| config.timeline), Some(Timeline(1003)));
-        // c is away when a is forced, with a third life that nobody knew: it is retired beyond that.
+        // c is unreachable during the forced failover and has an unknown third incarnation. Its new number is far higher, which retires
+        // that one too.
         let world = recovered(three(), &["b"]).gone("c").electing_forced("a");
         let mut world = answers(world, "a").later(std::time::Duration::from_secs(3));
         world.decide_and_apply().unwrap();

@@ -1,5 +1,5 @@
-//! Replication slots that keep much log, or have lost it. Nothing is decided by them: a member whose log is gone is made anew for
-//! that, and what people have made is theirs to drop.
+//! Findings about replication slots: too much retained WAL, lost WAL, and logical slots that would not survive a failover.
+//! They cause no repair. A standby is rebuilt only if its WAL is gone, and users drop their own slots.
 
 use crate::memory::StartedAgain;
 use crate::observed::Observed;
@@ -9,16 +9,16 @@ use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::slots::{SlotKind, SlotSeen, SlotsSeen, can_copy_slots};
 use pgstead_types::{Bytes, Finding, MemberId};
 
-/// From here on a slot is in danger: with a write rate that fills the budget in a day, this leaves some hours.
+/// A slot gets a warning at this percentage of its WAL budget. If the budget fills in a day, that leaves several hours to react.
 const NEAR_PERCENT: u64 = 70;
 
-/// So many transactions are hours of a busy cluster, and far from what Postgres itself would stop for.
+/// A slot gets a warning when it blocks vacuum for this many transactions: hours on a busy cluster, and far from wraparound.
 const ROWS_AGE_LONG: u32 = 10_000_000;
 
-/// The first Postgres that copies logical slots to standbys.
+/// The first major version of Postgres that synchronises logical slots to standbys itself.
 const KEEPS_SLOTS: u16 = 17;
 
-/// What is to be said of the leader's slots.
+/// All findings about the replication slots of the leader and its standbys.
 pub(crate) fn findings(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -44,7 +44,7 @@ pub(crate) fn findings(
     of_slots.map(place).chain(of_members).collect()
 }
 
-/// What people's slots and consumers leave for members.
+/// Warns when users' slots or consumers come close to using up the slots and WAL senders that members need.
 fn crowded(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -72,7 +72,7 @@ fn crowded(
     let primary = observed.fresh(cluster, leader, policy).and_then(|report| report.as_primary());
     let senders = primary.map_or(0, |primary| primary.senders.iter().filter(|s| s.incarnation.is_none()).count());
     let senders = u32::try_from(senders).unwrap_or(u32::MAX);
-    // Two for each member, its stream and a copy.
+    // Each standby needs two WAL senders: one to stream, and one for a base backup.
     let left = seen.senders_max.map(|max| max.saturating_sub(others * 2));
     if let Some(max) = left.filter(|max| senders >= max / 4 * 3 && senders > 1) {
         let text = format!(
@@ -84,7 +84,7 @@ fn crowded(
     findings
 }
 
-/// What is to be said of one member's slots, and of what it runs with.
+/// The findings about one member: slots that only this standby has, and a restart that logical replication still needs.
 fn of_member(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -108,7 +108,7 @@ fn of_member(
     }
     let has_it =
         |slot: &SlotSeen| leading.slots.iter().any(|other| other.name == slot.name && other.failover && !other.lost);
-    // What is not listed may be there.
+    // The leader's report may list only some of its slots. An unlisted slot may still exist.
     let all_listed = leading.slots.len() >= usize::try_from(leading.total).unwrap_or(usize::MAX);
     let own = seen.slots.iter().filter(|slot| member.id != leader && slot.is_standbys_own() && !slot.active);
     for slot in own.filter(|slot| !slot.failover || (all_listed && !has_it(slot))) {
@@ -117,7 +117,7 @@ fn of_member(
             KEEPS_SLOTS.. => {
                 format!("switch over to {0} if its consumer still needs it, or drop it on {0}", member.name)
             }
-            // It would be dropped then: what the leader removes may be what it needs.
+            // Before Postgres 17, a switchover would drop this slot, because the leader may have removed rows that it needs.
             _ => format!("its consumer must start over; drop it on {}", member.name),
         };
         let text = format!(
@@ -133,9 +133,9 @@ fn of_member(
         .collect()
 }
 
-/// A slot whose reader is away keeps rows from vacuum as well, on every member.
+/// Warns of a slot that has kept vacuum from removing dead rows for a long time. This bloats tables on every member.
 fn holds_rows(cluster: &ClusterRecord, slot: &SlotSeen) -> Option<Finding> {
-    // In steps: a text that changes at every look is read by nobody.
+    // The age is rounded down, so that the finding's text does not change with every report.
     let age = slot.rows_age.filter(|age| *age >= ROWS_AGE_LONG)? / ROWS_AGE_LONG * ROWS_AGE_LONG;
     let whose = match slot.member_incarnation().and_then(|life| cluster.members.get(&life.member)) {
         Some(member) => format!("the slot of {}", member.name),
@@ -148,7 +148,7 @@ fn holds_rows(cluster: &ClusterRecord, slot: &SlotSeen) -> Option<Finding> {
     Some(Finding::warning("slot_keeps_rows", text))
 }
 
-/// A logical slot that would not be there after a failover, or not on everyone who could be elected.
+/// The finding for a logical slot that would not survive a failover, because at least one standby has no usable copy.
 fn stays_behind(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -216,19 +216,19 @@ fn stays_behind(
     (!text.is_empty()).then(|| Finding::info("slot_not_copied", text))
 }
 
-/// The minor version from which on its slots could be copied, where it runs an earlier one.
+/// The minor version of Postgres that copying logical slots needs, if the member runs an older one.
 fn minor_needed(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> Option<String> {
     let slots = observed.fresh(cluster, member, policy).and_then(|report| report.slots.as_ref());
     can_copy_slots(slots?.version?).err()
 }
 
-/// A copy is there and would be dropped if that member led now.
+/// Whether the member has an incomplete copy of the logical slot. A promotion would drop that copy.
 fn has_incomplete(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId, name: &str) -> bool {
     let slots = observed.fresh(cluster, member, policy).and_then(|report| report.slots.as_ref());
     slots.is_some_and(|seen| seen.slots.iter().any(|copy| copy.name == name && copy.synced && copy.temporary))
 }
 
-/// Whether a change of leader to `member` would cost a slot whose copy is complete before long.
+/// Whether a restart should delay its switchover to `member`, because a copy of a logical slot will soon be complete there.
 pub(crate) fn waits_for_copies(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -237,13 +237,13 @@ pub(crate) fn waits_for_copies(
     member: MemberId,
 ) -> bool {
     let of = |member: MemberId| observed.fresh(cluster, member, policy).and_then(|report| report.slots.as_ref());
-    // A slot that was made a moment before the restart is in no look from before.
+    // A slot that was created just before the restart is missing from lists that were read under an older revision.
     let is_old = |seen: &SlotsSeen| seen.logical == Some(true) && (1..cluster.revision).contains(&seen.revision);
     if of(leader).is_some_and(is_old) || of(member).is_some_and(is_old) {
         return true;
     }
     let looked = of(member).is_some();
-    // Before Postgres 17 copies are made as a standby starts, and from then on all the while.
+    // Before Postgres 17, slots are copied when a standby starts. From 17 on, they are copied continuously.
     let comes = |slot: &SlotSeen| match cluster.postgres_major {
         KEEPS_SLOTS.. => cluster.relay_of(member).is_none() && !has_copy(cluster, observed, policy, member, slot),
         _ => has_incomplete(cluster, observed, policy, member, &slot.name),
@@ -251,14 +251,14 @@ pub(crate) fn waits_for_copies(
     kept(of(leader)).any(|slot| !looked || comes(slot))
 }
 
-/// Logical slots of the leader that are to be there under the next one.
+/// The leader's logical slots that are meant to survive a failover.
 fn kept(seen: Option<&SlotsSeen>) -> impl Iterator<Item = &SlotSeen> {
     let is_kept = |slot: &&SlotSeen| slot.kind == SlotKind::Logical && slot.failover && !slot.lost && !slot.temporary;
     seen.into_iter().flat_map(|seen| &seen.slots).filter(is_kept)
 }
 
-/// Whether `member` lacks a slot that it would copy if it were started now. Once in a restart: whoever makes one slot after the other
-/// would keep it from ending.
+/// Whether restarting `member` again would copy a logical slot that it lacks. This is allowed once per cluster restart, so that
+/// a user who keeps creating slots cannot prolong the restart forever.
 pub(crate) fn copies_by_another_start(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -290,14 +290,14 @@ fn ahead(slot: &SlotSeen) -> Option<Finding> {
     (slot.kind == SlotKind::Logical && slot.ahead).then(|| Finding::error("consumer_ahead", text))
 }
 
-/// A standby copies from a leader only: what one that is fed by another has is from before, and stays as it was.
+/// Whether the member has a usable copy of the logical slot. A cascaded standby has none: slots are copied only from the leader.
 fn has_copy(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId, slot: &SlotSeen) -> bool {
     let slots = observed.fresh(cluster, member, policy).and_then(|report| report.slots.as_ref());
     let copied = slots.is_some_and(|seen| seen.slots.iter().any(|copy| copy.name == slot.name && copy.is_ready_copy()));
     copied && cluster.relay_of(member).is_none()
 }
 
-/// Slots that the leader has now and no look has shown yet: whether there are copies of them is known in a moment.
+/// Warns of logical slots in `now` that no report of the leader lists yet, so that it is unknown whether standbys have copies.
 pub fn slots_just_made(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -318,7 +318,7 @@ pub fn slots_just_made(
     })
 }
 
-/// The leader's logical slots that are made to survive it and would not if `member` led now.
+/// The names of the leader's failover slots that would be lost if `member` were promoted now.
 pub(crate) fn lacking(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> Vec<String> {
     let leader = cluster.leadership.leader().and_then(|leader| observed.fresh(cluster, leader, policy));
     let slots = leader.and_then(|report| report.slots.as_ref()).map(|seen| seen.slots.iter());
@@ -334,7 +334,7 @@ fn percent(slot: &SlotSeen, budget: Bytes) -> Option<u64> {
 
 fn near(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Option<Finding> {
     let budget = seen.budget?;
-    // In steps of ten: a text that changes at every look is read by nobody.
+    // The percentage is rounded down to tens, so that the finding's text does not change with every report.
     let percent =
         percent(slot, budget).filter(|_| budget.0 > 0).filter(|percent| *percent >= NEAR_PERCENT)?.min(100) / 10 * 10;
     let (whose, outcome) = match slot.member_incarnation().and_then(|life| cluster.members.get(&life.member)) {

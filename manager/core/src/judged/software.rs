@@ -1,5 +1,5 @@
-//! Extensions, libraries and locales that a cluster uses and some member's host lacks. Its Postgres streams all the same, and queries
-//! or logins fail as soon as it leads: so another one is elected where one can be, and people are told what to install.
+//! Finds members whose host lacks an extension, library or locale that the cluster uses. Such a member streams normally, but queries
+//! or logins fail once it leads. Elections therefore prefer another member, and a finding says what to install.
 
 use super::{health, lease};
 use crate::observed::{Observed, Presence};
@@ -13,7 +13,7 @@ fn of_node(observed: &Observed, node: NodeId) -> Option<&SoftwareSeen> {
     observed.nodes.get(&node)?.report.software.as_deref()
 }
 
-/// By the last one that looked: the leader's node, or that of the leader before it while the new one has not looked yet.
+/// The software that the cluster uses, from the report with the newest epoch. That is the previous leader's until the new one has checked.
 pub(crate) fn used<'a>(told: impl Iterator<Item = &'a SoftwareSeen>, cluster: ClusterId) -> Option<&'a SoftwareUsed> {
     told.filter_map(|seen| seen.used.get(&cluster)).max_by_key(|used| used.epoch)
 }
@@ -24,20 +24,20 @@ fn lacks(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Vec<
     used.zip(has).map_or_else(Vec::new, |(used, has)| has.lacks(cluster.postgres_major, used))
 }
 
-/// Who should not lead for want of something that is used.
+/// The members whose hosts lack software that the cluster uses.
 pub(crate) fn lacking(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
     cluster.members.keys().copied().filter(|member| !lacks(cluster, observed, *member).is_empty()).collect()
 }
 
-/// With those that should not for what is wrong with them.
+/// The members that should not lead, because they are unhealthy or their hosts lack software.
 pub(crate) fn passed_over(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
     let mut all = health::unfit(cluster, observed);
     all.extend(lacking(cluster, observed));
     all
 }
 
-/// Whom an election passes over where the others are enough without them. Where a leader acknowledges alone they may have what it
-/// told its clients of, and that is worth more than an extension.
+/// The members that an election passes over if the other promises are enough. After an asynchronous leader, missing software is
+/// ignored: the member may have the only copy of acknowledged commits, which matters more than an extension.
 pub(crate) fn not_elected(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
     match lease::acknowledged_alone(cluster) {
         Some(_) => health::unfit(cluster, observed),
@@ -45,7 +45,7 @@ pub(crate) fn not_elected(cluster: &ClusterRecord, observed: &Observed) -> BTree
     }
 }
 
-/// What `member` lacks, in words; `None` where that is nothing.
+/// Describes the software that the host of `member` lacks. `None` if nothing is missing.
 pub(crate) fn named(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Option<String> {
     software::named(&lacks(cluster, observed, member))
 }
@@ -114,7 +114,7 @@ mod tests {
                 _ => None,
             }
         };
-        // As much log, and the first in order.
+        // Both standbys have the same WAL, so the missing extension decides.
         let both = || electing().promised("b", 2, at(2, END)).promised("c", 2, at(2, END));
         assert_eq!(chosen(both()), Some(member("c")));
         assert_eq!(chosen(electing().promised("b", 2, at(2, END + 8)).promised("c", 2, at(2, END))), Some(member("b")));

@@ -1,4 +1,4 @@
-//! Which standbys stream, from which member, and how far they have come.
+//! Checks which standbys stream, from which upstream, and how much WAL they have flushed.
 
 use crate::observed::Observed;
 use crate::timeouts::Policy;
@@ -6,8 +6,8 @@ use pgstead_types::record::{ClusterRecord, EpochConfig, MemberRecord};
 use pgstead_types::report::{PrimarySeen, StandbySeen, Upstream};
 use pgstead_types::{Bytes, Incarnation, Lsn, MemberId};
 
-/// Whether a member receives the log of the present epoch's leader by the way that the record names. The leader's word on its
-/// senders counts where it is fed by the leader.
+/// Whether a member receives the current leader's WAL from its recorded upstream. The leader's report decides for a direct standby,
+/// and the member's own report for a cascaded one.
 pub(crate) fn is_fed(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -34,13 +34,13 @@ pub(crate) fn streams(primary: &PrimarySeen, member: &MemberRecord) -> bool {
     primary.senders.iter().any(|sender| sender.incarnation == Some(member.current()) && sender.streaming)
 }
 
-/// How many of the set stream.
+/// The number of standbys in the recorded sync set that stream from the leader.
 pub(crate) fn acknowledging(primary: &PrimarySeen, config: &EpochConfig) -> usize {
     let streams = |life: &&Incarnation| primary.senders.iter().any(|s| s.incarnation == Some(**life) && s.streaming);
     config.sync_set.members.iter().filter(streams).count()
 }
 
-/// A standby within this of the leader's log has caught up: it flushes the rest in a moment.
+/// A standby counts as caught up if its flush LSN is within this distance of the leader's.
 pub(crate) const CAUGHT_UP: Bytes = Bytes(1 << 20);
 
 pub(crate) fn flushed_past(primary: &PrimarySeen, life: Incarnation, lsn: Lsn) -> bool {

@@ -6,7 +6,7 @@ use pgstead_types::Finding;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::PrimarySeen;
 
-/// Whether a standby has arrived: it counts in the sync set, or it is never to count and has caught up.
+/// Whether a standby has fully joined: it is in the sync set, or it is a neighbour of the leader, which never counts, and has caught up.
 pub(crate) fn has_arrived(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -20,7 +20,7 @@ pub(crate) fn has_arrived(
     })
 }
 
-/// Whether an election would still have to ask a standby that is lost together with the leader.
+/// Whether the sync set has a standby in the leader's zone or region. An election would need its promise after losing both.
 pub(crate) fn counts_neighbours(cluster: &ClusterRecord, observed: &Observed) -> bool {
     cluster.config().is_some_and(|config| {
         let neighbours = observed.neighbours(cluster, config.leader.member);
@@ -28,7 +28,8 @@ pub(crate) fn counts_neighbours(cluster: &ClusterRecord, observed: &Observed) ->
     })
 }
 
-/// [`pgstead_types::spec::ClusterSpec::shortfall`] of these members.
+/// How far these members fall short of the spread over zones or regions that the spec needs. See
+/// [`pgstead_types::spec::ClusterSpec::shortfall`].
 pub(crate) fn shortfall<'a>(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -55,7 +56,7 @@ pub(crate) fn finding(cluster: &ClusterRecord, observed: &Observed) -> Option<Fi
     Some(finding.on_cluster(cluster.id))
 }
 
-/// A sentence to add where a cluster waits for standbys, and may have some that do not count.
+/// Advice to append to a finding if the cluster waits for standbys, and `survive` may keep reachable ones from counting.
 pub(crate) fn way_out(cluster: &ClusterRecord) -> String {
     let (name, survive) = (&cluster.spec.name, cluster.spec.survive);
     match survive.is_host() {

@@ -1,4 +1,4 @@
-//! A small world for tests: `world().leader("a").standby("b", lag(0))` is a confirmed cluster that is well, and each
+//! A builder for the controller's unit tests. `world().leader("a").standby("b", lag(0))` is a healthy, confirmed cluster, and each
 //! further call changes one thing about it.
 
 use super::*;
@@ -18,9 +18,9 @@ use crate::memory::{Memory, SeenWell};
 use crate::plan::Plan;
 use std::collections::BTreeSet;
 
-/// Where every log ends unless a test says otherwise.
+/// The LSN at which every member's WAL ends, unless a test says otherwise.
 pub(crate) const END: u64 = 1000;
-/// Where timeline 2 begins, which epoch 1 made.
+/// The LSN at which timeline 2, the timeline of epoch 1, begins.
 pub(crate) const FORK: u64 = 500;
 pub(crate) const OPERATION: OperationId = OperationId::from_u128(7);
 
@@ -31,7 +31,7 @@ pub(crate) struct World {
     pub memory: Memory,
 }
 
-/// Bytes behind the leader.
+/// A standby's distance behind the leader, in bytes.
 pub(crate) fn lag(bytes: u64) -> u64 {
     bytes
 }
@@ -117,7 +117,7 @@ impl World {
         };
         self.record.members.insert(id, held);
         self.record.spec.members += 1;
-        // For ages.
+        // The member has been healthy since time zero.
         self.memory.well.insert(id, SeenWell { epoch: Epoch(1), session: 1, since: Tick::from_millis(0) });
         let identity = DataIdentity { incarnation: life(name, 1), system_identifier: "7".into(), postgres_major: 15 };
         let report = MemberReport {
@@ -166,7 +166,7 @@ impl World {
         self.observed.hear(report, now);
     }
 
-    /// The confirmed leader of epoch 1 on timeline 2.
+    /// Adds the confirmed leader of epoch 1, on timeline 2.
     pub fn leader(mut self, name: &str) -> Self {
         let primary = PrimarySeen {
             epoch: Some(Epoch(1)),
@@ -208,7 +208,7 @@ impl World {
         self
     }
 
-    /// Its leader acknowledges alone, and nobody counts.
+    /// Makes the cluster asynchronous, with an empty sync set.
     pub fn asynchronous(mut self) -> Self {
         self.record.spec.sync_replicas = None;
         self.record.spec.durability = Durability::Asynchronous;
@@ -217,7 +217,7 @@ impl World {
         config.sync_set = SyncSet::default();
         self
     }
-    /// The controller has granted this node a lease so long ago.
+    /// The controller granted the member's node a lease `ago` before now.
     pub fn granted(mut self, name: &str, ago: Duration) -> Self {
         let at = Tick::from_millis(self.observed.now.as_millis() - ago.as_millis() as u64);
         let lease = self.policy.lease;
@@ -225,12 +225,12 @@ impl World {
         self
     }
 
-    /// By its node's word its guard counts a lease.
+    /// The member's node reports that its guard enforces a lease.
     fn counts_lease(self, name: &str) -> Self {
         self.report(name, |report| report.lease = Some(LeaseSeen { remaining_ms: 9000 }))
     }
 
-    /// A standby of the set that streams from the leader of epoch 1.
+    /// Adds a standby that is in the sync set and streams from the leader of epoch 1.
     pub fn standby(mut self, name: &str, lag: u64) -> Self {
         let leader = self.record.configs[0].leader.member;
         let standby = StandbySeen {
@@ -263,7 +263,7 @@ impl World {
         })
     }
 
-    /// What the newest leader's node says of its primary.
+    /// Changes the reported state of the primary. If there are several, this changes the last one.
     pub fn with_primary(mut self, change: impl FnOnce(&mut PrimarySeen)) -> Self {
         let reports = self.observed.nodes.values_mut().flat_map(|seen| &mut seen.report.members);
         let primary = reports
@@ -284,7 +284,7 @@ impl World {
         self
     }
 
-    /// The node's connection was closed long enough ago.
+    /// The member's node closed its connection long enough ago to count as gone.
     pub fn gone(mut self, name: &str) -> Self {
         let seen = self.observed.nodes.get_mut(&node(name)).expect("the test has made it");
         seen.connection = Connection::Closed { at: Tick::from_millis(90_000) };
@@ -294,7 +294,7 @@ impl World {
         self.observed.nodes.get_mut(&node(name)).expect("the test has made it").connection = Connection::Open;
         self
     }
-    /// The node's connection is open and nothing comes.
+    /// The member's node keeps its connection open, but has not reported for `time`.
     pub fn silent(mut self, name: &str, time: Duration) -> Self {
         let heard = Tick::from_millis(100_000 - time.as_millis() as u64);
         self.observed.nodes.get_mut(&node(name)).expect("the test has made it").heard = heard;
@@ -303,7 +303,7 @@ impl World {
     pub fn down(self, name: &str, clean: Option<CleanStop>) -> Self {
         self.report(name, |report| report.postgres = PostgresSeen::Down { clean })
     }
-    /// Its receiver hears nothing from the leader.
+    /// The standby has no WAL receiver, so it receives nothing from the leader.
     pub fn deaf(self, name: &str) -> Self {
         self.on_standby(name, |standby| standby.receiver = None)
     }
@@ -320,7 +320,7 @@ impl World {
             report.postgres = PostgresSeen::Down { clean: None };
         })
     }
-    /// It has cut its upstream and answered for `epoch`.
+    /// The member has stopped its WAL receiver and promised `epoch` at `position`.
     pub fn promised(self, name: &str, epoch: u64, position: Position) -> Self {
         self.report(name, |report| {
             report.promised = Epoch(epoch);
@@ -339,13 +339,13 @@ impl World {
         })
     }
 
-    /// Epoch 2 is open.
+    /// Opens the election of epoch 2.
     pub fn electing(mut self, reason: EpochReason, preferred: Option<&str>) -> Self {
         self.record.epoch = Epoch(2);
         self.record.leadership = Leadership::Electing { reason, preferred: preferred.map(member) };
         self
     }
-    /// A person has forced the next epoch.
+    /// The operator forces a failover to the member in the next epoch.
     pub fn electing_forced(mut self, name: &str) -> Self {
         let (epoch, operation) = (self.record.epoch.next(), OPERATION);
         let (at, by, loss) = (WallTime(0), "ann".to_string(), Default::default());
@@ -353,7 +353,7 @@ impl World {
             .expect("it is forced");
         self
     }
-    /// Epoch 2 has chosen `name` where it stood, on timeline 3.
+    /// Records the member as the chosen leader of epoch 2, to be promoted to timeline 3.
     pub fn chosen(mut self, name: &str, set: SyncSet) -> Self {
         self.record.epoch = Epoch(2);
         self.record.leadership = Leadership::Chosen { leader: member(name) };
@@ -374,7 +374,7 @@ impl World {
         });
         self
     }
-    /// It runs as the primary of epoch 2, by its report.
+    /// The member reports that it runs as the primary of epoch 2.
     pub fn promotes(self, name: &str) -> Self {
         self.counts_lease(name).report(name, |report| {
             report.postgres = PostgresSeen::Primary(PrimarySeen {
@@ -393,7 +393,7 @@ impl World {
             });
         })
     }
-    /// Its promotion is recorded.
+    /// Records the member's promotion.
     pub fn noted(mut self, name: &str) -> Self {
         self.record.leadership = Leadership::Promoted { leader: member(name) };
         self.record.history.push(HistoryEntry {
@@ -431,7 +431,7 @@ impl World {
     pub fn decide(&mut self) -> Plan {
         decide(&self.record, &self.observed, &self.policy, &mut self.memory)
     }
-    /// Decides, and applies what was decided as the record does; says what was refused.
+    /// Decides, and applies the plan's change to the record. Returns the change, or the record's refusal.
     pub fn decide_and_apply(&mut self) -> Result<Option<ClusterChange>, Refusal> {
         match self.decide().change {
             Some(change) => self.apply(change.clone()).map(|()| Some(change)),
@@ -445,7 +445,7 @@ impl World {
         self.record = record.clusters.remove(&id).expect("a change leaves it");
         Ok(())
     }
-    /// Codes of the findings.
+    /// Decides, and returns the codes of the plan's findings.
     pub fn findings(&mut self) -> Vec<String> {
         self.decide().findings.into_iter().map(|finding| finding.code).collect()
     }

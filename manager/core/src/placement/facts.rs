@@ -1,4 +1,4 @@
-//! What placement knows of the nodes beyond the record: their last reports, as the controller has them.
+//! The facts that placement takes from the nodes' last reports: reachability, storage, software and findings.
 
 use crate::judged::software;
 use crate::observed::{Connection, Observed};
@@ -11,24 +11,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// By node. One that is absent has told nothing.
+/// The facts about each node. A node without an entry has not reported.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Facts(BTreeMap<NodeId, NodeFacts>);
 
-/// One node, by its last report.
+/// The facts about one node, from its last report.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeFacts {
-    /// It has reported just now.
+    /// The node's connection is open and its last report is recent.
     pub reachable: bool,
-    /// Its pools, by looks of some seconds ago; `None` before the first.
+    /// The node's storage pools, measured a few seconds ago. `None` before the first measurement.
     pub storage: Option<StorageSeen>,
     pub round_trip: Option<Duration>,
-    /// What it has for Postgres; `None` from a node that does not say.
+    /// The installed versions of Postgres with their extensions. `None` if the node does not report them.
     pub software: Option<Arc<SoftwareSeen>>,
-    /// Findings of the node about itself.
+    /// The number of errors that the node reports about itself.
     pub errors: usize,
     pub warnings: usize,
-    /// Members that have told of a trouble.
+    /// The number of the node's members that report a fault.
     pub troubled: usize,
 }
 
@@ -37,7 +37,7 @@ impl Facts {
         Self(nodes)
     }
 
-    /// As the controller has heard it until `now`.
+    /// Collects the facts from the reports that the controller has received by `now`.
     pub fn seen(observed: &Observed, policy: &Policy, now: Tick) -> Self {
         let of = |(node, seen): (&NodeId, &crate::observed::NodeSeen)| {
             let heard = now.since(seen.heard) < policy.suspicion;
@@ -46,7 +46,7 @@ impl Facts {
         Self(observed.nodes.iter().map(of).collect())
     }
 
-    /// As it would be if all of these nodes were reachable.
+    /// Marks all these nodes as reachable, to see where members would go if they were.
     pub fn with_all(mut self, nodes: impl Iterator<Item = NodeId>) -> Self {
         for node in nodes {
             self.0.entry(node).or_default().reachable = true;
@@ -58,7 +58,7 @@ impl Facts {
         self.0.get(&node).is_some_and(|seen| seen.reachable)
     }
 
-    /// What a cluster is known to use.
+    /// The extensions, libraries and locales that a cluster is known to use.
     pub(super) fn used(&self, cluster: ClusterId) -> Option<&SoftwareUsed> {
         software::used(self.0.values().filter_map(|seen| seen.software.as_deref()), cluster)
     }

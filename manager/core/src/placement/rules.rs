@@ -1,4 +1,4 @@
-//! The hard rules: what keeps a node from getting a member at all, and what is said when too few are left.
+//! The hard rules that exclude a node from getting a member, and the errors for too few remaining nodes.
 
 use super::Who;
 use super::facts::Facts;
@@ -11,7 +11,7 @@ use pgstead_types::storage::{PoolSeen, PoolState};
 use pgstead_types::survival::Place;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Why nobody can be placed.
+/// The reason why the requested members cannot be placed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     #[error(
@@ -49,7 +49,7 @@ fn too_few(asked: usize, found: usize) -> String {
     }
 }
 
-/// How many nodes each rule speaks against.
+/// The number of nodes that each rule excludes, by the rule's code.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Others(pub BTreeMap<&'static str, usize>);
 
@@ -74,17 +74,17 @@ impl std::fmt::Display for Others {
     }
 }
 
-/// For one decision.
+/// The inputs of the hard rules for one placement.
 pub(super) struct Rules<'a> {
     facts: &'a Facts,
     spec: &'a ClusterSpec,
     major: Option<u16>,
-    /// Where the first member's data is already.
+    /// For a fork, the node that already has the first member's data.
     data: Option<NodeId>,
-    /// Nodes with members that stay, and with volumes of those that have left.
+    /// The nodes that have a member of the cluster. `departed` has those that still have a departed member's volume.
     members: BTreeSet<NodeId>,
     departed: BTreeSet<NodeId>,
-    /// Extensions, libraries and locales that its members need.
+    /// The extensions, libraries and locales that the new members need.
     used: SoftwareUsed,
 }
 
@@ -116,7 +116,7 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// The first that speaks against the node. The one of zones depends on who else is chosen: [`ZoneRule`].
+    /// The first rule that excludes the node. [`ZoneRule`] is checked separately, because it depends on the other chosen nodes.
     pub(super) fn against(&self, node: &NodeRecord) -> Option<Against> {
         let regions = &self.spec.regions;
         let lacks = self.major.filter(|major| !node.postgres_majors.contains(major));
@@ -137,13 +137,13 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// A member there would stream, and fail whoever needs it as soon as it leads; or not start at all.
+    /// Excludes a node that lacks software the cluster uses. A member there would fail to start, or fail queries once it leads.
     fn lacks_software(&self, node: NodeId) -> Option<Against> {
         let lacks = self.facts.of(node).software?.lacks(self.major?, &self.used);
         software::named(&lacks).map(|what| Against::LacksSoftware { what })
     }
 
-    /// What a volume may hold is limited by some storage alone.
+    /// Excludes a thin pool that is smaller than the requested volume. Directory pools do not enforce volume sizes.
     fn too_large(&self, pool: &PoolSeen) -> Option<Against> {
         let asked = [self.spec.volume_size, self.spec.wal_volume_size].into_iter().flatten().max()?.0;
         let why = format!("its pool {} has {}, and a volume of {asked} is asked for", pool.name, pool.total);
@@ -171,16 +171,15 @@ impl<'a> Rules<'a> {
     }
 }
 
-/// The versions of Postgres on nodes that may have a member but for that.
+/// The major versions of Postgres on the nodes that no other rule excludes.
 pub(super) fn majors(record: &Record, facts: &Facts, spec: &ClusterSpec) -> BTreeSet<u16> {
     let rules = Rules::new(facts, spec, Who::New, None);
     let here = record.nodes.values().filter(|node| rules.against(node).is_none());
     here.flat_map(|node| node.postgres_majors.iter().copied()).collect()
 }
 
-/// Members are to be in so many zones at least: a node in a zone that has one is taken only where the others that are still to be chosen
-/// can make up for it. A zone more is never refused: a cluster that falls short gets there step by step.
-/// The same holds for the zones or regions that it is to survive.
+/// Enforces `zones_min` and `survive`. A node in an occupied zone is allowed only if the members still to be placed can reach the
+/// required number of zones. A new zone is never refused, so a cluster with too few zones improves step by step.
 pub(super) struct ZoneRule<'a> {
     spec: &'a ClusterSpec,
     lasting: Vec<Place>,
@@ -189,7 +188,7 @@ pub(super) struct ZoneRule<'a> {
 }
 
 impl<'a> ZoneRule<'a> {
-    /// `still` are to be chosen after this one.
+    /// `still` is the number of nodes to be chosen after this one.
     pub(super) fn new(
         spec: &'a ClusterSpec,
         held: &[&'a NodeRecord],
@@ -211,9 +210,9 @@ impl<'a> ZoneRule<'a> {
     }
 }
 
-/// What is said when fewer were found than are wanted.
+/// Builds the error for a placement that found too few nodes.
 pub(super) fn why_refused(record: &Record, judgement: &Judgement, who: Who<'_>, found: usize) -> PlacementError {
-    // No version was looked for where another rule had excluded every node before.
+    // The version is also unset if other rules excluded every node. Postgres is to blame only if it excluded them all.
     let lacks = |node: &Judged| matches!(node.against, Some(Against::NoPostgres { .. }));
     if judgement.major.is_none() && judgement.nodes.iter().all(lacks) {
         return PlacementError::NoPostgres;

@@ -1,22 +1,21 @@
-//! A node's score: four terms between 0 and 1000, of what it has told. What it has not told speaks neither for it nor against it.
+//! Calculates the four terms of a node's placement score, each between 0 and 1000. A missing measurement gets a neutral value.
 
 use super::facts::NodeFacts;
 use pgstead_types::placement::{Load, Terms};
 use std::time::Duration;
 
 const FULL: u64 = 1000;
-/// Within a region round trips differ by what hosts have to do at that moment: below this they say nothing. Between regions they are ten
-/// times as long.
+/// Round trips up to this get the full latency score. Within a region they vary with the hosts' load and mean nothing.
+/// Between regions they are ten times as long.
 const NEAR: Duration = Duration::from_millis(5);
-/// Less free room than this makes no difference, per mille: what one look finds, the next one does not.
+/// Free space is rounded down to this many thousandths, because smaller differences change from one measurement to the next.
 const STEP: u64 = 50;
-/// Of a pool that nobody has looked at yet.
+/// The free-space score of a storage pool that has not been measured yet.
 const UNKNOWN_FREE: u64 = 500;
-/// What an error about the node costs, and a warning, or a member that is not well.
+/// The health points that a node loses per error. A warning or an unhealthy member costs half as much.
 const ERROR: u64 = 500;
 const WARNING: u64 = 250;
-/// A node with so many members has half of what it can do to do. No node says how large it is; this is so that the first members make
-/// the most difference.
+/// A node with this many members counts as half busy. Nodes do not report their size, so the first members weigh most.
 const HALF_BUSY: u64 = 4;
 
 pub(super) fn terms(seen: &NodeFacts, class: Option<&str>, load: Load) -> Terms {
@@ -30,13 +29,13 @@ pub(super) fn terms(seen: &NodeFacts, class: Option<&str>, load: Load) -> Terms 
     }
 }
 
-/// Of what is near all, of what is twice as far half.
+/// The latency score: 1000 up to `NEAR`, and half as much for each doubling of the round trip.
 fn latency(round_trip: Duration) -> u64 {
     let far = round_trip.max(NEAR).as_micros();
     u64::try_from(u128::from(FULL) * NEAR.as_micros() / far).unwrap_or(0)
 }
 
-/// Of what volumes can have: a file system reserves some for root, which is neither used nor free.
+/// The free share of the space that volumes can use, in thousandths. Blocks that a file system reserves for root are left out.
 fn free(free: u64, used: u64) -> Option<u64> {
     let share = (u128::from(free) * u128::from(FULL)).checked_div(u128::from(free) + u128::from(used))?;
     let share = u64::try_from(share).unwrap_or(FULL).min(FULL);
@@ -50,10 +49,10 @@ fn health(seen: &NodeFacts) -> u64 {
     FULL.saturating_sub(lost)
 }
 
-/// How much of the node is taken: three parts by what it has least of left, room or members, and one by the other, so that nodes that are
-/// equally full take turns.
+/// How busy a node is, in thousandths. The scarcer of disk space and member capacity weighs three quarters and the other one quarter,
+/// so that equally full nodes take turns.
 fn share(free: Option<u64>, load: Load) -> u64 {
-    // A leader does the work of two.
+    // A leader counts as two members.
     let busy = u64::try_from(load.members.saturating_add(load.leaders)).unwrap_or(u64::MAX / FULL).min(u64::MAX / FULL);
     let members = busy * FULL / (busy + HALF_BUSY);
     let Some(disk) = free.map(|free| FULL - free) else { return members };

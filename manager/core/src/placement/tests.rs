@@ -1,4 +1,4 @@
-//! Scenarios, and what holds in every world.
+//! Tests of placement: examples, and properties that must hold for random sets of nodes.
 
 mod survival;
 
@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Nodes n1, n2 and so on, all of them well and half empty.
+/// A test deployment with nodes n1, n2 and so on. All are healthy, and their pools are half empty.
 struct Nodes {
     record: Record,
     facts: BTreeMap<NodeId, NodeFacts>,
@@ -22,7 +22,7 @@ fn id(n: usize) -> NodeId {
     NodeId::from_u128(n as u128)
 }
 
-/// Each in `region/zone`.
+/// Creates one node for each `region/zone`.
 fn nodes(places: &[&str]) -> Nodes {
     let mut all = Nodes { record: Record::default(), facts: BTreeMap::new() };
     for place in places {
@@ -81,7 +81,7 @@ impl Nodes {
     fn fact(&mut self, n: usize) -> &mut NodeFacts {
         self.facts.get_mut(&id(n)).unwrap()
     }
-    /// A cluster whose members are on these nodes, the first of them leading.
+    /// Records a cluster with members on these nodes. The member on the first node leads.
     fn cluster(&mut self, spec: ClusterSpec, on: &[usize]) -> ClusterId {
         let number = 1000 * (self.record.clusters.len() as u128 + 1);
         let member = |(n, node): (u128, &usize)| MemberRecord {
@@ -215,7 +215,7 @@ fn nobody_is_placed_where_what_the_cluster_uses_is_missing() {
     assert_eq!(all.instead(app, 2, None), Ok(vec![4]));
     let refused = all.instead(app, 2, Some(3)).unwrap_err().to_string();
     assert!(refused.contains("extension vector 1.0"), "{refused}");
-    // Whoever asks for another cluster needs none of it.
+    // A new cluster does not need the extensions that another cluster uses.
     assert_eq!(all.new_on(&spec(4)).map(|on| on.len()), Ok(4));
 }
 
@@ -285,7 +285,7 @@ fn a_volume_that_is_larger_than_a_thin_pool_is_not_made_in_it() {
     let refused = super::place(&all.record, &all.facts(), &asked("2GB", None), Who::New).judgement;
     let said = refused.of(id(1)).unwrap().against.as_ref().unwrap().to_string();
     assert!(said.contains("has 1.0 GiB, and a volume of"), "{said}");
-    // A folder takes what it can, whatever is asked for.
+    // A directory pool accepts a volume of any requested size.
     all.fact(1).storage = Some(storage(100));
     assert_eq!(sorted(all.new_on(&ClusterSpec { members: 3, ..asked("2GB", None) }).unwrap()), [1, 2, 3]);
 }
@@ -459,10 +459,10 @@ fn of_thousands_of_nodes_each_is_told_of() {
     assert_eq!(regions.len(), 7);
 }
 
-/// Region, zone, what is the matter with it, free room in percent, and milliseconds to the controller.
+/// A random node: region, zone, kind of fault, free space in percent, and round trip to the controller in milliseconds.
 type AnyNode = (u8, u8, u8, u8, u16);
 
-/// Nodes, and what is asked: members, zones, and whether in one region only.
+/// Random nodes and a random request: the number of members, the minimum of zones, and whether to stay in one region.
 fn any_world() -> impl Strategy<Value = (Vec<AnyNode>, u8, Option<u8>, bool)> {
     let node = (0u8..3, 0u8..3, 0u8..12, 0u8..101, 0u16..200);
     (prop::collection::vec(node, 0..12), 1u8..6, prop::option::of(1u8..4), any::<bool>())
@@ -544,7 +544,7 @@ proptest! {
         if let Ok((on, major)) = before.clone().nodes() {
             let (better, newer) = after.clone().nodes().unwrap();
             if newer > major {
-                // It is the one that makes a newer Postgres possible.
+                // The added node makes a newer version of Postgres possible, so the two placements are not comparable.
                 return Ok(());
             }
             prop_assert!(zones(&many, &better) >= zones(&few, &on));

@@ -1,20 +1,20 @@
-//! Which nodes vote in Raft. No failover happens without most of them, so they are spread as far as any cluster is.
+//! Chooses the Raft voters. A failover needs a majority of them, so they are spread over zones and regions as widely as any cluster.
 
 use pgstead_types::NodeId;
 use pgstead_types::record::{NodeRecord, Record};
 use pgstead_types::survival::{Place, Survive};
 use std::collections::BTreeSet;
 
-/// More voters make commits slower and survive no more than anyone needs.
+/// Five voters survive the loss of two. More would only slow down changes of the record.
 const VOTERS_MAX: usize = 5;
 
-/// An odd number of the nodes that joined first. Two nodes are an exception: the second votes too, so that the record is on both
-/// disks, and either's loss stops decisions until it is back.
+/// Chooses an odd number of voters, preferring the nodes that joined first. With two nodes both vote, so that the record is on both
+/// disks. Losing either then stops all decisions until it returns.
 pub fn wanted_voters(record: &Record) -> BTreeSet<NodeId> {
     voters_to_survive(record, record.survives())
 }
 
-/// The same, if some cluster were to survive that loss.
+/// Chooses the voters as they would be if some cluster had to survive the loss of a `survive` area.
 pub fn voters_to_survive(record: &Record, survive: Survive) -> BTreeSet<NodeId> {
     let count = match record.nodes.len() {
         n @ 0..=3 => n,
@@ -34,8 +34,8 @@ pub fn voters_to_survive(record: &Record, survive: Survive) -> BTreeSet<NodeId> 
         voters.push(next.id);
         places.push(next.place());
     }
-    // Three of five in one place would take the majority with them. One in each of three places does not.
-    // While one cluster is to survive a region, another may be to survive a zone.
+    // Losing an area with three of five voters loses the majority. Three voters in three areas are safer.
+    // Zones are checked too: one cluster may have to survive a region while another must survive a zone.
     if [survive, survive.min(Survive::Zone)].iter().any(|area| area.sizes(&places) == [3, 1, 1]) {
         voters.truncate(3);
     }

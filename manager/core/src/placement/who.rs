@@ -1,24 +1,24 @@
-//! The members that are to be placed.
+//! The kinds of placement request: a new cluster, a fork, a restore, more members, or a replacement.
 
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{ClusterId, MemberId, NodeId};
 use std::collections::BTreeSet;
 
-/// Who is to be placed.
+/// The members for which placement must find nodes.
 #[derive(Clone, Copy, Debug)]
 pub enum Who<'a> {
     /// The members of a new cluster.
     New,
-    /// Of a fork: the first one where its data is, others rather on these nodes, which have data that they can begin with.
+    /// The members of a fork. The first stays with its data. The others prefer the nodes in `beside`, which have a seed for them.
     Fork { of: ClusterId, first: NodeId, major: u16, beside: &'a BTreeSet<NodeId> },
-    /// Of a cluster that begins with a backup of that one.
+    /// The members of a cluster that is restored from a backup of cluster `of`.
     Restore { of: ClusterId, major: u16 },
-    /// So many more members of one that runs.
+    /// `count` more members for a running cluster.
     More { cluster: &'a ClusterRecord, count: usize },
-    /// One that takes the place of a member: on that node, or on the best one.
+    /// A replacement for `member`, on node `to` or otherwise on the best node.
     Instead { cluster: &'a ClusterRecord, member: MemberId, to: Option<NodeId> },
-    /// A member as if it had no node yet. Only to be explained: nobody is placed by it.
+    /// An existing member, as if it had no node yet. This only serves to explain its placement.
     Again { cluster: &'a ClusterRecord, member: MemberId },
 }
 
@@ -29,7 +29,7 @@ impl<'a> Who<'a> {
             Self::More { cluster, .. } | Self::Instead { cluster, .. } | Self::Again { cluster, .. } => Some(cluster),
         }
     }
-    /// Whose databases they are to have.
+    /// The cluster whose databases the new members will have, and whose software they therefore need.
     pub(super) fn databases_of(&self) -> Option<ClusterId> {
         match self {
             Self::Fork { of, .. } | Self::Restore { of, .. } => Some(*of),
@@ -43,14 +43,14 @@ impl<'a> Who<'a> {
             Self::Instead { .. } | Self::Again { .. } => 1,
         }
     }
-    /// The one that is not counted where it is.
+    /// The existing member that is being placed again, and so does not count on its current node.
     pub(super) fn goes(&self) -> Option<MemberId> {
         match self {
             Self::New | Self::Restore { .. } | Self::Fork { .. } | Self::More { .. } => None,
             Self::Instead { member, .. } | Self::Again { member, .. } => Some(*member),
         }
     }
-    /// The one node that the first can be on.
+    /// The node on which the first member must be placed, if the request fixes one.
     pub(super) fn forced(&self) -> Option<NodeId> {
         match self {
             Self::Fork { first, .. } => Some(*first),

@@ -1,9 +1,8 @@
-//! Who streams from another standby: outside the leader's zone one standby of a zone feeds those beside it, so that the leader
-//! feeds one of each zone.
+//! Plans cascading replication: in each zone other than the leader's, one standby (the relay) replicates to the others.
 //!
-//! Whoever is fed counts in no sync set, and a set keeps at least one standby more than a commit needs. An order is given
-//! where nothing has changed for a while, and taken back as soon as its relay is not well: a fed member is then a standby of
-//! the leader like any other. Members that come or go neither feed nor are fed.
+//! A cascaded standby is in no sync set, and the set keeps at least `k + 1` standbys. Cascading starts when the record has not changed
+//! for a while. It ends as soon as the relay is unhealthy, and its standbys then stream from the leader again.
+//! Joining and leaving members are neither relays nor cascaded.
 
 use crate::judged::rebuild::why_rebuild;
 use crate::judged::streaming::{caught_up, receives, streams};
@@ -18,10 +17,10 @@ use pgstead_types::survival::Place;
 use pgstead_types::{Finding, Incarnation, MemberId, NodeId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// After so many first pauses without a failure it is another story: two hours.
+/// A member's failed cascades are forgotten after this many times `cascade_pause` without a failure, about two hours.
 const PAUSES_KEPT: u32 = 128;
 
-/// The standbys that are to be fed by others, with their relays. Those that still count in the sync set leave it first.
+/// The standbys that should be cascaded, each with its relay. Those that are still in the sync set must leave it first.
 pub(crate) fn wanted(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -39,7 +38,7 @@ pub(crate) fn wanted(
     };
     let mut relays: BTreeMap<&Place, &MemberRecord> = BTreeMap::new();
     for (place, members) in &view.zones {
-        // The one that relays already stays the one.
+        // A zone keeps its current relay for as long as that member qualifies.
         let able = || members.iter().copied().filter(|member| view.can_relay(member));
         let is_relay = |member: &&MemberRecord| cluster.upstreams.values().any(|relay| *relay == member.current());
         if let Some(relay) = able().find(is_relay).or_else(|| able().next()) {
@@ -49,14 +48,14 @@ pub(crate) fn wanted(
     let mut fed: Vec<(&MemberRecord, &MemberRecord)> = Vec::new();
     for (place, relay) in relays {
         let others = view.zones.get(place).into_iter().flatten().filter(|member| member.id != relay.id);
-        // One whose node is away feeds whom it does, and can let nobody else in. While members are to leave the set gives nobody
-        // else away either.
+        // A relay whose daemon is unreachable keeps its standbys, but cannot admit new ones.
+        // No standby starts to cascade while surplus members are leaving, so that the sync set loses no more members.
         let may_begin = view.here.contains(&relay.id) && cluster.members_surplus() == 0;
         let is_order = |member: &MemberRecord| cluster.upstreams.get(&member.current()) == Some(&relay.current());
         let can_be = |member: &&&MemberRecord| view.can_be_fed(member) && (may_begin || is_order(member));
         fed.extend(others.filter(can_be).map(|member| (*member, relay)));
     }
-    // Those that do not count already come first; of the others the last ones are spared.
+    // Standbys outside the sync set are cascaded first. Within each group, the highest member id goes first.
     fed.sort_by_key(|(member, _)| (view.counts(member), std::cmp::Reverse(member.id)));
     let mut wanted: BTreeMap<Incarnation, Incarnation> = BTreeMap::new();
     for (member, relay) in fed {
@@ -68,7 +67,7 @@ pub(crate) fn wanted(
     wanted
 }
 
-/// Nothing planned is under way, and the set is what the spec asks for.
+/// Whether cascading is allowed now: no planned operation is running, and the cluster is synchronous or asynchronous as its spec asks.
 fn may_cascade(cluster: &ClusterRecord, observed: &Observed) -> bool {
     cluster.may_cascade()
         && cluster.creating.is_none()
@@ -76,8 +75,8 @@ fn may_cascade(cluster: &ClusterRecord, observed: &Observed) -> bool {
         && !observed.places.is_empty()
 }
 
-/// The next change of who streams from whom, if there is one. Orders are taken back at once, and given when nothing has
-/// changed for a while.
+/// Plans the next change of the standbys' upstreams. A cascade is ended at once, but started only when the record has not changed for a
+/// while.
 pub(crate) fn plan(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -97,7 +96,7 @@ pub(crate) fn plan(
     }
     let mut plan = Plan::default();
     let Some(config) = cluster.config().filter(|_| may_cascade(cluster, observed)) else { return plan };
-    // Whoever counts, in the record or by what Postgres goes by, leaves the set first.
+    // A standby is cascaded only after it has left both the recorded sync set and the set that Postgres is to load.
     let counts = |life: &Incarnation| config.sync_set.members.contains(life) || config.loaded().members.contains(life);
     let next: BTreeMap<Incarnation, Incarnation> =
         wanted.iter().filter(|(member, _)| !counts(member)).map(|(member, relay)| (*member, *relay)).collect();
@@ -114,14 +113,14 @@ pub(crate) fn plan(
     plan
 }
 
-/// From when on nothing has changed for long enough.
+/// The time at which the record will have been unchanged for long enough to start a cascade.
 fn calm_from(policy: &Policy, memory: &Memory) -> Option<Tick> {
     memory.phase.map(|(_, since)| since + policy.cascade_after)
 }
 
-/// The leader itself is not seen. Who is fed by a standby that has gone, too, is sent to the leader: it may be the only one
-/// that can say whether the leader's Postgres is still there. But only the leader's node can let it in: while the leader may
-/// acknowledge by its lease, or by this one's word, a stream that goes on is all that brings its commits anywhere.
+/// Sends cascaded standbys back to the leader if both the leader's node and their relay are unreachable. They may be the only possible
+/// witnesses. But only the leader's node can admit them, so a working stream is kept while the leader may still commit, under its
+/// lease or this standby's refusal. That stream is the only way for those commits to reach another disk.
 pub(crate) fn without_gone_relays(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -152,8 +151,8 @@ pub(crate) fn without_gone_relays(
     (kept != cluster.upstreams).then_some(ClusterChange::SetUpstreams { epoch: cluster.epoch, upstreams: kept })
 }
 
-/// When those whom another standby feeds, or has fed, can say something of a leader that is not seen; `None` where there are none,
-/// or they can already.
+/// The time from which currently or formerly cascaded standbys count as witnesses against an unreachable leader: the end of its lease.
+/// `None` if there are no such standbys, or the lease has expired.
 pub(crate) fn speak_from(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -165,7 +164,7 @@ pub(crate) fn speak_from(
     somebody.then(|| observed.lease_end(node, policy)).filter(|end| *end > observed.now)
 }
 
-/// A member that is fed and receives nothing, for people.
+/// The finding for a standby that does not stream from its upstream, which is its relay or the leader.
 pub(crate) fn not_fed(cluster: &ClusterRecord, member: &MemberRecord) -> Finding {
     let name = |id: MemberId| cluster.members.get(&id).map_or("?", |member| member.name.as_str());
     let text = match cluster.relay_of(member.id) {
@@ -175,22 +174,22 @@ pub(crate) fn not_fed(cluster: &ClusterRecord, member: &MemberRecord) -> Finding
     Finding::warning("not_streaming", text).on_cluster(cluster.id).on_member(member.id)
 }
 
-/// What there is to choose from.
+/// The state of the standbys, from which relays and cascaded standbys are chosen.
 struct View<'a> {
     config: &'a EpochConfig,
-    /// Standbys by their zones, without the leader's zone and without those that come or go.
+    /// The standbys in each zone other than the leader's, without joining and leaving members.
     zones: BTreeMap<Place, Vec<&'a MemberRecord>>,
     asynchronous: bool,
-    /// `k`, of now or by the spec.
+    /// The number `k` of acknowledgements that a commit needs, now or by the spec, whichever is greater.
     needed: usize,
-    /// Standbys that count or could at once, and are to stay.
+    /// The standbys that are in the sync set or could join it at once, and are not leaving.
     countable: BTreeSet<Incarnation>,
     streaming: BTreeSet<Incarnation>,
-    /// Who is fed now, and can stay so.
+    /// The standbys that are cascaded now and can remain so.
     fed: BTreeSet<MemberId>,
     able: BTreeSet<MemberId>,
     feedable: BTreeSet<MemberId>,
-    /// Whose nodes are here.
+    /// The standbys whose nodes are reachable.
     here: BTreeSet<MemberId>,
     calm: bool,
 }
@@ -237,13 +236,13 @@ impl<'a> View<'a> {
             let relay = cluster.upstreams.get(&life).map(|relay| relay.member);
             let relays = cluster.upstreams.values().any(|by| *by == life);
             let is_fed = relay.is_some_and(|relay| standby.is_some_and(|s| receives(cluster, s, Some(relay))));
-            // Where its own node says nothing, the leader's word is what there is.
+            // Without a fresh report from the standby's node, the leader's WAL senders show whether it streams.
             let has_stream = match (relay, fresh) {
                 (Some(_), _) => is_fed,
                 (None, Some(_)) => receives_direct,
                 (None, None) => direct,
             };
-            // Of those who are here, or who others depend on.
+            // A missing stream is timed only for relays, and for cascaded standbys whose nodes are reachable.
             let matters = relays || (relay.is_some() && fresh.is_some());
             let since = memory.cascade.broken_since(id, matters && !has_stream, now);
             let is_broken = since.is_some_and(|since| now >= since + policy.cascade_patience);
@@ -259,8 +258,8 @@ impl<'a> View<'a> {
             if member.standing != Standing::Leaving && (counts || could) && !neighbours.contains(&id) {
                 view.countable.insert(life);
             }
-            // A relay whose stream was cut for a moment goes on; one that is no standby does not. That its daemon is away says nothing
-            // of its Postgres, while the leader feeds that and somebody is fed by it.
+            // A relay survives a short break of its stream, but not if its Postgres is no longer a standby. If only its daemon is
+            // unreachable, it continues while it streams from the leader and some standby streams from it.
             let feeds = || {
                 let fed = cluster.upstreams.iter().filter(|(_, by)| **by == life).map(|(fed, _)| fed.member);
                 let seen = |id| observed.fresh(cluster, id, policy).and_then(|report| report.as_standby());
@@ -292,7 +291,7 @@ impl<'a> View<'a> {
     fn counts(&self, member: &MemberRecord) -> bool {
         self.config.loaded().members.contains(&member.current())
     }
-    /// Streams from the leader, and counts where anybody does.
+    /// Whether the member can be a relay: it streams from the leader, and is in the sync set unless the cluster is asynchronous.
     fn can_relay(&self, member: &MemberRecord) -> bool {
         self.able.contains(&member.id) && (self.asynchronous || self.counts(member))
     }
@@ -300,8 +299,8 @@ impl<'a> View<'a> {
         self.feedable.contains(&member.id)
     }
 
-    /// Whether the set does without all of `spared`: it keeps one more standby than a commit needs. For one that counts now
-    /// those must all be streaming, and nothing may have changed for a while.
+    /// Whether the sync set keeps `k + 1` standbys without `spared`. If `member` is in the set now, these must all be streaming,
+    /// and the record must have been unchanged for a while.
     fn can_spare(&self, spared: &BTreeSet<Incarnation>, member: &MemberRecord) -> bool {
         if self.asynchronous {
             return true;

@@ -1,5 +1,5 @@
-//! The leader is lost, or should not lead any more: the next epoch is opened. Slower where leaders are lost again and again,
-//! and with the same leader preferred where the spec wants a crashed one restarted.
+//! Opens the next epoch when the leader is lost or unhealthy. Repeated losses delay this.
+//! With `on_leader_crash: restart`, the election prefers the crashed leader.
 
 use super::new_epoch;
 use crate::judged::{health, lease, promising};
@@ -13,10 +13,10 @@ use pgstead_types::spec::OnLeaderCrash;
 use pgstead_types::{Finding, MemberId, Tick};
 use std::collections::BTreeSet;
 
-/// A crashed leader is preferred so often within the window; then another is elected.
+/// A crashed leader is preferred at most this often within `lost_window`. After that, another member is elected.
 const RESTARTS_MAX: usize = 2;
 
-/// Losses kept: far more than the brake asks about.
+/// The number of lost leaders that the controller remembers, far more than `lost_max` needs.
 const LOST_KEPT: usize = 32;
 
 pub(crate) fn after_loss(
@@ -43,7 +43,7 @@ pub(crate) fn after_loss(
             policy.lost_window.as_secs()
         );
         findings.push(Finding::error("leaders_lost_repeatedly", text).on_cluster(cluster.id));
-        // One that is gone is replaced at once: waiting would only be downtime.
+        // Only a leader that still runs is replaced later. For a leader that is down, the delay would be downtime.
         if let (true, Some((_, last))) = (still_runs(reason), earlier.last())
             && now < *last + policy.brake
         {
@@ -66,7 +66,7 @@ pub(crate) fn after_loss(
     plan
 }
 
-/// The leader may still serve while one waits.
+/// Whether a leader that is replaced for this reason may still serve clients in the meantime.
 fn still_runs(reason: EpochReason) -> bool {
     matches!(
         reason,
@@ -77,7 +77,7 @@ fn still_runs(reason: EpochReason) -> bool {
     )
 }
 
-/// The leader runs, and its storage or its data speaks against it: another one is elected where one is here that can be.
+/// Replaces a running leader that has corrupt pages or failed storage, if the healthy, reachable members can elect another.
 pub(crate) fn leave_unwell(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -89,7 +89,7 @@ pub(crate) fn leave_unwell(
     let reason = match trouble {
         pgstead_types::Trouble::Corrupted { .. } => EpochReason::DataCorruption,
         pgstead_types::Trouble::Unwritable { .. } => EpochReason::StorageFailed,
-        // It works still: nothing is to be lost for that. It takes no writes until there is room.
+        // A failover could lose commits of an asynchronous cluster. Its leader stays, and takes no writes until the pool has free space.
         pgstead_types::Trouble::PoolFull { .. } if lease::is_asynchronous(cluster) => return None,
         pgstead_types::Trouble::PoolFull { .. } => EpochReason::StorageFailed,
         _ => return None,
@@ -100,7 +100,7 @@ pub(crate) fn leave_unwell(
         .into_iter()
         .filter(|life| !unfit.contains(&life.member) && life.member != leader)
         .collect();
-    // With nobody to take over, an election would only end what still works.
+    // If no healthy member can be elected, a new epoch would only stop a leader that still partly works.
     electable(&cluster.configs, &well).ok()?;
     let text = format!("leader {name} gives way to another member: {trouble}");
     let finding = Finding::error("leader_unwell", text).on_cluster(cluster.id).on_member(leader);

@@ -1,5 +1,5 @@
-//! Commits that wait: a leader that runs, takes clients, and acknowledges nothing, because too few standbys have on disk what it
-//! writes. Nothing is decided by it; it is said aloud, and the health of the cluster goes by it.
+//! Reports that commits hang because too few standbys flush the leader's WAL.
+//! The finding affects the cluster's health, but causes no change of the record.
 
 use crate::memory::Stands;
 use crate::observed::Observed;
@@ -9,7 +9,7 @@ use pgstead_types::record::{ClusterRecord, SyncSet};
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::{Finding, Incarnation, Lsn, MemberId};
 
-/// Says so once it has lasted. A standby that restarts, or a slow disk, makes commits wait for a moment.
+/// Reports `commits_wait` once commits have hung for `commits_patience`. A standby's restart or a slow disk may delay them briefly.
 pub(crate) fn plan(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -36,7 +36,7 @@ pub(crate) fn plan(
     Plan::wait(Finding::error("commits_wait", describe(cluster, set, primary)).on_cluster(cluster.id).on_member(leader))
 }
 
-/// What as many of the set as must acknowledge have on disk.
+/// The highest LSN that `k` standbys of the sync set have flushed.
 fn reached(set: &SyncSet, primary: &PrimarySeen) -> Option<Lsn> {
     let mut flushed: Vec<Lsn> = set.members.iter().filter_map(|life| flushed_by(*life, primary)).collect();
     flushed.sort_unstable_by(|a, b| b.cmp(a));
@@ -101,7 +101,7 @@ mod tests {
         let mut away = away.later(patience);
         let text = said(&mut away).expect("writes stand still");
         assert!(text.contains("Not streaming: b, c.") && text.contains("10m"), "{text}");
-        // One of two is enough.
+        // With `k` = 1, one streaming standby out of two is enough.
         let mut one = three().gone("c").with_primary(|primary| primary.senders.truncate(1));
         one.decide();
         assert_eq!(said(&mut one.later(patience)), None);
@@ -115,7 +115,7 @@ mod tests {
         let patience = stuck.policy.commits_patience;
         let mut stuck = stuck.later(patience);
         assert!(said(&mut stuck).is_some_and(|text| text.contains("b receives WAL")));
-        // It is slow, and gets on.
+        // A slow standby that still makes progress causes no finding.
         let mut slow = behind();
         slow.decide();
         let mut slow = slow.later(patience / 2).with_primary(|primary| {

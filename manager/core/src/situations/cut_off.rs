@@ -1,5 +1,5 @@
-//! A leader that runs while its standbys, which are here, cannot reach it: another is elected before anything degrades,
-//! where another could be and has not been tried.
+//! Replaces a running leader that its reachable standbys cannot connect to, if another member can be elected and has not been tried.
+//! A failover is preferred to degraded durability.
 
 use super::change_leader;
 use crate::judged::reach::{another_could_lead, counted, finding, well_and_deaf};
@@ -11,8 +11,8 @@ use pgstead_types::MemberId;
 use pgstead_types::record::{ClusterRecord, EpochReason};
 use pgstead_types::report::PrimarySeen;
 
-/// The leader of an unconfirmed epoch is cut off from so many that it cannot be confirmed: another is elected after a while.
-/// Members that must be made anew, or have to follow first, say nothing of the leader.
+/// Replaces an unconfirmed leader after `cut_patience` if too few standbys can reach it to confirm its epoch.
+/// Standbys that need a rebuild, or have not been told to follow it yet, are no evidence against the leader.
 pub(crate) fn unconfirmed(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -30,15 +30,14 @@ pub(crate) fn unconfirmed(
     let since = *memory.cut.get_or_insert(observed.now);
     let until = since + policy.cut_patience;
     if observed.now < until {
-        // Every standby takes a moment to connect to a new leader.
+        // Every standby needs some time to connect to a new leader.
         return Some(Plan::default().until(until));
     }
     let (reason, finding) = (EpochReason::CutFromStandbys, finding(cluster, leader));
     Some(change_leader::after_loss(cluster, observed, policy, memory, leader, reason, finding))
 }
 
-/// Instead of going on with fewer: a change of leader, where a standby that counts is here and cannot reach this one, and
-/// another could lead.
+/// Plans a failover instead of degrading, if a healthy, reachable standby of the sync set cannot connect and another member could lead.
 pub(crate) fn rather_than_degrade(
     cluster: &ClusterRecord,
     observed: &Observed,

@@ -1,4 +1,4 @@
-//! A cluster is being deleted, or members have left it: they leave the record as their nodes say that the volume is gone.
+//! Removes departed members, and the members of a cluster that is being deleted, from the record once their volumes are gone.
 
 use crate::memory::Memory;
 use crate::observed::Observed;
@@ -9,7 +9,7 @@ use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
 use pgstead_types::{Finding, Tick};
 
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Plan {
-    // A node that has not heard of the deletion may be about to make the volume, or at it.
+    // Only reports from after the deletion count. A node that has not seen it may still be creating the volume.
     let since = *memory.deleting.get_or_insert(cluster.revision);
     let mut plan = departed(cluster, observed, policy);
     if plan.change.is_some() {
@@ -24,13 +24,13 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     plan
 }
 
-/// Members that have left: forgotten once their nodes say that the volume is gone, or, where it is left there, that nothing runs on it.
+/// Forgets a departed member when its node reports that the volume is gone, or that nothing runs on a volume left for the operator.
 pub(crate) fn departed(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Plan {
     let mut plan = Plan::default();
     for departed in cluster.departed.values() {
         let member = departed.member.id;
         let left = observed.fresh(cluster, member, policy).filter(|report| leaves_volume(departed, report));
-        // By an older record its node may start it once more.
+        // A node that still sees an older record may start the member's Postgres again.
         let rests = |report: &MemberReport| is_down(report) && report.revision >= departed.revision;
         if left.is_some_and(|report| rests(report) && !cluster.holds_abandoned_data(report))
             && !cluster.lifecycle.is_deleting()
@@ -65,9 +65,9 @@ pub(crate) fn awaited_until(
     cluster.departed.values().filter(goes_soon).map(until).filter(|until| observed.now < *until).max()
 }
 
-/// Whether it is back with data that only a person may remove.
+/// Whether a member that left while unreachable is back with data. Only the operator may remove that volume.
 pub(crate) fn leaves_volume(departed: &Departed, report: &MemberReport) -> bool {
-    // What cannot be read may be on its way out: a person removes data that was given up file by file.
+    // Unreadable data does not count: the operator may be deleting data that was given up, file by file.
     let has_data = matches!(report.data, DataSeen::Present(_) | DataSeen::Partial);
     departed.lost && report.volume_present && has_data
 }
@@ -76,7 +76,8 @@ fn is_down(report: &MemberReport) -> bool {
     matches!(report.postgres, PostgresSeen::Down { .. })
 }
 
-/// `since`: a report by an older revision may be of before the volume was made.
+/// Records that a member's volume is gone, or says why not yet. Reports older than revision `since` may predate the volume and do not
+/// count.
 fn removal(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -85,7 +86,7 @@ fn removal(
     since: u64,
 ) -> Result<ClusterChange, Finding> {
     let finding = match observed.fresh(cluster, member.id, policy) {
-        // Processes that still run may write it again, and a daemon that is killed then would know nothing of them.
+        // Postgres must be down too. Running processes could write the directory again, and a restarted daemon would not know of them.
         Some(report) if !report.volume_present && is_down(report) && report.revision >= since => {
             return Ok(ClusterChange::NoteRemoved { member: member.id });
         }

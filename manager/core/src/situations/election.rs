@@ -1,4 +1,5 @@
-//! An epoch is open: collect promises until they are enough, then choose once. With too few, the plan names the missing members.
+//! Runs the election of an open epoch: collects promises until they are enough, then chooses once. With too few, the plan names the missing
+//! members.
 
 use super::new_epoch::{begin, hold};
 use super::{fetch, forced};
@@ -14,7 +15,7 @@ use pgstead_types::report::{MemberReport, PostgresSeen, PromiseAnswer};
 use pgstead_types::{Finding, Incarnation, MemberId, Tick};
 use std::collections::BTreeSet;
 
-/// So many times as long is a leader waited for that is to lead again after its restart.
+/// A leader that is to lead again after its restart gets this many times `preferred_patience` to promise.
 const RESTART_PATIENCE: u32 = 5;
 
 fn promises(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Promises {
@@ -54,7 +55,8 @@ pub(crate) fn plan(
     }
     let mut passed_over = software::not_elected(cluster, observed);
     if let (EpochReason::CutFromStandbys, Some(last)) = (reason, cluster.configs.last()) {
-        // They have the most WAL, none of it acknowledged, and are likely to be behind the same cut.
+        // The old leader's neighbours have the most WAL, but the extra WAL is unacknowledged. They are probably behind the same network
+        // cut.
         passed_over.extend(observed.neighbours(cluster, last.leader.member));
     }
     let chosen = match rank(cluster, &promises, preferred, &passed_over, &leases.over) {
@@ -123,7 +125,7 @@ pub(crate) fn plan(
     Plan::change(choice(cluster, &promises, chosen, &rebuild, &neighbours, loss))
 }
 
-/// Those who have promised would be enough, and all of them have an older state than the one that was forked.
+/// The finding for a fork whose candidates all have only their seeds, which are older than the forked state.
 fn only_seeds(cluster: &ClusterRecord, promises: &Promises) -> Option<Finding> {
     let precedes = |(life, answer): (&Incarnation, &PromiseAnswer)| cluster.precedes_fork(*life, answer.position);
     if promises.is_empty() || !promises.iter().all(precedes) {
@@ -143,18 +145,17 @@ fn arriving(cluster: &ClusterRecord) -> Finding {
     Finding::info("promises_arriving", text).on_cluster(cluster.id)
 }
 
-/// What an election that could end now is about.
+/// The state of an election that has enough promises and could choose now.
 struct Awaited {
     reason: EpochReason,
     preferred: Option<MemberId>,
-    /// Who would be chosen.
+    /// The member that would be chosen now.
     chosen: Incarnation,
 }
 
-/// Until when to wait for promises beyond the necessary ones: the preferred leader's, or a standby's that streams and is
-/// about to answer anyway, so that the new set starts larger. The old leader's is waited for only in a planned change,
-/// where it is well, and only if the set would be too small without it: it has to be started first, and clients wait. Where
-/// only the leader that has just been lost could be chosen, a standby that would do instead gets longer.
+/// How long to wait for more promises than necessary: the preferred leader's, or those of running standbys, which enlarge the new sync set.
+/// The old leader must restart before it can promise, and clients wait meanwhile. So it is waited for only in a planned change, and only
+/// if the set would be too small without it. If only the leader that was just lost could be chosen, standbys get more time.
 fn worth_waiting(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -180,7 +181,7 @@ fn worth_waiting(
         && !reason.is_planned()
         && preferred != suspect
         && lease::acknowledged_alone(cluster).is_none();
-    // Whoever is waited for by name may also be one whose node has not been heard for a moment.
+    // The election also waits for a wanted candidate whose node has only just become unreachable.
     let named = |life: &Incarnation| is_preferred(life) || (same_again && Some(life.member) != suspect);
     let doubtful = cluster.members.values().filter_map(|member| match observed.presence(member.node, policy) {
         Presence::Doubtful { until } if named(&member.current()) => Some(until),
@@ -188,7 +189,7 @@ fn worth_waiting(
     });
     let leads_again = reason == EpochReason::Restart && preferred == suspect && here.iter().any(is_preferred);
     let until = if leads_again {
-        // It is stopped and started twice.
+        // The leader's Postgres is stopped and started twice before it can promise.
         since + policy.preferred_patience * RESTART_PATIENCE
     } else if here.iter().any(|life| is_preferred(life) || (same_again && awaited(life))) {
         since + policy.preferred_patience
@@ -202,9 +203,8 @@ fn worth_waiting(
     (observed.now < until).then_some(until)
 }
 
-/// Members that cannot be in a set as they are: their data is gone, or of no use to them, or the chosen one no longer has
-/// the log that they lack. The old leader, if it is away, stays as it is: where its log has left the history, that is
-/// seen when it comes back, and until then its data may yet be needed.
+/// The members that can join the new sync set only after a rebuild: their data is gone or unusable, or the chosen leader has removed WAL
+/// that they need. An unreachable old leader is not rebuilt yet. Its data may still be needed, and a divergence shows when it returns.
 fn must_rebuild(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -217,8 +217,8 @@ fn must_rebuild(
         .members
         .values()
         .filter(|member| match promises.get(&member.current()) {
-            // One that is here and does not come to answer, its recovery being stuck or its pages broken, would be as little
-            // use to the next set.
+            // A reachable member that cannot promise, because its recovery is stuck or its pages are corrupt, could not acknowledge commits
+            // either.
             None => {
                 has_lost_data(cluster, observed, policy, member.id).is_some()
                     || recovered::unknown_life(cluster, observed, policy, member).is_some()

@@ -1,4 +1,4 @@
-//! The one that holds most of the log should not lead: another promiser fetches the rest from it first, and leads.
+//! If the candidate with the most WAL is unhealthy, a healthy candidate first fetches the missing WAL from it, and then leads.
 
 use crate::judged::promising::Promises;
 use crate::judged::{health, lease};
@@ -11,7 +11,7 @@ use pgstead_types::report::PromiseAnswer;
 use pgstead_types::{Finding, Incarnation, MemberId, Tick};
 use std::collections::BTreeSet;
 
-/// An order that stands, and until when it is waited for.
+/// The recorded order to fetch WAL, and its deadline.
 fn ordered<'a>(
     cluster: &'a ClusterRecord,
     observed: &Observed,
@@ -22,7 +22,7 @@ fn ordered<'a>(
     Some((fetch, memory.phase_began(cluster, observed.now) + policy.fetch_deadline))
 }
 
-/// Who fetches now. What it answered before is not gone by: the end of its log is about to be another.
+/// The member that is fetching WAL now. Its earlier promise does not count, because its position is about to change.
 pub(crate) fn under_way(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -35,8 +35,8 @@ pub(crate) fn under_way(
     (!done && observed.now < until).then_some(fetch.to)
 }
 
-/// Until what was ordered has been done, or given up, while the one that fetches is not known to be away. `chosen`: who would be
-/// without it, where anybody could.
+/// Makes the election wait for a WAL fetch until it finishes or times out, or the fetching member becomes unreachable.
+/// `chosen` is the member that would be elected without the fetch, if any.
 pub(crate) fn awaited(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -54,7 +54,7 @@ pub(crate) fn awaited(
     if chosen.is_some_and(does_without) || is_away || observed.now >= until {
         return None;
     }
-    // What it said last, if that is a moment ago. One that was not heard yet is about to be.
+    // The last report decides, even if it is not fresh. A node that has not reported yet is expected to do so soon.
     let over = observed.last(cluster, fetch.to.member).is_some_and(|report| {
         let answered = report.answer.is_some_and(|answer| answer.epoch == cluster.epoch);
         report.incarnation() != Some(fetch.to) || (report.fetched == Some(cluster.epoch) && answered)
@@ -71,7 +71,7 @@ pub(crate) fn awaited(
     Some(Plan::wait(finding).until(until))
 }
 
-/// Has a promiser that is well fetch what it lacks before `chosen` is chosen. `None` where that is of no use, or was done.
+/// Orders a healthy candidate to fetch missing WAL before `chosen` is elected. `None` if that would not help, or was ordered before.
 pub(crate) fn order(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -90,7 +90,7 @@ pub(crate) fn order(
     Some(Plan::change(ClusterChange::FetchLog { fetch }))
 }
 
-/// It did not get everything, and nobody can be elected without the rest: from when on it is tried again, in another epoch.
+/// The time at which an incomplete WAL fetch is retried in a new epoch, if no leader can be elected without that WAL.
 pub(crate) fn again(
     cluster: &ClusterRecord,
     policy: &Policy,
@@ -114,7 +114,7 @@ fn name(cluster: &ClusterRecord, life: Incarnation) -> &str {
     cluster.members.get(&life.member).map_or("?", |member| member.name.as_str())
 }
 
-/// Of those who are well, the one that lacks least of it.
+/// The healthy candidate that lacks the least of the WAL that `holder` has.
 fn best_well(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -127,8 +127,8 @@ fn best_well(
     lacking.max_by_key(|answer| answer.position).copied()
 }
 
-/// Whoever is not well and holds more than `chosen` of what an asynchronous leader has acknowledged. Where commits wait for
-/// standbys, those who are enough for an election hold all of it.
+/// The unhealthy candidate that has more of an asynchronous leader's WAL than `chosen`.
+/// A synchronous cluster needs no such fetch: any members that are enough to elect have all acknowledged commits.
 fn more_of_it(
     cluster: &ClusterRecord,
     promises: &Promises,
@@ -137,12 +137,12 @@ fn more_of_it(
 ) -> Option<PromiseAnswer> {
     lease::acknowledged_alone(cluster)?;
     let more = promises.values().filter(|answer| unfit.contains(&answer.incarnation.member));
-    // Beyond where the leader went on from, it is in nobody's history.
+    // WAL beyond the point at which the leader's timeline forked is abandoned, and is not fetched.
     let of_it = |answer: &&PromiseAnswer| lease::shared(cluster, answer.position) == answer.position;
     more.filter(of_it).filter(|answer| lacks_some(&chosen, answer)).max_by_key(|answer| answer.position).copied()
 }
 
-/// On one timeline: what is there of it is the same on both.
+/// Whether `answer` is behind `holder` on the same timeline. Its WAL is then a prefix of the holder's.
 fn lacks_some(answer: &PromiseAnswer, holder: &PromiseAnswer) -> bool {
     answer.position.timeline == holder.position.timeline && answer.position.lsn < holder.position.lsn
 }

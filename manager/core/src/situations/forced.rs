@@ -1,5 +1,5 @@
-//! A change of leader without the promises that an ordinary election needs: only by a person's word, and only where an
-//! ordinary one has no prospect. What it may lose is measured first, and kept in the record.
+//! Forced failovers, which choose a leader without the promises that an ordinary election needs. Only the operator can request one,
+//! and only if an ordinary election cannot succeed. The possible loss is measured first, and recorded.
 
 use super::trash;
 use crate::judged::lease::Leases;
@@ -15,29 +15,29 @@ use pgstead_types::report::{MemberReport, PostgresSeen, PromiseAnswer};
 use pgstead_types::{Epoch, Finding, Incarnation, MemberId, Position, Timeline};
 use std::collections::BTreeSet;
 
-/// What forcing a leader would mean now.
+/// The consequences of a forced failover at this moment, and the reasons that forbid it.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ForcedCheck {
     pub loss: ForcedLoss,
-    /// The epoch that it would open: beyond every one that was promised.
+    /// The epoch that the forced failover would open. It is higher than every promised epoch.
     pub epoch: Epoch,
-    /// Every member with how far its log was last seen to reach.
+    /// Every member with its last known WAL position.
     pub members: Vec<CandidateSeen>,
-    /// Why it is refused, everything at once. Empty if it may be done.
+    /// All reasons to refuse the forced failover. Empty if it is allowed.
     pub refused: Vec<Finding>,
 }
 
-/// One member before a forced change.
+/// The state of one member before a forced failover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CandidateSeen {
     pub member: MemberId,
-    /// Its node answers, and its data is complete and the present incarnation's.
+    /// The member is reachable and has complete data of its current incarnation.
     pub here: bool,
-    /// By its last report, whatever the age.
+    /// The end of the member's WAL according to its last report, however old.
     pub reaches: Option<Position>,
 }
 
-/// How far a member's log reaches by a report.
+/// The end of a member's WAL according to a report.
 fn reach(report: &MemberReport) -> Option<Position> {
     let seen = match &report.postgres {
         PostgresSeen::Primary(primary) => Some(Position { timeline: primary.timeline, lsn: primary.flushed }),
@@ -49,7 +49,7 @@ fn reach(report: &MemberReport) -> Option<Position> {
 }
 
 pub fn check_forced(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, to: MemberId) -> ForcedCheck {
-    // Whoever refuses elections is free again in a moment: nothing of what it holds has to be given up.
+    // Members that refuse elections count as available. They will promise soon, so their commits need not be given up.
     let here = here_with_data(cluster, observed, policy);
     let members: Vec<CandidateSeen> = cluster
         .members
@@ -60,12 +60,12 @@ pub fn check_forced(cluster: &ClusterRecord, observed: &Observed, policy: &Polic
             reaches: observed.last(cluster, member.id).and_then(reach),
         })
         .collect();
-    // What the last epoch began with was on disks even if nobody has reported since.
+    // The WAL reached at least the position at which the last leader was chosen, even if no member has reported since.
     let recorded = cluster.configs.last().map(|config| config.start).filter(|start| start.timeline > Timeline(0));
     let known_end = members.iter().filter_map(|seen| seen.reaches).max().max(recorded);
     let best = members.iter().find(|seen| seen.member == to).and_then(|seen| seen.reaches);
     let bytes = match (known_end, best) {
-        // Only with a report of whoever led: without one, nobody knows how far its log went.
+        // The loss can be measured only with a report of the old leader. Without one, the end of its WAL is unknown.
         (Some(end), Some(best)) if end.timeline == best.timeline && leader_was_heard(cluster, observed) => {
             Some(end.lsn.bytes_since(best.lsn))
         }
@@ -109,13 +109,13 @@ fn refusals(
         let text = "enough members are here for an election that loses nothing; let it happen, or use a switchover";
         refuse("unforced_possible", format!("{text}{}", survival::way_out(cluster)));
     }
-    // A recovered record may not know that somebody has.
+    // A recovered record may have lost the cluster's history, so an empty history proves nothing there.
     if cluster.history.is_empty() && cluster.recovering().is_none() {
         refuse("never_led", "this cluster has never had a leader, so there is no data to save; delete it".into());
     }
     match members.iter().find(|seen| seen.member == to) {
         Some(seen) if seen.here => {
-            // One whose pages are wrong is no better for reaching further: what is wrong on them would be copied.
+            // A corrupt member is not a better target for having more WAL. Its corrupt pages would be copied to the standbys.
             let is_worse = |other: &&CandidateSeen| is_corrupted(other.member) && !is_corrupted(to);
             let better = members
                 .iter()
@@ -131,7 +131,7 @@ fn refusals(
     refused
 }
 
-/// Whether those who are here could elect a leader by the rules and confirm it; at the latest when a lease is over.
+/// Whether the reachable members could elect and confirm a leader without force, at the latest when a lease has expired.
 fn could_serve(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -143,15 +143,15 @@ fn could_serve(
     finds_sound_leader(cluster, observed, here, needed, reaches)
 }
 
-/// Enough have promised to elect by the rules and to confirm: then nothing has to be given up.
+/// Whether the promises are enough to elect and confirm a leader normally, so that a forced epoch need not give up any commit.
 pub(crate) fn is_needless(cluster: &ClusterRecord, observed: &Observed, promises: &Promises) -> bool {
     let promised: BTreeSet<Incarnation> = promises.keys().copied().collect();
     let reaches = |life: &Incarnation| promises.get(life).map(|answer| answer.position);
     finds_sound_leader(cluster, observed, &promised, usize::from(cluster.spec.needed()), reaches)
 }
 
-/// An election among `those` ends with a leader whose pages are not known to be wrong: the sound ones are enough, or one of
-/// them reaches as far as anybody. Any other would hold for ever.
+/// Whether an election among `those` would choose a leader without known corruption: the uncorrupted members are enough, or one of
+/// them has as much WAL as any member. Otherwise the election would wait forever.
 fn finds_sound_leader(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -167,9 +167,9 @@ fn finds_sound_leader(
     enough(those) && (cluster.members.len() == 1 || sound.len() == those.len() || enough(&sound) || as_far())
 }
 
-/// A forced epoch is open and too few have promised for an ordinary choice: the best of those who have, once everyone who
-/// is here has, or has been waited for. A person can give up commits, but has no leader beside one that acknowledges alone:
-/// its lease is waited for as in any election.
+/// Plans a forced epoch that has too few promises for an ordinary choice. The best candidate is chosen when all reachable members have
+/// promised or the wait is over. The operator can give up commits, but cannot create a second writer: the lease of a leader that commits
+/// without a standby is waited for, as in any election.
 pub(crate) fn plan(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -184,8 +184,8 @@ pub(crate) fn plan(
     }
     let here = here_with_data(cluster, observed, policy);
     let awaited = here.iter().any(|life| !promises.contains_key(life));
-    // Whoever refuses elections answers when its word is over, half a lease later at most: it gives no other once it knows
-    // of this epoch.
+    // A member that refuses elections promises when its refusal expires, at most half a lease later.
+    // It does not renew the refusal once it knows of this epoch.
     let refused = lease::longest_refusal(cluster, observed, policy);
     let began = memory.phase_began(cluster, observed.now);
     if !refused.is_zero() {
@@ -211,7 +211,7 @@ pub(crate) fn plan(
     }
 }
 
-/// The best of those who promised leads. Every other life of data is retired: whoever comes back is made anew from it.
+/// Builds the forced choice. Every member that has not promised, or whose WAL has diverged from the new leader's, is retired and rebuilt.
 fn choice(cluster: &ClusterRecord, observed: &Observed, promises: &Promises, chosen: PromiseAnswer) -> ClusterChange {
     let members: BTreeSet<Incarnation> = promises
         .values()
@@ -222,9 +222,9 @@ fn choice(cluster: &ClusterRecord, observed: &Observed, promises: &Promises, cho
     let stays = |life: &Incarnation| *life == chosen.incarnation || members.contains(life);
     let rebuild = cluster.members.values().filter(|member| !stays(&member.current())).map(|member| member.id).collect();
     let newest = promises.values().map(|answer| answer.position.timeline).fold(cluster.last_timeline, Timeline::max);
-    // Nobody counts who has not promised; where nobody else has, the leader acknowledges alone.
+    // Only members that have promised join the sync set. Without any, the leader commits without a standby.
     let needed = cluster.spec.needed().min(u8::try_from(members.len()).unwrap_or(u8::MAX));
-    // Its neighbours count only where the others are too few: they are better than nobody.
+    // Standbys in the leader's zone or region count only if the others are too few. They are better than no standby.
     let neighbours = observed.neighbours(cluster, chosen.incarnation.member);
     let outside: BTreeSet<Incarnation> =
         members.iter().copied().filter(|life| !neighbours.contains(&life.member)).collect();
@@ -236,7 +236,7 @@ fn choice(cluster: &ClusterRecord, observed: &Observed, promises: &Promises, cho
         start: chosen.position,
         sync_set: if needed == 0 { SyncSet::default() } else { SyncSet { members, needed } },
         rebuild,
-        // What may be lost is in the record of the forced epoch itself.
+        // The possible loss is already recorded with the forced epoch.
         possible_loss: None,
     }
 }
@@ -248,7 +248,7 @@ mod tests {
     use pgstead_types::record::EpochReason;
     use pgstead_types::{Bytes, Trouble};
 
-    /// The leader and one standby of three are gone.
+    /// A cluster of three that has lost its leader and one standby.
     fn disaster() -> World {
         world().leader("a").standby("b", lag(0)).standby("c", lag(300)).gone("a").gone("b")
     }
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn it_is_the_way_on_where_only_wrong_pages_could_be_elected() {
-        // b has everything and wrong pages, c has less, and a is gone: an election holds for ever.
+        // The leader is gone, b has all WAL but corrupt pages, and c has less WAL. An ordinary election would wait forever.
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(300)).gone("a");
         let broken = world.recorded(|record| record.configs[0].sync_set = set(&["b"], 1));
         let broken = broken.report("b", |report| report.troubles = vec![Trouble::Corrupted { failures: 1 }]);
@@ -348,7 +348,7 @@ mod tests {
         let world = world.electing(EpochReason::Forced, Some("c")).promised("c", 2, at(2, 700));
         let mut world = world.later(2 * policy_patience());
         assert_eq!(world.decide().change, None);
-        // Free to promise, and given the time for it.
+        // The refusal of b has expired, and the election gives b time to promise.
         let mut world = world.report("b", |report| report.refusing = None);
         assert_eq!(world.decide().change, None);
         let mut promised = world.promised("b", 2, at(2, 1000));
@@ -360,7 +360,7 @@ mod tests {
     fn a_leader_that_acknowledges_alone_is_out_before_a_forced_one_leads() {
         let second = std::time::Duration::from_secs(1);
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(300)).granted("a", 3 * second);
-        // A person has left it alone in an earlier epoch.
+        // An earlier forced failover left leader a with an empty sync set.
         let world = world.recorded(|record| record.configs[0].sync_set = set(&[], 0)).silent("a", 3 * second);
         assert_eq!(refused(&world, "b"), Vec::<String>::new());
         let world = world.electing(EpochReason::Forced, Some("b"));
@@ -378,7 +378,7 @@ mod tests {
 
     #[test]
     fn promises_that_elect_and_cannot_confirm_are_not_enough() {
-        // Two acknowledgements of two: one promise elects, and one member confirms nothing.
+        // With `k` = 2 of two standbys, one promise can elect a leader, but a single member cannot confirm the epoch.
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).gone("a").gone("b");
         let world = world.recorded(|record| {
             record.configs[0].sync_set = set(&["b", "c"], 2);

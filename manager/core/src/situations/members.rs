@@ -1,8 +1,8 @@
-//! More members than the spec asks for: which of them leaves, and when it is a member no more. New ones need nothing of this:
-//! they are recorded with the spec, are copied like any other standby, and count once they have caught up.
+//! Removes members when the cluster has more than its spec asks for. New members need no plan here: they are recorded with the spec,
+//! copied like any standby, and join the sync set when they have caught up.
 //!
-//! A member leaves in three recorded steps, and each is safe to stop after: it is marked; it leaves the sync set in place, like
-//! any that must, while enough others stream; and then, when no election asks for it and no WAL sender counts it, it is removed.
+//! A member leaves in three recorded steps, and it is safe to stop after each. It is marked as leaving. It leaves the sync set in
+//! place while enough others stream. It is removed when no election needs it and no WAL sender counts it.
 
 use super::deletion::leaves_volume;
 use super::moving;
@@ -24,7 +24,7 @@ use pgstead_types::{Bytes, Finding, MemberId, SnapshotId, Tick};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// As many as asked for, and each new one streams.
+/// Whether the cluster has as many members as its spec asks for, none is leaving, and every new one streams.
 pub(crate) fn are_as_asked(cluster: &ClusterRecord, primary: &PrimarySeen) -> bool {
     cluster.members.len() == usize::from(cluster.spec.members)
         && cluster.members.values().all(|member| match member.standing {
@@ -34,7 +34,7 @@ pub(crate) fn are_as_asked(cluster: &ClusterRecord, primary: &PrimarySeen) -> bo
         })
 }
 
-/// Nobody's volume was last seen to hold less than was asked for. Where volumes have no size, nothing was asked for.
+/// Whether the reachable members' volumes are at least as large as the spec asks. Volumes without a size limit always are.
 pub(crate) fn volumes_are_as_asked(cluster: &ClusterRecord, observed: &Observed) -> bool {
     let (data, wal) = (cluster.spec.volume_size, cluster.spec.wal_volume_size);
     if data.is_none() && wal.is_none() {
@@ -42,7 +42,7 @@ pub(crate) fn volumes_are_as_asked(cluster: &ClusterRecord, observed: &Observed)
     }
     let holds =
         |size: Option<Bytes>, asked: Option<VolumeSize>| size.zip(asked).is_none_or(|(size, asked)| size >= asked.0);
-    // One whose node is away grows when that is back; nobody waits for it.
+    // The volume on an unreachable node grows when the node returns. The operation does not wait for it.
     let here = cluster.members.values().filter_map(|member| {
         let node = observed.nodes.get(&member.node).filter(|node| node.connection == Connection::Open)?;
         Some(node.report.members.iter().find(|report| report.member == member.id))
@@ -51,7 +51,7 @@ pub(crate) fn volumes_are_as_asked(cluster: &ClusterRecord, observed: &Observed)
         .all(|report| report.is_some_and(|seen| holds(seen.volume_size, data) && holds(seen.wal_volume_size, wal)))
 }
 
-/// The next step of members that are too many, under a confirmed leader and with nothing else to do.
+/// Plans the next step of removing surplus members. It is called under a confirmed leader, when no other change is due.
 pub(crate) fn plan(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -86,7 +86,7 @@ pub(crate) fn plan(
         let text = "there are too many members; none leaves before the leader has been seen well for a while";
         return moves.plan.with(Finding::info("member_leaving", text).on_cluster(cluster.id)).until(from);
     }
-    // Who is here is not known for a moment; it decides who is of use.
+    // The choice of the member that leaves depends on which nodes are reachable, so it waits while that is in doubt.
     let unsure = cluster.members.values().filter_map(|member| match observed.presence(member.node, policy) {
         Presence::Doubtful { until } => Some(until),
         Presence::Fresh | Presence::Gone | Presence::Silent { .. } => None,
@@ -124,8 +124,8 @@ pub(crate) fn plan(
     world.another_leaves(memory, plan)
 }
 
-/// A member that has left, whose node is here: what it has may go once a leader that has been well for a while, and as many
-/// others as count, have it all in good order.
+/// Permits the node of a departed member to remove its data. The leader and enough standbys must have been healthy for a while,
+/// and those standbys must have caught up.
 pub(crate) fn release(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -147,7 +147,7 @@ pub(crate) fn release(
         if leaves_volume(departed, report) {
             return None;
         }
-        // Only what can go at once. Whatever it would wait for may last longer than what is known now.
+        // The permission is given only if the node can use it at once. After a delay, the other copies might no longer be healthy.
         let is_down = matches!(report.postgres, PostgresSeen::Down { .. });
         let is_known = !matches!(report.data, DataSeen::Foreign { .. });
         if !is_down || !is_known || !report.volume_present || cluster.holds_abandoned_data(report) {
@@ -173,12 +173,12 @@ fn snapshots_of(member: &MemberRecord, observed: &Observed) -> Vec<SnapshotId> {
     all.filter(|snapshot| snapshot.volume == member.volume).map(|snapshot| snapshot.id).collect()
 }
 
-/// So many beside the leader must have everything before a member is dispensable.
+/// The number of standbys that must have all commits before a member may be removed.
 fn wanted_copies(cluster: &ClusterRecord) -> usize {
     usize::from(cluster.spec.needed().max(u8::from(cluster.spec.members > 1)))
 }
 
-/// The members as they are seen, to say who is of use.
+/// The observed state of all members, for choosing the member that leaves and checking that enough copies remain.
 struct Members<'a> {
     cluster: &'a ClusterRecord,
     observed: &'a Observed,
@@ -186,7 +186,7 @@ struct Members<'a> {
     primary: &'a PrimarySeen,
     leader: MemberId,
     unfit: BTreeSet<MemberId>,
-    /// Since when, as far as they are well, members will have been seen so for a while.
+    /// For each healthy member, the time at which it will have been healthy for long enough.
     proven_from: BTreeMap<MemberId, Tick>,
 }
 
@@ -204,7 +204,7 @@ impl<'a> Members<'a> {
         Self { cluster, observed, policy, primary, leader, unfit: health::unfit(cluster, observed), proven_from }
     }
 
-    /// Those who may be marked: who is to stay, without the leader.
+    /// The standbys that are not marked as leaving.
     fn staying(&self) -> impl Iterator<Item = &'a MemberRecord> {
         let leader = self.leader;
         let stays = move |member: &&MemberRecord| member.id != leader && member.standing != Standing::Leaving;
@@ -215,13 +215,13 @@ impl<'a> Members<'a> {
         self.observed.fresh(self.cluster, member.id, self.policy).is_some()
     }
 
-    /// It is here and well, with data that it can go on with.
+    /// Whether the member is reachable and healthy, and needs no rebuild.
     fn is_sound(&self, member: &MemberRecord) -> bool {
         health::is_well(self.cluster, self.observed, self.policy, member.id)
             && why_rebuild(self.cluster, self.observed, self.policy, member).is_none()
     }
 
-    /// How many of those that stay, without the leader, have been well for a while, have it all, and count where that is asked for.
+    /// The number of remaining standbys that are full copies, and are in the sync set unless the cluster is asynchronous.
     fn sound_copies(&self, config: &EpochConfig) -> usize {
         let counts = |member: &MemberRecord| {
             lease::is_asynchronous(self.cluster) || config.sync_set.members.contains(&member.current())
@@ -237,27 +237,27 @@ impl<'a> Members<'a> {
 
     fn has_it_all(&self, member: &MemberRecord) -> bool {
         self.is_sound(member)
-            // A daemon that has just begun does not know yet that a disk takes no writes.
+            // A daemon that has just started may not know yet that its disk fails writes.
             && self.proven_from.get(&member.id).is_some_and(|from| self.observed.now >= *from)
             && caught_up(self.primary, member.current())
             && (lease::is_asynchronous(self.cluster) || survival::has_arrived(self.cluster, self.observed, self.primary, member))
     }
 
-    /// Whether the one that takes the place of another could be lost for no less than that one could.
+    /// Whether the new member of a move is the leader or a full copy, so that the old member is no longer needed.
     fn has_taken_over(&self, to: MemberId) -> bool {
         let held = self.cluster.members.get(&to);
         to == self.leader || held.is_some_and(|member| self.has_it_all(member))
     }
 
-    /// The least is of least use: away, or not well; then one that does not stream, from the leader or from the standby that
-    /// feeds it, or does not count; of equals the one that was numbered last.
+    /// A sort key whose minimum is the member that should leave first: unreachable, then unhealthy, then not streaming, then outside
+    /// the sync set. The highest member number breaks a tie.
     fn use_of(&self, member: &MemberRecord) -> impl Ord + use<> {
         let counts = self.cluster.config().is_some_and(|config| config.sync_set.members.contains(&member.current()));
         let number = member.name.rsplit('-').next().and_then(|number| number.parse::<u32>().ok()).unwrap_or(0);
         (
             self.is_here(member),
             !self.unfit.contains(&member.id),
-            // Data that was given up stays on its node, and is easier to find on one that is a member.
+            // A member with data that was given up rather stays. That data remains on its node, and is easier to find on a member.
             self.may_hold_given_up(member),
             streaming::is_fed(self.cluster, self.observed, self.policy, self.primary, member),
             counts,
@@ -272,7 +272,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Since when those that are to stay are away or not well.
+    /// Updates since when each remaining standby has been unreachable or unhealthy.
     fn note_missed(&self, memory: &mut Memory) {
         let lost = |member: &&MemberRecord| !self.is_here(member) || self.unfit.contains(&member.id);
         let lost: BTreeSet<MemberId> = self.staying().filter(lost).map(|member| member.id).collect();
@@ -282,7 +282,8 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Those that are to go cannot, and one that was to stay has been lost: then that one goes, and one of them stays.
+    /// Swaps roles if a leaving member cannot be removed because a remaining one has been lost: the lost member leaves, and the healthy one
+    /// stays.
     fn another_leaves(&self, memory: &Memory, plan: Plan) -> Plan {
         let stays = self.cluster.members.values().filter(|member| {
             member.standing == Standing::Leaving && self.is_sound(member) && streams(self.primary, member)
@@ -308,7 +309,7 @@ fn waits_for(world: &Members<'_>, config: &EpochConfig, member: &MemberRecord) -
     if config.target.is_some() || config.sync_set.members.iter().any(|life| life.member == member.id) {
         return Some("it counts in the sync set until enough others do and Postgres goes by that".into());
     }
-    // With one member there is no such kind, and nothing to change.
+    // A cluster of one is neither synchronous nor asynchronous, so there is no switch to wait for.
     if cluster.spec.members > 1 && config.asynchronous != cluster.spec.is_asynchronous() {
         return Some("the number of synchronous standbys is being changed first".into());
     }
@@ -320,7 +321,7 @@ fn waits_for(world: &Members<'_>, config: &EpochConfig, member: &MemberRecord) -
             "{name}, which takes its place, must have been well for a while, count, and have caught up"
         ));
     }
-    // Somebody else has it all, in good order, and goes on having it.
+    // Enough healthy standbys that stay in the cluster must have all commits.
     let (wanted, others) = (wanted_copies(cluster), world.sound_copies(config));
     if others < wanted {
         return Some(format!(

@@ -1,4 +1,4 @@
-//! One file for each thing that happens to a cluster. Each turns what is observed into a plan.
+//! One file for each situation that a cluster can be in. Each turns the record and the nodes' reports into a plan.
 
 pub mod cascade;
 pub mod change_leader;

@@ -1,6 +1,6 @@
-//! A member moves: a new one on another node is copied and counts beside it, and only then does the old one leave, as any member
-//! does that is too many. Until then everything is as safe as it was, and the move can be taken back. Several move at once where
-//! more than one host is lost.
+//! Moves a member to another node. A new member is copied and joins the sync set, and only then does the old one leave as a surplus
+//! member. Until then the cluster is as safe as before, and the move can be cancelled. Several members move at once if several hosts are
+//! lost.
 
 use crate::judged::streaming::{caught_up, streams};
 use crate::judged::{lease, survival};
@@ -13,19 +13,19 @@ use pgstead_types::report::PrimarySeen;
 use pgstead_types::{Finding, MemberId, OperationId};
 use std::collections::BTreeSet;
 
-/// How far the moves of a cluster are.
+/// The progress of a cluster's moves.
 #[derive(Default)]
 pub(crate) struct Moves {
-    /// Members whose successors count: they may leave.
+    /// The old members that may leave, because their successors have caught up and count.
     pub ready: Vec<MemberId>,
-    /// Old and new members of the moves that wait. None of these is too many yet.
+    /// The old and new members of moves that are still waiting. None of them is surplus yet.
     pub waiting: BTreeSet<MemberId>,
-    /// What they wait for, or the end of one that came to nothing.
+    /// The findings of the waiting moves, or the change that cancels a failed one.
     pub plan: Plan,
 }
 
 impl Moves {
-    /// So many members are there beside those that they are to replace.
+    /// The number of new members that temporarily exist beside the members that they will replace.
     pub fn beside(&self) -> usize {
         self.waiting.len() / 2
     }
@@ -56,7 +56,7 @@ pub(crate) fn look(
             continue;
         }
         if leader == moving.member {
-            // Whoever wants it elsewhere has another one lead first. Waiting for that would keep everybody else from coming and going.
+            // A leader cannot move without a switchover. The move is cancelled, because waiting would block all other changes of members.
             return Moves { plan: cancel(format!("{} has come to lead", from.name)), ..moves };
         }
         let counts = match lease::is_asynchronous(cluster) {
@@ -79,7 +79,7 @@ pub(crate) fn look(
     moves
 }
 
-/// One whose old member is a member no more, with nothing left to do.
+/// The operation of a finished move: its old member is removed, and the sync set is settled.
 pub(crate) fn done(cluster: &ClusterRecord) -> Option<OperationId> {
     let settled = cluster.config().is_some_and(|config| config.target.is_none());
     let is_done = |moving: &&Moving| settled && !cluster.members.contains_key(&moving.member);

@@ -10,8 +10,8 @@ use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, MemberRec
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::{Finding, MemberId};
 
-/// Opens the next epoch if the members that are here could elect someone in it; else holds with the reason. An election
-/// without a prospect would only stop standbys that may be serving a healthy leader.
+/// Opens the next epoch if the reachable members could elect a leader, and otherwise reports the missing promises.
+/// An election that cannot succeed would only stop standbys that may be serving a healthy leader.
 pub(crate) fn begin(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -29,7 +29,7 @@ pub(crate) fn begin(
     }
 }
 
-/// Not enough could promise, or have. Whoever refuses for a while is named too.
+/// A plan that waits and names the members whose promises are missing, and those that refuse elections for now.
 pub(super) fn hold(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, missing: Option<Missing>) -> Plan {
     let plan = Plan::wait(missing_finding(cluster, missing));
     match lease::refusing(cluster, observed, policy) {
@@ -38,9 +38,8 @@ pub(super) fn hold(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     }
 }
 
-/// Between waiting for standbys and not waiting for them there is only a planned epoch: the leader stops cleanly, promises,
-/// and is chosen again under the other rule. Where commits are to wait for standbys from then on, these must be here first:
-/// the epoch is confirmed, and clients let in, only when so many have its beginning.
+/// Switches between synchronous and asynchronous replication, which takes a planned epoch: the leader stops cleanly, promises, and is
+/// chosen again. A switch to synchronous waits until `k` standbys have caught up, because clients are held until they confirm the epoch.
 pub(crate) fn change_of_kind(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -50,7 +49,7 @@ pub(crate) fn change_of_kind(
 ) -> Option<Plan> {
     let config = cluster.config()?;
     if config.asynchronous == cluster.spec.is_asynchronous()
-        // One member is of neither kind: what it is left with becomes so with the last of the others.
+        // A cluster of one is neither synchronous nor asynchronous. Its configuration changes when the last other member is removed.
         || cluster.members.len() < 2
         || cluster.spec.members < 2
     {
@@ -70,9 +69,8 @@ pub(crate) fn change_of_kind(
     Some(Plan::change(change))
 }
 
-/// A member of the set must leave it before it forgets. Where the others stream, it does so in place. Where they cannot
-/// acknowledge without it, writes wait already, and would for ever: an election in which the leader's own promise is
-/// enough names the member's next incarnation.
+/// Opens an epoch to take a member that needs a rebuild out of the sync set, if the others cannot acknowledge commits without it.
+/// Commits would otherwise wait forever. The leader's own promise elects it again, with the member's next incarnation in the set.
 pub(crate) fn leave_set(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -83,6 +81,6 @@ pub(crate) fn leave_set(
 ) -> Plan {
     let text = format!("{} counts in the sync set and must be made anew ({why}): it leaves the set first", member.name);
     let finding = Finding::warning("leaving_sync_set", text).on_cluster(cluster.id).on_member(member.id);
-    // A switchover that waits for this member would wait for ever; it ends with its epoch.
+    // A switchover that waits for this member would never finish. The new epoch ends it.
     begin(cluster, observed, policy, EpochReason::SyncSetChange, Some(leader)).with(finding)
 }

@@ -1,4 +1,4 @@
-//! Roles, databases and passwords that the record names: whether the leader has made them, and what it could not.
+//! Tracks whether the leader has created the recorded roles, databases and passwords, and reports those that Postgres refused.
 
 use crate::observed::{Connection, Observed};
 use crate::plan::Plan;
@@ -7,7 +7,7 @@ use pgstead_types::objects::{HOST_ACCESS_ROLES, ObjectsSeen};
 use pgstead_types::record::{ClusterChange, ClusterRecord, SAFEGUARDS};
 use pgstead_types::{Finding, MemberId};
 
-/// What the leader's node says of the record as it is now.
+/// The leader's report about roles and databases, if it is based on the current revision of the record.
 fn seen<'a>(
     cluster: &ClusterRecord,
     observed: &'a Observed,
@@ -18,7 +18,7 @@ fn seen<'a>(
     (objects.revision >= cluster.revision).then_some(objects)
 }
 
-/// Notes that every role has its new password, and tells what is not as recorded.
+/// Records that new passwords are in effect or that objects were recreated. Reports roles and databases that differ from the record.
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> Plan {
     let Some(seen) = seen(cluster, observed, policy, leader) else { return Plan::default() };
     if !cluster.secrets.roles.waiting.is_empty() {
@@ -55,7 +55,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     plan
 }
 
-/// Whether all that the spec asks for is there; the error says what Postgres refuses. `None`: the leader has not said yet.
+/// Whether the spec's roles and databases exist. The error has Postgres' refusals. `None` until the leader has reported.
 pub(crate) fn are_made(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -81,7 +81,7 @@ mod tests {
 
     const OPERATION: OperationId = OperationId::from_u128(9);
 
-    /// A cluster whose spec asks for a role; its leader says this of the present record.
+    /// A cluster whose spec asks for a role, with `said` as the leader's report for the current revision.
     fn asked(said: Option<ObjectsSeen>) -> World {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).recorded(|record| {
             record.spec.roles.insert("reporter".to_string(), RoleSpec::default());

@@ -8,7 +8,8 @@ use pgstead_types::Finding;
 use pgstead_types::record::{ClusterChange, ClusterRecord, Leadership, MemberRecord, SAFEGUARDS};
 use pgstead_types::settings::OverridesSeen;
 
-/// By each node's last report, whatever its age: the leader's host may have died just after sending it.
+/// The overridden settings that the record does not have yet. Old reports count too: the leader's host may have died just after sending
+/// one.
 fn unrecorded<'a>(
     cluster: &'a ClusterRecord,
     observed: &'a Observed,
@@ -19,14 +20,14 @@ fn unrecorded<'a>(
     })
 }
 
-/// A connected node runs a build that would stop at the entry.
+/// Whether a connected node runs an older build, which could not apply the record entry for overridden settings.
 fn has_older_node(observed: &Observed) -> bool {
     observed.nodes.values().any(|seen| seen.connection == Connection::Open && seen.report.record_form < SAFEGUARDS)
 }
 
-/// `None` if nothing can be recorded now.
+/// Records the overridden settings that a node has reported. `None` if nothing can be recorded now.
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Plan> {
-    // The set of an unconfirmed epoch must stay as it is. Its leader's report is recorded after the confirmation.
+    // The sync set of an unconfirmed epoch must not change, so its leader's overrides are recorded after the confirmation.
     let unconfirmed = match cluster.leadership {
         Leadership::Chosen { leader } | Leadership::Promoted { leader } => Some(leader),
         Leadership::Electing { .. } | Leadership::Confirmed { .. } => None,
@@ -76,7 +77,7 @@ mod tests {
     use pgstead_types::report::SetBy;
     use pgstead_types::settings::Overrides;
 
-    /// Leader `a` reports an override, and both standbys lack its last 100 bytes.
+    /// Leader `a` reports an overridden setting, and both standbys lack its last 100 bytes of WAL.
     fn overridden(commits_at_risk: bool) -> World {
         let found = Overrides { names: ["some_setting".to_string()].into(), commits_at_risk };
         let mut world = world()
@@ -97,7 +98,7 @@ mod tests {
     #[test]
     fn no_standby_is_elected_while_the_lost_leader_may_hold_commits_alone() {
         let mut world = recorded(overridden(true).gone("a").deaf("b").deaf("c"));
-        // Another controller knows only the record.
+        // A new controller would not have the leader's report, and must decide from the record alone.
         world = world.report("a", |report| report.overrides = None);
         assert_eq!(world.decide().change, None);
         let codes = world.findings();

@@ -1,4 +1,4 @@
-//! A leader is chosen: see it promoted to its timeline, then see `k` of its set flush past its end of recovery.
+//! Waits for the chosen leader's promotion, then confirms the epoch when `k` standbys have flushed past its end of recovery.
 
 use super::new_epoch::leave_set;
 use super::{change_leader, cut_off, new_epoch, sync_set};
@@ -17,9 +17,9 @@ use pgstead_types::{Finding, Incarnation, MemberId, Step, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// So many failed attempts to promote make another election worthwhile.
+/// After more than this many attempts to promote the chosen leader, the controller opens another election.
 const ATTEMPTS_MAX: u32 = 3;
-/// Failed promotions that are remembered: beyond them the wait grows no more.
+/// The number of failed promotions that the controller remembers. The delay between elections has stopped growing by then.
 const FAILED_KEPT: usize = 8;
 
 pub(crate) fn await_promotion(
@@ -43,7 +43,7 @@ pub(crate) fn await_promotion(
             Some(identity) => Plan::change(ClusterChange::NotePromotion {
                 epoch: cluster.epoch,
                 timeline: primary.timeline,
-                // The first epoch leaves the timeline that initdb made, or the one that a fork came with.
+                // The first epoch forks from the timeline that `initdb` created, or from the timeline of the fork's source.
                 parent: match cluster.begins() {
                     true => primary.parent.unwrap_or(pgstead_types::Timeline(1)),
                     false => config.start.timeline.max(pgstead_types::Timeline(1)),
@@ -55,7 +55,7 @@ pub(crate) fn await_promotion(
             None => Plan::default(),
         };
     }
-    // Nobody else has any data yet: only its own log can call for another epoch.
+    // In a new cluster no other member has data yet, so a slow or unreachable first leader is not replaced.
     let first = cluster.begins();
     let why = match fresh {
         None if first => None,
@@ -101,7 +101,8 @@ pub(crate) fn await_promotion(
     }
 }
 
-/// The first failure has another election at once; each further one without a confirmed epoch in between waits longer.
+/// The time of the next election after a failed promotion. The first failure has no delay. Each further one doubles it until an epoch is
+/// confirmed.
 fn another_attempt_from(cluster: &ClusterRecord, observed: &Observed, memory: &mut Memory) -> Option<Tick> {
     let failed = *memory.failed.entry(cluster.epoch).or_insert(observed.now);
     let earlier = memory.failed.len() - 1;
@@ -140,7 +141,7 @@ pub(crate) fn await_confirmation(
         }
     };
     let (Some(config), Some(promotion)) = (cluster.config(), cluster.promotion()) else { return Plan::default() };
-    // Where nobody is to be waited for any more, an epoch of the other kind is confirmed at once.
+    // If the spec has become asynchronous, a new epoch is confirmed at once instead of waiting for standbys.
     if cluster.spec.is_asynchronous()
         && let Some(plan) = new_epoch::change_of_kind(cluster, observed, policy, primary, leader)
         && plan.change.is_some()
@@ -169,9 +170,10 @@ pub(crate) fn await_confirmation(
     }
 }
 
-/// Where commits may go on with fewer: so they do, after a while, with those who have the end of recovery. Nothing is
-/// acknowledged in this epoch yet, and the leader has all that was before. Before that another leader is tried, where
-/// standbys are here that cannot reach this one.
+/// With durability `available`, shrinks an unconfirmed sync set after `degrade_after` to the standbys that have flushed the end of
+/// recovery.
+/// This is safe: the epoch has acknowledged nothing, and its leader has all earlier commits.
+/// If reachable standbys cannot connect to this leader, another leader is tried first.
 fn degrade(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -212,8 +214,8 @@ fn awaiting_confirmation(cluster: &ClusterRecord, config: &EpochConfig, flushed:
     Plan::wait(Finding::info("awaiting_confirmation", text).on_cluster(cluster.id).on_member(leader))
 }
 
-/// The set can never confirm as it is, or not with those who are here: the next epoch gives the same leader another one.
-/// Clients are held meanwhile, so nobody who is needed waits for having been made anew lately.
+/// Opens another epoch for the same leader if its sync set cannot confirm, because members are unreachable or need a rebuild.
+/// Clients are held meanwhile, so the usual delay between rebuilds does not apply.
 fn rechoose(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -234,7 +236,7 @@ fn rechoose(
     if config.sync_set.members.len() - broken.len() - away >= needed {
         return None;
     }
-    // Those who are away may be back in a moment; what is broken stays so.
+    // Unreachable standbys get some time to return. Standbys that need a rebuild will not recover, and are not waited for.
     let until = memory.phase_began(cluster, observed.now) + policy.cut_patience;
     let waits = config.sync_set.members.len() - broken.len() >= needed && observed.now < until;
     if let Some((member, why)) = broken.first() {
@@ -250,7 +252,7 @@ fn rechoose(
         }
         return Some(leave_set(cluster, observed, policy, member, leader, why));
     }
-    // Members of the set that stay away, while others that are here could take their place: a set of those.
+    // If other reachable standbys can replace the unreachable ones, the next epoch gets a sync set of them.
     let is_here = |member: &MemberRecord| {
         observed.fresh(cluster, member.id, policy).is_some_and(|report| {
             report.incarnation() == Some(member.current())
@@ -274,7 +276,7 @@ fn set_away(cluster: &ClusterRecord) -> Finding {
     Finding::warning("sync_set_away", text).on_cluster(cluster.id)
 }
 
-/// How many of the set have the end of recovery on disk. Counted by incarnation, however many senders carry its name.
+/// The number of standbys in the sync set that have flushed the end of recovery. Several WAL senders with one name count once.
 fn flushed_past(cluster: &ClusterRecord, primary: &PrimarySeen, promotion: &HistoryEntry) -> usize {
     let Some(config) = cluster.config() else { return 0 };
     config

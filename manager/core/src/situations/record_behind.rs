@@ -1,6 +1,5 @@
-//! A member has promised a newer epoch than the record knows. That happens only to a record that was recovered from a node
-//! which lacked its last entries: the next epoch must lie beyond everything that was ever promised, or members would
-//! take orders for two leaderships of one number.
+//! Handles a member that has promised a newer epoch than the record knows, which happens only after a recovery that lost the last entries.
+//! The next epoch must be higher than every promise. Otherwise members could obey two leaders with the same epoch number.
 
 use super::new_epoch;
 use crate::observed::Observed;
@@ -16,7 +15,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
         cluster.epoch
     );
     let finding = Finding::warning("record_behind", text).on_cluster(cluster.id);
-    // A forced election stays one.
+    // A forced election is not replaced by an ordinary one.
     if let Leadership::Electing { reason: EpochReason::Forced, .. } = cluster.leadership {
         return None;
     }
@@ -28,7 +27,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
 }
 
 fn newest_promise(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Epoch> {
-    // A new controller that has not applied all of the log yet is not behind: those who report have seen the rest of it.
+    // If a node has applied a newer revision, the record is not behind: this new controller has yet to apply the rest of the Raft log.
     if observed.nodes.values().any(|seen| seen.report.revision > observed.revision) {
         return None;
     }

@@ -1,5 +1,5 @@
-//! A restart of every member: standbys one at a time, each streaming again before the next, and the leader last, by
-//! handing over to a standby.
+//! Plans a rolling restart. Standbys restart one at a time, and each must stream again before the next. The leader goes last, by a
+//! switchover.
 
 use super::{new_epoch, settings};
 use crate::judged::streaming::streams;
@@ -28,7 +28,7 @@ pub(crate) fn plan(
         let Some(member) = cluster.members.get(&current) else {
             return Plan::change(ClusterChange::RestartMember { member: None });
         };
-        // The next one waits for its word on settings that nobody was started with before.
+        // After a change of settings, the next restart waits until this member has reported whether it started with them.
         let judges = |report: &MemberReport| cluster.unproven.is_none() || report.settings.is_some();
         let back = observed
             .fresh(cluster, current, policy)
@@ -46,7 +46,8 @@ pub(crate) fn plan(
             }
         };
     }
-    // No standby starts with less than its leader had. So it goes first, and leads again: only a primary's start lowers them.
+    // A standby cannot run with a lower `max_connections` or similar setting than its primary. To lower one, the leader restarts first and
+    // leads again.
     let goes_first = restart.remaining.contains(&leader) && cluster.members.len() > 1;
     let lowers = if goes_first { lowers(cluster, observed, policy, leader) } else { Some(false) };
     if lowers.is_none() && !late {
@@ -73,7 +74,7 @@ pub(crate) fn plan(
         return Plan::change(ClusterChange::EndRestart { failure: None });
     }
     if cluster.members.len() == 1 {
-        // Nobody to hand over to.
+        // A cluster of one has no standby to switch over to, so a new epoch restarts its leader.
         return new_epoch::begin(cluster, observed, policy, EpochReason::Restart, Some(leader));
     }
     let lag = |member: &&MemberRecord| {
@@ -81,11 +82,11 @@ pub(crate) fn plan(
         sender.and_then(|sender| sender.flushed)
     };
     let lacking = software::lacking(cluster, observed);
-    // The applications are near the present leader.
+    // A standby in the leader's zone or region is preferred, because the applications are there.
     let neighbours = observed.neighbours(cluster, leader);
     let best = cluster.members.values().filter(|member| member.id != leader && streams(primary, member)).max_by_key(
         |member| {
-            // One that leaves does so for another leader.
+            // A leaving member is the last choice, because it can leave only under another leader.
             (
                 member.standing != Standing::Leaving,
                 !lacking.contains(&member.id),
@@ -94,7 +95,7 @@ pub(crate) fn plan(
             )
         },
     );
-    // Before it counts for an election, only the leader that goes down could elect it.
+    // The switchover waits until the target counts in a settled sync set. Before that, only the stopping leader's promise could elect it.
     let counts = |target: &MemberRecord| {
         cluster.config().is_some_and(|config| {
             config.asynchronous
@@ -125,15 +126,16 @@ pub(crate) fn plan(
     }
 }
 
-/// Settings that standbys share are to be lower than what the leader runs with. `None`: its node has not said so yet.
+/// Whether the spec lowers a setting that standbys must match, such as `max_connections`. `None` until the leader's node has reported.
 fn lowers(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> Option<bool> {
     let Some(unproven) = &cluster.unproven else { return Some(false) };
-    // The record has the values before all changes. Members may have been restarted with others in between.
+    // The leader's report decides. The record has only the values from before all changes, and members may have restarted with others
+    // since.
     let seen = settings::seen(cluster, observed, policy, unproven, cluster.members.get(&leader)?)?;
     Some(!seen.higher.is_empty())
 }
 
-/// The present epoch was begun by this restart.
+/// Whether this restart opened the current epoch, so that the leader has already restarted.
 fn restarted_alone(cluster: &ClusterRecord) -> bool {
     cluster.restart.as_ref().is_some_and(|restart| restart.leader_restarted_in == Some(cluster.epoch))
 }

@@ -1,5 +1,5 @@
-//! A switchover for later: begun when its time has come and nothing blocks it, given up when its time is over. The time of
-//! day comes in with the observations and decides nothing else.
+//! Starts a scheduled switchover when its time has come and nothing blocks it, and abandons it after its latest start.
+//! The time of day comes with the observations. It decides when to check, never whether the switchover is safe.
 
 use super::switchover_check::{Overrule, check_switchover};
 use crate::observed::Observed;
@@ -9,10 +9,10 @@ use pgstead_types::Finding;
 use pgstead_types::record::{ClusterChange, ClusterRecord, ScheduledSwitchover};
 use std::time::Duration;
 
-/// The time of day may be set meanwhile, so it is looked at again after this.
+/// The schedule is checked at least this often, because the system clock may be adjusted.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
-/// In a confirmed epoch with nothing else to do.
+/// Starts the scheduled switchover if it is due. It is called in a confirmed epoch, when no other change is due.
 pub(crate) fn plan(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -45,7 +45,7 @@ pub(crate) fn plan(
     }
 }
 
-/// Its time is over: it is never done late. Whatever the cluster is at meanwhile comes first.
+/// Records a scheduled switchover as missed after its latest start, so that it never runs late. Any other change is recorded first.
 pub(crate) fn missed(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<ClusterChange> {
     let scheduled = cluster.planned.scheduled.as_ref().filter(|scheduled| observed.wall >= scheduled.not_after)?;
     let check = check_switchover(cluster, observed, policy, scheduled.to);

@@ -1,5 +1,5 @@
-//! Postgres settings that have changed while a cluster runs: gone back on where a member does not start with them, settled once every
-//! member runs with them, and restarts that wait for the maintenance window.
+//! Follows a change of Postgres settings: reverts it if a member cannot start, and settles it when all members run with it.
+//! Also starts restarts that wait for the maintenance window.
 
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -11,10 +11,10 @@ use pgstead_types::{Finding, OperationId, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The time of day may be set meanwhile, so it is looked at again after this.
+/// The maintenance window is checked at least this often, because the system clock may be adjusted.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
-/// In a confirmed epoch, before the next member is restarted: it must not come to one that was seen to fail.
+/// Reverts or settles changed settings. This runs before a restart moves on, so that settings which failed on one member reach no other.
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Plan {
     let mut plan = Plan::default();
     if let Some(unproven) = &cluster.unproven {
@@ -46,7 +46,8 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     plan
 }
 
-/// The settings were settled by a reload, so the record no longer has the earlier ones to go back to.
+/// The finding for a member that cannot start with settings that were settled by a reload. The record no longer has earlier values to
+/// revert to.
 fn refused(member: &MemberRecord, seen: &SettingsSeen) -> Option<Finding> {
     let text = format!(
         "{} does not start with the cluster's settings, and runs with earlier ones: {}. A new member, a fork or a restore \
@@ -66,7 +67,7 @@ fn outdated(cluster: &ClusterRecord, member: &MemberRecord, seen: &SettingsSeen)
     Some(Finding::info("restart_needed", text))
 }
 
-/// The API refuses this setting, but a stored spec may have it.
+/// The finding for `recovery_min_apply_delay`. The API refuses this setting, but a stored spec may have it.
 fn delayed(cluster: &ClusterRecord) -> Option<Finding> {
     let text = format!(
         "recovery_min_apply_delay = {} delays every standby. A restarted standby does not stream for that long, so \
@@ -77,7 +78,7 @@ fn delayed(cluster: &ClusterRecord) -> Option<Finding> {
     Some(Finding::error("replay_delayed", text).on_cluster(cluster.id))
 }
 
-/// What a member's node says of the present settings.
+/// A member's fresh report about its settings, if it is based on a record that contains their last change.
 pub(crate) fn seen<'a>(
     cluster: &ClusterRecord,
     observed: &'a Observed,
@@ -107,7 +108,7 @@ fn waiting(cluster: &ClusterRecord, reports: &[(&MemberRecord, Option<&SettingsS
     Some(Finding::info("restart_needed", text).on_cluster(cluster.id))
 }
 
-/// Every member that is here has read them. One that is down reads them when it starts.
+/// Whether every reachable member has loaded the changed settings. A member that is down reads them when it starts.
 pub(crate) fn are_loaded(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> bool {
     let Some(unproven) = &cluster.unproven else { return true };
     let runs = |report: &MemberReport| {
@@ -124,7 +125,7 @@ pub(crate) fn are_loaded(cluster: &ClusterRecord, observed: &Observed, policy: &
     })
 }
 
-/// A restart that waits for the maintenance window, with nothing else to do.
+/// Starts a planned restart when the maintenance window opens. It is called when no other change is due.
 pub(crate) fn planned_restart(cluster: &ClusterRecord, observed: &Observed, operation: OperationId) -> Plan {
     let again: Tick = observed.now + LOOK_AGAIN;
     let Some(window) = cluster.spec.window().ok().flatten() else {
@@ -153,7 +154,7 @@ mod tests {
 
     const OPERATION: OperationId = OperationId::from_u128(9);
 
-    /// Three members, whose nodes say this of the settings that changed with the present revision.
+    /// Three members whose settings changed in the current revision, with each node's report about them.
     fn changed(said: [Option<SettingsSeen>; 3]) -> World {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).recorded(|record| {
             record.unproven = Some(Unproven { before: Settings::new(), memory: None, revision: record.revision });

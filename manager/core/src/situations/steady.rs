@@ -1,5 +1,5 @@
-//! A confirmed epoch: watch the leader, bring members back that have left its history, count those that have caught up,
-//! and carry out what was asked for.
+//! The controller's work in a confirmed epoch: watch the leader, rebuild broken standbys, maintain the sync set, and run requested
+//! operations.
 
 use super::new_epoch::leave_set;
 use super::{
@@ -27,7 +27,7 @@ pub(crate) fn plan(
     memory: &mut Memory,
     leader: MemberId,
 ) -> Plan {
-    // A switchover that has let go of the leader goes on without it; one that has ended otherwise says so first.
+    // A switchover that is stopping the leader must not treat it as lost. One that ended with another leader records its failure first.
     if let Some(switchover) = &cluster.switchover
         && match switchover.epoch == cluster.epoch {
             true => switchover.draining,
@@ -57,7 +57,8 @@ pub(crate) fn plan(
         memory.set.interrupted();
         return plan;
     }
-    // Before the members are tended: between the two kinds nothing changes in place.
+    // A switch between synchronous and asynchronous comes before the standbys' maintenance, because the sync set cannot change in place
+    // meanwhile.
     let nothing_asked = cluster.switchover.is_none() && cluster.restart.is_none();
     let kind = new_epoch::change_of_kind(cluster, observed, policy, primary, leader).filter(|_| nothing_asked);
     let lacking = match kind {
@@ -166,7 +167,7 @@ fn tend_members(
     for member in cluster.members.values().filter(|member| member.id != leader) {
         let in_set = config.sync_set.members.contains(&member.current());
         if member.standing == Standing::Leaving && !in_set {
-            // Nobody waits for it, and it is not worth a copy.
+            // A leaving member outside the sync set is not rebuilt, because no commit waits for it.
             continue;
         }
         if let Some(why) = why_rebuild(cluster, observed, policy, member) {
@@ -176,7 +177,7 @@ fn tend_members(
             }
             let paused =
                 || health::may_rebuild_from(cluster, policy, memory, member).filter(|from| *from > observed.now);
-            // Without this one no commit is acknowledged: then it is made anew however often that was in vain.
+            // If no commit can be acknowledged without this standby, it is rebuilt at once, even if earlier rebuilds did not help.
             let is_needed = in_set && acknowledging(primary, config) < usize::from(config.sync_set.needed);
             if let Some(from) = paused().filter(|_| !is_needed) {
                 let text = format!("{} was made anew lately and is no better ({why}); it waits a while", member.name);
@@ -222,7 +223,8 @@ fn tend_members(
     }
 }
 
-/// Whether a member leaves the set in place: others stream that can acknowledge, or commits may do with fewer in a moment.
+/// Whether a broken standby can leave the sync set without an election: enough others stream, or durability `available` will degrade the
+/// set.
 fn can_do_without(cluster: &ClusterRecord, primary: &PrimarySeen, config: &EpochConfig, broken: &MemberRecord) -> bool {
     let others = config.loaded().members.iter().filter(|life| life.member != broken.id).filter(|life| {
         cluster.members.get(&life.member).is_some_and(|member| member.current() == **life && streams(primary, member))
@@ -230,7 +232,7 @@ fn can_do_without(cluster: &ClusterRecord, primary: &PrimarySeen, config: &Epoch
     cluster.spec.durability == Durability::Available || others.count() >= usize::from(config.loaded().needed)
 }
 
-/// Two senders of one name: one of them is not who it says.
+/// Reports WAL senders that share a member's `application_name`. Only one of them can be that member.
 fn doubled_senders(cluster: &ClusterRecord, primary: &PrimarySeen) -> Vec<Finding> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for sender in &primary.senders {

@@ -1,5 +1,5 @@
-//! A planned change of leader: checkpoint, let go of clients, stop cleanly with everything sent, then an ordinary election
-//! that prefers the target. Whatever goes wrong ends in that election too, so there is nothing to undo.
+//! Plans a switchover: the leader checkpoints, disconnects its clients and stops cleanly, which sends all its WAL. An ordinary election
+//! then prefers the target. Any failure on the way also ends in that election, so there is nothing to undo.
 
 use super::new_epoch;
 use crate::judged::streaming::streams;
@@ -11,7 +11,7 @@ use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, Switchove
 use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen};
 use pgstead_types::{Bytes, Finding, MemberId};
 
-/// Further behind than this, the target would keep clients waiting: it may catch up first.
+/// The largest lag at which a switchover proceeds. A target that is further behind must catch up first, or clients would wait for it.
 pub(crate) const LAG_MAX: Bytes = Bytes(16 << 20);
 
 pub(crate) fn plan(
@@ -26,10 +26,11 @@ pub(crate) fn plan(
     let name = |id: MemberId| cluster.members.get(&id).map_or("?", |member| member.name.as_str());
     let began = memory.phase_began(cluster, observed.now);
     if cluster.epoch != switchover.epoch {
-        // It had its election, or another one came between. If the old leader leads on, asking again is a person's choice.
+        // The switchover's election is over, or another epoch came first. If the target does not lead, the operator decides whether to try
+        // again.
         let failure =
             (leader != switchover.to).then(|| format!("{} leads instead of {}", name(leader), name(switchover.to)));
-        // It is over when clients can go on: whoever asked may connect to the new leader next.
+        // The switchover ends only when the new leader admits clients, because the operator may connect right away.
         let until = began + policy.open_patience;
         let opens = failure.is_none()
             && cluster.aside.is_none()
@@ -56,7 +57,7 @@ pub(crate) fn plan(
         .and_then(|sender| sender.flushed)
         .map(|flushed| primary.flushed.bytes_since(flushed));
     let blocked = match lag {
-        // It leads again after its restart.
+        // The leader restarts and leads again, so there is no lag to check.
         _ if switchover.to == leader => changes_sync_set(cluster),
         None => Some("it does not stream from the leader".to_string()),
         Some(_) if !streams(primary, target) => Some("it is catching up".to_string()),
@@ -80,13 +81,13 @@ pub(crate) fn plan(
     }
 }
 
-/// Until that is settled only the leader that goes down might be able to elect another one.
+/// Blocks a switchover while the sync set is changing. Until it is settled, an election might need the promise of the stopping leader.
 fn changes_sync_set(cluster: &ClusterRecord) -> Option<String> {
     let changes = cluster.config().is_some_and(|config| config.target.is_some());
     changes.then(|| "the sync set is being changed".to_string())
 }
 
-/// The leader stops; when everything that it wrote is on the target's disk, or the deadline is over, elect.
+/// Waits while the leader stops. Opens the election when the target has all its WAL on disk, or at the deadline.
 fn drain(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -103,11 +104,11 @@ fn drain(
     let presence = node.map_or(Presence::Gone, |node| observed.presence(node, policy));
     let ready = match (stopped, received) {
         _ if matches!(presence, Presence::Gone | Presence::Silent { .. }) => true,
-        // A clean stop has sent everything to those that streamed.
+        // The leader is its own target. Its clean stop has sent all WAL to the streaming standbys.
         (Some(PostgresSeen::Down { clean: Some(_) }), _) if switchover.to == switchover.from => true,
-        // Beyond the start of the shutdown checkpoint means that the record itself has arrived.
+        // A position beyond the start of the shutdown checkpoint means that the target has the checkpoint record.
         (Some(PostgresSeen::Down { clean: Some(clean) }), Some(position)) => position.lsn > clean.checkpoint,
-        // It ended otherwise: there is nothing more to wait for.
+        // The leader has crashed or restarted, so it will send no more WAL.
         (Some(PostgresSeen::Down { clean: None } | PostgresSeen::Standby(_)), _) => true,
         _ => false,
     };

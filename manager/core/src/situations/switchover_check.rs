@@ -1,5 +1,4 @@
-//! What stands in the way of a switchover: everything at once, each as a finding. An error cannot be overruled, a warning
-//! can, and the rest is worth knowing.
+//! Lists everything that blocks a switchover, as findings. The operator can overrule warnings but not errors. Other findings only inform.
 
 use super::switchover::LAG_MAX;
 use super::trash;
@@ -13,24 +12,24 @@ use pgstead_types::report::PrimarySeen;
 use pgstead_types::{Bytes, Finding, Incarnation, MemberId, Severity, Trouble};
 use std::collections::BTreeSet;
 
-/// What a switchover would be, and what blocks it.
+/// The source and target of a possible switchover, and the findings that block it.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct SwitchoverCheck {
     pub from: Option<MemberId>,
-    /// The one that was asked for, or the closest standby; none if nobody could.
+    /// The requested target, or otherwise the standby with the least lag. `None` if no standby can take over.
     pub to: Option<MemberId>,
-    /// How far the target is behind, where that is known.
+    /// How far the target is behind the leader, if that is known.
     pub lag: Option<Bytes>,
     pub findings: Vec<Finding>,
 }
 
 impl SwitchoverCheck {
-    /// Whether it can begin now. `overrule` passes over what is only a warning.
+    /// Whether the switchover can begin now. `overrule` says whether warnings are ignored.
     pub fn is_clear(&self, overrule: Overrule) -> bool {
         self.blockers(overrule).next().is_none()
     }
 
-    /// Whether all that blocks it may be over in a moment, so that asking again soon is worth it.
+    /// Whether all obstacles may clear within seconds, so that it is worth checking again soon.
     pub fn may_pass(&self, overrule: Overrule) -> bool {
         self.blockers(overrule).all(|finding| PASSES.contains(&finding.code.as_str()))
     }
@@ -44,7 +43,7 @@ impl SwitchoverCheck {
     }
 }
 
-/// What a member that has just begun to follow, or a report under way, mends within seconds.
+/// The findings that often clear within seconds, for example when a standby has just begun to stream or a report is in transit.
 const PASSES: [&str; 13] = [
     "leader_not_seen",
     "no_leader",
@@ -61,21 +60,21 @@ const PASSES: [&str; 13] = [
     "too_few_members",
 ];
 
-/// What the asker passes over.
+/// The findings that the operator has chosen to ignore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Overrule {
     Nothing,
     Warnings,
 }
 
-/// The leader's Postgres by its node's fresh word, if it runs as the primary of the present epoch.
+/// The leader's Postgres, if a fresh report shows it as the primary of the current epoch.
 fn leading<'a>(cluster: &ClusterRecord, observed: &'a Observed, policy: &Policy) -> Option<&'a PrimarySeen> {
     let leader = cluster.leadership.leader()?;
     let report = observed.fresh(cluster, leader, policy)?;
     report.as_primary().filter(|primary| primary.epoch == Some(cluster.epoch))
 }
 
-/// How far a standby that streams is behind.
+/// How far a direct standby's flush LSN is behind the leader's.
 fn lag(primary: &PrimarySeen, member: &MemberRecord) -> Option<Bytes> {
     let sender = primary.senders.iter().find(|sender| sender.incarnation == Some(member.current()))?;
     Some(primary.flushed.bytes_since(sender.flushed?))
@@ -87,7 +86,7 @@ fn unreplayed(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
     Some(standby.position?.lsn.bytes_since(standby.replayed))
 }
 
-/// How far a standby is behind that another standby feeds.
+/// How far a cascaded standby is behind the leader.
 fn fed_lag(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -185,7 +184,7 @@ fn name(cluster: &ClusterRecord, member: MemberId) -> String {
     cluster.members.get(&member).map_or_else(|| member.to_string(), |member| member.name.clone())
 }
 
-/// What is wrong with the one that is to lead.
+/// Adds the findings about the switchover's target.
 fn target(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -229,12 +228,12 @@ fn target(
         check.findings.push(about(Finding::warning("target_replay_lags", text)));
     }
     if let Some(relay) = cluster.relay_of(member.id) {
-        // Whatever is planned sends it to the leader, and there it counts before the leader lets go.
+        // Any planned operation reconnects a cascaded standby to the leader. It joins the sync set before the leader stops.
         let text =
             format!("{} streams from {} and is first reconnected to the leader", member.name, name(cluster, relay));
         check.findings.push(about(Finding::info("target_is_fed", text)));
     } else if !cluster.config().is_some_and(|config| {
-        // Nobody counts where the leader acknowledges alone. It stops cleanly, and its target has all that it wrote.
+        // An asynchronous cluster has no sync set to join. Its leader stops cleanly, so the target receives all WAL.
         config.asynchronous
             || config.sync_set.members.contains(&member.current())
             || observed.neighbours(cluster, config.leader.member).contains(&member.id)
@@ -264,7 +263,7 @@ fn target(
         let text = format!("{} is busy: {}", member.name, working.step);
         check.findings.push(about(Finding::warning("target_busy", text)));
     }
-    // What its own node says of it; what is only worth knowing blocks nothing.
+    // Warnings and errors from the target's own node block the switchover too. Informational findings do not.
     let of_leader = cluster.leadership.leader().and_then(|leader| observed.last(cluster, leader));
     let of_leader = of_leader.map_or(&[][..], |report| &report.findings);
     let own = report.findings.iter().filter(|finding| speaks_against_target(finding, of_leader));
@@ -274,14 +273,15 @@ fn target(
 /// Whether a finding from the target's node makes it a worse leader than the present one, whose findings are `of_leader`.
 fn speaks_against_target(finding: &Finding, of_leader: &[Finding]) -> bool {
     match finding.code.as_str() {
-        // These are about the spec's limit. They do not keep the member from leading.
+        // These findings are about the spec's memory limit. They do not keep the member from leading.
         "memory_limit_not_applied" | "memory_exhausted" => false,
         "collation_changed" => !of_leader.iter().any(|other| other.code == finding.code),
         _ => finding.severity >= Severity::Warning,
     }
 }
 
-/// Whether the election that ends it can succeed, also if the old leader fails on the way.
+/// Checks that enough members are reachable for the switchover's election and for commits afterwards, even if the old leader fails on the
+/// way.
 fn promises(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -305,7 +305,7 @@ fn promises(
     if lease::has_prospect(cluster, &without).is_err() {
         let text = "if the leader were lost on the way, too few others are here to elect anyone until it is back";
         let alone = cluster.members.len() <= 2;
-        // Two members can never do without each other; then it is no news.
+        // A cluster of two never has a spare member, so this finding does not block its switchovers.
         let finding = if alone { Finding::info("no_spare", text) } else { Finding::warning("no_spare", text) };
         check.findings.push(finding.on_cluster(cluster.id));
     }

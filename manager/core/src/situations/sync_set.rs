@@ -1,9 +1,8 @@
-//! The sync set of a leader that goes on working: who joins it, who leaves it, how many acknowledgements it asks for.
+//! Changes the sync set of a running leader: which standbys count, and how many acknowledgements a commit needs.
 //!
-//! One goal is computed from what is seen now. If it is another than what Postgres is to go by, the record is widened
-//! towards it; once Postgres goes by it and enough of it have flushed past where the leader stood then, the change is
-//! settled. All of that is in the record, so another controller goes on from anywhere. A leader that acknowledges alone
-//! under a lease has no set that could change.
+//! Each decision computes the wanted set. If that differs from the set that Postgres is to load, the recorded set is widened to cover both.
+//! The change is settled when Postgres uses the new set, and `k` of its members have flushed past the leader's LSN of that moment.
+//! Every step is recorded, so a new controller can continue from any of them. An asynchronous cluster has no set to change.
 
 use super::cut_off;
 use crate::judged::rebuild::why_rebuild;
@@ -19,20 +18,20 @@ use pgstead_types::spec::Durability;
 use pgstead_types::{Finding, Incarnation, MemberId, Tick};
 use std::collections::BTreeSet;
 
-/// Whether commits may go on with fewer acknowledgements than asked for under this leader. Nobody is made anew from one whose
-/// pages are wrong, so it is not left with the only copy; and one whose storage takes no writes gains nothing by it, while
-/// only its own promise could elect anybody afterwards.
+/// Whether commits may continue with fewer standbys than the spec asks for. This needs durability `available` and a healthy leader.
+/// A corrupt leader must not have the only copy, since no standby can be rebuilt from it. A leader whose storage takes no writes would
+/// gain nothing, and afterwards only its own promise could elect a successor.
 pub(crate) fn may_degrade(cluster: &ClusterRecord, observed: &Observed, leader: MemberId) -> bool {
     cluster.spec.durability == Durability::Available && !health::unfit(cluster, observed).contains(&leader)
 }
 
-/// By its node's fresh word the leader's guard counts a lease: without one it may not acknowledge alone.
+/// Whether the leader may commit without a standby: a fresh report shows that its guard enforces a lease, or it is the only member.
 pub(crate) fn counts_lease(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> bool {
     let lease = observed.fresh(cluster, leader, policy).and_then(|report| report.lease);
     cluster.members.len() < 2 || lease.is_some_and(|lease| lease.remaining_ms > 0)
 }
 
-/// The next change of the set of a confirmed epoch, or what it waits for. `spared` are to be fed by others and not to count.
+/// Plans the next change of a confirmed epoch's sync set. The `spared` standbys are to be cascaded, and must leave the set.
 pub(crate) fn plan(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -47,15 +46,15 @@ pub(crate) fn plan(
         memory.set.interrupted();
         return plan;
     };
-    // Seen by a record that has it, and loaded by one that has it: the leader follows no older one any more.
+    // The leader must have both reported and loaded the set under a revision that contains the change. It then follows no older record.
     let of_it = |change: &SetChange| {
         let by = SetBy { epoch: cluster.epoch, revision: change.revision };
         let report = observed.fresh(cluster, leader, policy);
         report.is_some_and(|report| report.revision >= change.revision && report.set_by >= Some(by))
     };
     if lease::is_asynchronous(cluster) {
-        // It is to acknowledge alone with its next epoch. What was begun before is seen to its end: a restart or a switchover,
-        // which that epoch waits for, waits for it.
+        // The next epoch will be asynchronous. A pending change of the sync set is still settled, because that epoch may wait for a
+        // restart or a switchover, which in turn waits for the change.
         memory.set.interrupted();
         let Some(change) = &config.target else { return plan };
         return settle(cluster, memory.set.of(cluster.epoch), primary, of_it(change), change, plan);
@@ -97,8 +96,8 @@ pub(crate) fn plan(
     plan
 }
 
-/// Every WAL sender goes by the target: whatever was acknowledged by an older set lies before where the leader's log
-/// ended then. Once as many of the target as it asks for have flushed that, an election by it finds everything.
+/// Settles a change of the sync set. Once every WAL sender uses the target set, all commits that older sets acknowledged lie before the
+/// leader's current LSN. When `k` members of the target have flushed past that LSN, an election by the target set finds them all.
 fn settle(
     cluster: &ClusterRecord,
     memory: &mut SetMemory,
@@ -111,7 +110,7 @@ fn settle(
         Finding::info("sync_set_changing", format!("the sync set is being changed: {why}")).on_cluster(cluster.id)
     };
     let target = &change.set;
-    // By an older record the same set may be that of an earlier change, and what came between not loaded yet.
+    // A report under an older revision may show the same set from an earlier change, with another change still to be loaded.
     if !of_it || primary.sync_set.as_ref() != Some(target) {
         memory.in_force = None;
         plan.findings.push(wait("the leader's WAL senders must all have seen it"));
@@ -131,31 +130,31 @@ fn settle(
     plan
 }
 
-/// What there is to choose from.
+/// The state of the standbys, from which the wanted sync set is computed.
 struct View {
     now: SyncSet,
-    /// `k` of the spec.
+    /// The number `k` of acknowledgements that the spec asks for.
     wanted: u8,
-    /// Commits may go on with fewer.
+    /// Commits may continue with fewer acknowledgements than the spec asks for.
     may_degrade: bool,
-    /// With nobody at all.
+    /// The leader may commit without any standby.
     may_be_alone: bool,
-    /// They went on with fewer, and must not any more: they wait until so many are back, whoever is here now.
+    /// A degraded set was made strict. Commits must wait for the spec's `k` again, even if too few standbys are reachable.
     waits_again: bool,
     streaming: BTreeSet<Incarnation>,
-    /// Every standby, those that must be made anew among them.
+    /// Every standby, including those that need a rebuild.
     everyone: BTreeSet<Incarnation>,
-    /// Standbys outside the set that have caught up.
+    /// The standbys outside the sync set that have caught up.
     joining: BTreeSet<Incarnation>,
-    /// Members of the set that must not stay in it.
+    /// The members of the sync set that need a rebuild, and must leave the set first.
     leaving: BTreeSet<Incarnation>,
-    /// Members of the set that are as good as the others and leave the cluster: they go once enough others stream.
+    /// The members of the sync set that are leaving the cluster. They leave the set once enough others stream.
     departing: BTreeSet<Incarnation>,
-    /// Members of the set that are to be fed by others; until they have left it they count like any.
+    /// The members of the sync set that are to be cascaded. They count normally until they have left the set.
     spared: BTreeSet<Incarnation>,
-    /// Standbys that would be lost with the leader. None joins; one that counts already goes once enough others stream.
+    /// The standbys that would be lost with the leader's zone or region. They do not join the set, and leave it once enough others stream.
     neighbours: BTreeSet<Incarnation>,
-    /// Somebody is fed by another standby, so that the set must have one more than a commit needs.
+    /// Some standby is cascaded, so the sync set must keep `k + 1` members.
     feeds: bool,
 }
 
@@ -174,8 +173,8 @@ impl View {
         let streams = |life: Incarnation| {
             primary.senders.iter().any(|sender| sender.incarnation == Some(life) && sender.streaming)
         };
-        // Members that are too many stay as they are under a leader that may not be well: they may hold the last that is good.
-        // Where it is not, they count like all others, so that one of them can be elected.
+        // Surplus members keep their role until the leader has been healthy for a while, because they may have the last good data.
+        // Under an unhealthy leader they count in the sync set again, so that one of them can be elected.
         let none_leaves = cluster.members_surplus() > 0 && !may_leave;
         let leaving_may_join = none_leaves && !health::is_well(cluster, observed, policy, leader);
         let spec = cluster.spec.needed();
@@ -221,12 +220,12 @@ impl View {
         self.spared = self.now.members.intersection(spared).copied().collect();
     }
 
-    /// Of these, how many stream.
+    /// Counts how many of `members` stream from the leader.
     fn live(&self, members: &BTreeSet<Incarnation>) -> usize {
         members.intersection(&self.streaming).count()
     }
 
-    /// Everyone who counts or could.
+    /// The standbys that are in the sync set or could join it.
     fn candidates(&self) -> BTreeSet<Incarnation> {
         self.now.members.union(&self.joining).copied().collect()
     }
@@ -234,14 +233,14 @@ impl View {
         members.difference(&self.leaving).copied().collect()
     }
 
-    /// Whether commits have waited for long enough to go on with fewer.
+    /// Whether too few standbys have streamed for so long that the sync set should degrade.
     fn is_degrading_due(&self, memory: &mut SetMemory, observed: &Observed, policy: &Policy, plan: &mut Plan) -> bool {
         let enough = usize::from(self.now.needed.min(self.wanted));
         if self.live(&self.staying(&self.candidates())) >= enough {
             memory.interrupted();
             return false;
         }
-        // While those that must be made anew still acknowledge, no commit waits: others get time to come back.
+        // While standbys that need a rebuild still acknowledge, no commit waits. The missing standbys then get more time to return.
         let acknowledged = self.live(&self.candidates()) >= enough;
         let patience = if acknowledged { policy.degrade_after.max(policy.shrink_after) } else { policy.degrade_after };
         let until = memory.short_since(memory.epoch, observed) + patience;
@@ -251,7 +250,7 @@ impl View {
         self.may_degrade && observed.now >= until
     }
 
-    /// Those who are here, as few as they are.
+    /// The degraded sync set: only the usable standbys that stream now. `None` if there are none and the leader has no lease.
     fn degraded(&self) -> Option<SyncSet> {
         let members: BTreeSet<Incarnation> =
             self.staying(&self.candidates()).intersection(&self.streaming).copied().collect();
@@ -267,28 +266,29 @@ impl View {
         let mut members = self.candidates();
         let mut needed = self.now.needed.min(self.wanted);
         if self.waits_again {
-            // Whoever is away or broken too, where the others are too few: commits wait for them, or for their next lives.
+            // If too few standbys stream, unreachable and broken ones join the set too. Commits wait for them, or for their next
+            // incarnations.
             if self.live(&self.staying(&members)) < usize::from(self.wanted) {
                 members.extend(self.everyone.difference(&self.neighbours));
             }
             needed = self.wanted.min(count(members.len())).max(needed);
         }
         let lasting = &(&self.staying(&members) - &self.departing) - &self.neighbours;
-        // Those who are fed come back first where more are asked for than the others are good for.
+        // One standby stays spare while any is cascaded. If `k` must rise further, cascaded standbys return to the leader first.
         let live = self.live(&lasting).saturating_sub(usize::from(self.feeds));
-        // More are asked for only when so many stream and are to stay: it never makes commits wait that did not.
+        // `k` is raised only when that many remaining standbys stream, so raising it never makes commits wait.
         if live > usize::from(needed) {
             needed = self.wanted.min(count(live)).max(needed);
         }
-        // Whoever must leave goes, and whoever has been away for long, as long as enough of the others stream: nobody
-        // waits for them then, neither a commit nor an election.
+        // A standby leaves the set if it needs a rebuild, is to be cascaded or has not streamed for long, provided that `k` others stream.
+        // Neither commits nor elections then wait for it.
         let long_away =
             |life: &Incarnation| memory.away.get(life).is_some_and(|since| now >= *since + policy.shrink_after);
         let may_go = |members: &BTreeSet<Incarnation>, life: &Incarnation| {
             let rest: BTreeSet<Incarnation> = members.iter().copied().filter(|other| other != life).collect();
             rest.len() >= usize::from(needed) && self.live(&rest) >= usize::from(needed)
         };
-        // Neighbours first, or they would be what lets one of the others go.
+        // The leader's neighbours leave first. Otherwise they could be counted as the reason to remove a standby in another zone.
         for life in &self.neighbours {
             if may_go(&members, life) {
                 members.remove(life);
@@ -300,8 +300,8 @@ impl View {
                 members.remove(life);
             }
         }
-        // A sound one is to be missed only where as many sound ones stay; and one more while somebody is fed, who comes back
-        // first where that is too many.
+        // A healthy departing member leaves the set only if `k` healthy standbys remain. While any standby is cascaded, the set needs one
+        // more. If it lacks that one, the cascaded standby returns to the leader first.
         for life in self.departing.iter().filter(|life| !self.leaving.contains(life)) {
             let rest: BTreeSet<Incarnation> = members.iter().copied().filter(|other| other != life).collect();
             let enough = rest.len() >= usize::from(needed) + usize::from(self.feeds);

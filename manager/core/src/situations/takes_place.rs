@@ -1,5 +1,5 @@
-//! A cluster takes another one's place: first it is all that its spec says, then the other one is seen to take no clients, and then
-//! the two exchange what clients know them by. At no time do both take clients under one name.
+//! Replaces a cluster by another one in a rollback. First the new cluster must match its spec. Then the old one must report that it
+//! accepts no clients. Only then do the two exchange their identities, so both never accept clients under one name.
 
 use crate::judged::lease;
 use crate::observed::Observed;
@@ -9,21 +9,21 @@ use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen, SetBy};
 use pgstead_types::{ClusterId, Finding};
 use std::time::Duration;
 
-/// For so long a cluster takes no clients before its place is taken: then it is given up.
+/// The longest time for which the old cluster holds its clients during a rollback. After that, the rollback is abandoned.
 pub const CLOSED_MAX: Duration = Duration::from_secs(10);
 
-/// What comes next for a cluster that is to take another one's place.
+/// The next step for a cluster that is to replace another one in a rollback.
 #[derive(Clone, PartialEq, Debug)]
 pub enum PlaceStep {
-    /// A change of that cluster, decided on that revision.
+    /// Apply `change` to `cluster`, if it is still at `revision`.
     Change { cluster: ClusterId, revision: u64, change: ClusterChange },
-    /// Both are at these revisions.
+    /// Exchange the two clusters, if the new one is still at `revision` and the old one at `of_revision`.
     Take { cluster: ClusterId, revision: u64, of_revision: u64 },
-    /// The finding says what for.
+    /// Wait. The finding gives the reason.
     Wait(Finding),
 }
 
-/// `None` where the cluster takes nobody's place.
+/// Returns the next step of a rollback. `None` if `cluster` is not meant to replace another cluster.
 pub fn take_place(record: &Record, cluster: ClusterId, observed: &Observed, policy: &Policy) -> Option<PlaceStep> {
     let taker = record.clusters.get(&cluster)?;
     let place = taker.takes_place.as_ref()?;
@@ -41,7 +41,7 @@ pub fn take_place(record: &Record, cluster: ClusterId, observed: &Observed, poli
         return wait(taker, why);
     }
     let Some(aside) = of.aside.filter(|aside| aside.to == taker.id) else {
-        // Whoever cannot say that it takes no clients goes on to serve them.
+        // The old cluster is set aside only if its leader can report that it holds clients. Otherwise it keeps serving them.
         if primary(of, observed, policy).is_none() {
             return wait(
                 taker,
@@ -69,7 +69,7 @@ fn primary<'a>(cluster: &'a ClusterRecord, observed: &'a Observed, policy: &Poli
     (primary.epoch == Some(cluster.epoch)).then_some(primary)
 }
 
-/// Whether it is what its spec says, so that nothing is less safe in it than in the one whose place it takes.
+/// Checks that the new cluster matches its spec, so that commits are as safe in it as in the cluster that it replaces.
 fn is_complete(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Result<(), String> {
     if cluster.creating.is_some() {
         return Err("not all of its members have been created yet".into());
@@ -86,15 +86,15 @@ fn is_complete(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) ->
     if !lease::is_asynchronous(cluster) && streaming < usize::from(needed) {
         return Err(format!("only {streaming} of the {needed} standbys that its commits need are streaming"));
     }
-    // One that takes its place back takes none either until it has it.
+    // A cluster that was kept aside and is being restored holds its clients until the exchange.
     if primary.access != ClientAccess::Open && cluster.aside.is_none() {
         return Err("it does not let clients in yet".into());
     }
     Ok(())
 }
 
-/// Whether its leader has said so by a record that has it, and will not let anybody in by an older one. A leader of a later epoch
-/// begins with a record that has it; until there is one, an old leader that is not heard may still take clients.
+/// Checks that the leader has reported holding its clients under a revision that sets the cluster aside, so no older record can admit them.
+/// The leader of a later epoch starts from such a revision. Until one is confirmed, an unreachable old leader may still accept clients.
 pub fn takes_no_clients(
     cluster: &ClusterRecord,
     aside: Aside,
@@ -121,7 +121,7 @@ pub fn takes_no_clients(
     if !holds {
         return Err(unheard());
     }
-    // Those that are not heard may still be read from, by whoever is where they are.
+    // Unreachable standbys are not waited for, although clients that can reach them may still read from them.
     for member in cluster.members.values().filter(|member| member.id != leader) {
         let Some(report) = observed.fresh(cluster, member.id, policy) else { continue };
         let open = matches!(&report.postgres, PostgresSeen::Standby(standby) if standby.access == ClientAccess::Open);

@@ -1,4 +1,4 @@
-//! A deleted cluster that is kept: its members are seen to stop, and it is removed when its time is over.
+//! Handles a deleted cluster that can still be undeleted: waits for its members to stop, and removes it when its retention has passed.
 
 use super::deletion;
 use crate::memory::Memory;
@@ -24,7 +24,8 @@ pub(crate) fn plan(
     };
     if let Some(operation) = deleted.operation {
         memory.deleted = None;
-        // Clients may still write to a member that has not heard of it, and what they write is to be kept as long as all else.
+        // Retention starts when all members have stopped. Until then clients may still commit, and those commits must be kept for the full
+        // time.
         let text = format!(
             "{name} is deleted, and its members are being stopped; it is kept until all of them have and {} is past. \
              `pgstead cluster undelete {name}` gives it back, `pgstead cluster delete {name} --now` removes it without waiting",
@@ -41,12 +42,12 @@ pub(crate) fn plan(
     plan = plan.with(Finding::info("deleted", text).on_cluster(cluster.id));
     let seen = memory.deleted.filter(|(removal, _)| *removal == deleted.removal);
     let (_, since) = *memory.deleted.insert(seen.unwrap_or((deleted.removal, observed.now)));
-    // A clock that was put forward is no reason to remove anything: this controller has counted all that time itself as well.
+    // The controller also counts the retention on its monotonic clock, so a system clock that jumps forward removes nothing.
     let counted = since + deleted.keep();
     if observed.now < counted {
         return plan.until(counted);
     }
-    // Nor is one that was ahead when it was deleted a reason to keep it for ever.
+    // A deadline further away than the whole retention was set by a clock that was ahead. It must not keep the cluster forever.
     let over = observed.wall >= deleted.until || observed.wall.plus(deleted.keep()) < deleted.until;
     if over && plan.settled() {
         plan.change = Some(ClusterChange::RequestDelete { operation: deleted.removal });
@@ -54,7 +55,7 @@ pub(crate) fn plan(
     plan
 }
 
-/// Why nothing can be asked of it now.
+/// The text that explains why a deleted cluster accepts no operations.
 pub(crate) fn says(cluster: &ClusterRecord) -> String {
     match cluster.deleted() {
         Some(_) => format!("the cluster is deleted; `pgstead cluster undelete {}` brings it back", cluster.spec.name),

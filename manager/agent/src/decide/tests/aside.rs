@@ -1,10 +1,10 @@
-//! Members of a cluster that is kept aside let nobody in, by no older record either.
+//! Tests that a cluster which a rollback has replaced admits no clients, even if its node sees an older record.
 
 use super::*;
 use crate::action::Action;
 use pgstead_types::record::Aside;
 
-/// Since revision 8; it is at revision 9.
+/// A cluster at revision 9 that has been kept aside since revision 8.
 fn aside() -> ClusterRecord {
     ClusterRecord { revision: 9, aside: Some(Aside { to: ClusterId::from_u128(2), revision: 8 }), ..record() }
 }
@@ -24,7 +24,7 @@ fn a_leader_lets_its_clients_go_and_notes_by_which_record() {
         assert_eq!(next, Some(Action::HoldClients { by }), "{access:?}, noted {noted}");
     }
     assert_eq!(step(&aside(), &leading(ClientAccess::Holding, 8)), None);
-    // Back in its place.
+    // The cluster is no longer kept aside, so the leader admits clients again.
     let back = ClusterRecord { revision: 10, aside: None, ..aside() };
     assert_eq!(step(&back, &leading(ClientAccess::Holding, 9)), Some(Step::OpenClients));
 }

@@ -1,4 +1,4 @@
-//! Data that is not what the record expects: made anew, kept, given up, or left alone.
+//! Tests of data directories that do not match the record: the agent adopts, rebuilds, keeps or removes them.
 
 use super::*;
 
@@ -37,7 +37,7 @@ fn a_forks_first_member_adopts_what_its_volume_came_with_and_never_makes_an_empt
         assert_eq!((step(&fork, &nothing), codes(&fork, &nothing)), (None, vec!["fork_without_data".to_string()]));
     }
     assert_eq!(step(&fork, &seen(A, 2, DOWN)), Some(Step::StartStandby));
-    // Once it has led, what is not its own is somebody else's.
+    // After the fork's first promotion, the member no longer adopts foreign data.
     fork.system_identifier = Some("7".into());
     assert_eq!(codes(&fork, &with(A, foreign())), ["foreign_data"]);
 }
@@ -110,7 +110,7 @@ fn a_deleted_clusters_member_is_stopped_and_keeps_its_volume() {
     assert_eq!(step(&deleted, &seen(B, 2, standby(None, None))), Some(Step::StopCleanly));
     assert_eq!(step(&deleted, &seen(B, 2, PostgresSeen::Starting)), Some(Step::Fence));
     assert_eq!(step(&deleted, &seen(B, 2, DOWN)), None);
-    // It was given back since, in a newer epoch, and the record here does not know of that yet.
+    // The cluster was undeleted in a newer epoch, and this node still sees the record in which it is deleted.
     let back = MemberReport { promised: Epoch(deleted.epoch.0 + 1), ..seen(B, 2, standby(None, None)) };
     assert_eq!(step(&deleted, &back), None);
 }
@@ -134,7 +134,7 @@ fn broken_pages_are_copied_anew_and_never_rewound() {
     assert_eq!(step(&raised, &seen), Some(Step::Clone));
 }
 
-/// A person has forced A to lead, and given the first life of `member` up.
+/// A forced failover to A that gave up the first incarnation of `member`.
 fn gave_up(member: MemberId) -> pgstead_types::record::ForcedEpoch {
     pgstead_types::record::ForcedEpoch {
         epoch: Epoch(2),
@@ -154,7 +154,7 @@ fn data_that_was_given_up_is_kept_and_copied_anew() {
     raised.members.get_mut(&B).unwrap().incarnation = 2;
     raised.forced.push(gave_up(B));
     assert_eq!(step(&raised, &seen(B, 2, down_cleanly())), Some(Step::Clone));
-    // Its next life was nobody's loss.
+    // The second incarnation was not given up, so it may be rewound.
     raised.members.get_mut(&B).unwrap().incarnation = 3;
     let mut second = seen(B, 2, down_cleanly());
     if let DataSeen::Present(identity) = &mut second.data {
@@ -186,21 +186,21 @@ fn data_that_was_given_up_outlives_its_membership() {
     let member = record.members.remove(&B).unwrap();
     record.departed.insert(B, Departed { member, revision: 1, released: Some(5), lost: false });
     let given_up = ClusterRecord { forced: vec![gave_up(B)], ..record.clone() };
-    // Its own, as its node brings it back; and what is kept beside a copy.
+    // Data that was given up stays, both in the member's own data directory and when it is kept beside a newer copy.
     assert_eq!(step(&given_up, &streams_from_a()), Some(Step::Fence));
     assert_eq!(step(&given_up, &seen(B, 2, DOWN)), None);
     let beside = MemberReport { kept: [1].into(), ..seen(B, 2, DOWN) };
     assert_eq!(step(&record, &beside), None);
     let foreign = MemberReport { data: DataSeen::Foreign { why: "another's".into() }, ..seen(B, 2, DOWN) };
     assert_eq!((step(&record, &foreign), codes(&record, &foreign)), (None, vec!["foreign_data".to_string()]));
-    // Nor before those who are left are known to have it all.
+    // The volume also stays during an election, when the remaining members are not known to have all commits.
     let reason = EpochReason::RecordBehind;
     let open = Leadership::Electing { reason, preferred: None };
     assert_eq!(step(&ClusterRecord { leadership: open, ..record.clone() }, &seen(B, 2, DOWN)), None);
-    // Once a person has removed it the rest goes.
+    // After the operator has removed the data that was given up, the node removes the volume.
     let lost = MemberReport { data: DataSeen::Lost { incarnation: life(B, 1) }, ..seen(B, 2, DOWN) };
     assert_eq!(step(&given_up, &lost), Some(Step::RemoveVolume));
-    // Whoever deletes the cluster wants nothing of it.
+    // Deleting the cluster also removes data that was given up.
     let lifecycle = Lifecycle::Deleting { operation: OperationId::from_u128(1) };
     assert_eq!(step(&ClusterRecord { lifecycle, ..given_up }, &seen(B, 2, DOWN)), Some(Step::RemoveVolume));
 }

@@ -1,4 +1,4 @@
-//! The word that a member gives to an epoch, and what it has done before it gives it.
+//! Tests of the steps of a promise: save the epoch, stop Postgres or its WAL receiver, and only then report the position.
 
 use super::*;
 

@@ -1,9 +1,9 @@
-//! Further members of a fork that begin with a snapshot: when they make it their own, and what they are good for before they stream.
+//! Tests of a fork's standbys that start from a snapshot (a seed): when they adopt it, and that they hold clients until they stream.
 
 use super::*;
 use pgstead_types::record::Seed;
 
-/// Of [`record`]: A began with the data of another cluster's leader, B with a snapshot of a standby of that, C with nothing.
+/// A fork in which A starts from the source's leader, B from a snapshot of a source's standby, and C without data.
 fn fork(leadership: Leadership) -> ClusterRecord {
     let forked = Forked {
         cluster: ClusterId::from_u128(9),

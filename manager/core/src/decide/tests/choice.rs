@@ -1,8 +1,8 @@
-//! An open epoch: whose promises are enough, who is chosen, who is made anew.
+//! Tests of elections: which promises are enough, which member is chosen, and which members are rebuilt.
 
 use super::*;
 
-/// The leader, its set and who is rebuilt.
+/// The plan's new leader, its sync set, and the number of members to rebuild.
 fn choice(plan: &Plan) -> (Incarnation, BTreeSet<Incarnation>, usize) {
     match &plan.change {
         Some(ClusterChange::Choose { leader, sync_set, rebuild, .. }) => {

@@ -1,4 +1,4 @@
-//! What a person or a changed spec asks for: switchovers, restarts, removal.
+//! Tests of planned operations: switchovers, restarts, changes of settings, and the deletion of a cluster.
 
 use super::*;
 use pgstead_types::record::Unproven;
@@ -38,7 +38,7 @@ fn a_switchover_is_over_when_its_epoch_is_and_clients_are_let_in() {
     };
     assert_eq!(ended(confirmed("b", ClientAccess::Open)), Some(None));
     assert!(matches!(ended(confirmed("c", ClientAccess::Holding)), Some(Some(_))), "it went elsewhere: that is known");
-    // Whoever asked may connect to the new leader as soon as it is said to be over.
+    // The switchover stays open while the new leader holds clients, because the operator may connect as soon as it has ended.
     let mut opens = confirmed("b", ClientAccess::Holding);
     assert!(opens.findings().contains(&"switchover_opens".to_string()));
     assert_eq!(ended(opens.later(Policy::default().open_patience)), Some(None), "it leads, whatever keeps clients out");
@@ -94,7 +94,7 @@ fn a_restart_takes_standbys_one_at_a_time_and_the_leader_last() {
 
 #[test]
 fn the_leader_does_not_go_down_for_one_that_only_it_could_elect() {
-    // Nobody counts yet: the set is being changed.
+    // The sync set is being changed, and the recorded set is still empty.
     let changing = |world: World| {
         world.with_primary(|primary| primary.sync_set = Some(SyncSet::default())).recorded(|record| {
             let target = SetChange { set: set(&["b"], 1), revision: record.revision };
@@ -120,7 +120,7 @@ fn a_single_member_restarts_by_an_epoch_of_its_own() {
     assert_eq!(world.decide().change, Some(ClusterChange::EndRestart { failure: None }));
 }
 
-/// For a number of connections that has changed. `higher`: the leader runs with more than are asked for, by its node's word.
+/// A restart after `max_connections` has changed. `higher` says whether the leader reports a higher value than the spec's.
 fn restarts_for_connections(higher: Option<bool>, remaining: &[&str]) -> World {
     let world = three().restart(remaining, None).recorded(|record| {
         record.unproven = Some(Unproven { before: Settings::new(), memory: None, revision: record.revision });
@@ -141,7 +141,7 @@ fn settings_that_standbys_share_go_down_on_the_leader_first_which_leads_again() 
     let mut lowered = restarts_for_connections(Some(true), &["a", "b", "c"]);
     let first = lowered.decide_and_apply().unwrap();
     assert_eq!(first, Some(ClusterChange::RestartLeader { to: member("a") }));
-    // It stops as for any switchover: after a checkpoint, and with everything sent.
+    // The leader stops as in a switchover: after a checkpoint, and with all WAL sent.
     assert!(lowered.findings().contains(&"switchover_waits".to_string()));
     let mut checkpointed = lowered.report("a", |report| report.checkpointed = Some(OPERATION));
     assert_eq!(checkpointed.decide_and_apply().unwrap(), Some(ClusterChange::DrainLeader));
@@ -207,7 +207,7 @@ fn a_deleted_clusters_members_leave_as_their_volumes_go() {
 
 #[test]
 fn a_cluster_is_gone_only_once_its_nodes_know_of_the_deletion() {
-    // Its node says what was before the volume was made, and makes it a moment later.
+    // A report from before the deletion shows no volume, but the node may still be about to create it.
     let deleting = |seen: u64| {
         let world = three().recorded(|record| record.lifecycle = Lifecycle::Deleting { operation: OPERATION });
         world.down("b", None).report("b", move |report| {
@@ -219,7 +219,7 @@ fn a_cluster_is_gone_only_once_its_nodes_know_of_the_deletion() {
     assert_eq!(deleting(revision - 1).decide().change, None);
     let mut known = deleting(revision);
     assert_eq!(known.decide_and_apply().unwrap(), Some(ClusterChange::NoteRemoved { member: member("b") }));
-    // That others are forgotten is no news that they have to wait for.
+    // Removing one member raises the revision. The reports about the other members need not have seen that revision.
     let mut next = known.down("c", None).report("c", |report| report.volume_present = false);
     assert_eq!(next.decide().change, Some(ClusterChange::NoteRemoved { member: member("c") }));
 }

@@ -1,10 +1,10 @@
-//! Decisions about a cluster that survives the loss of a zone.
+//! Tests of the controller's decisions for a cluster that must survive the loss of a zone.
 
 use crate::observed::testing::{END, World, at, lag, node, set, world};
 use pgstead_types::record::{ClusterChange, EpochReason};
 use pgstead_types::survival::{Place, Survive};
 
-/// `a` leads beside `b`. `c` and `d` share a zone, and `e` has the third.
+/// Five members in three zones: leader `a` with `b`, `c` with `d`, and `e` alone.
 fn five() -> World {
     let mut world = ["b", "c", "d", "e"].iter().fold(world().leader("a"), |world, name| world.standby(name, lag(0)));
     for (name, zone) in [("a", "1"), ("b", "1"), ("c", "2"), ("d", "2"), ("e", "3")] {

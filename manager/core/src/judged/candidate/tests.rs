@@ -1,4 +1,4 @@
-//! Whatever an election decides, the record takes: a choice that is refused would be decided again for ever.
+//! Tests that the record accepts every choice of a leader. The controller would repeat a refused choice forever.
 
 use crate::observed::testing::*;
 use pgstead_types::record::{ClusterChange, EpochReason, Forked, Leadership, Seed, SyncSet};
@@ -6,7 +6,7 @@ use pgstead_types::spec::Durability;
 use pgstead_types::{ClusterId, MemberId, SnapshotId, Timeline, WallTime};
 use std::time::Duration;
 
-/// How a member looks to the election.
+/// A member's state during the election.
 #[derive(Clone, Copy, Debug)]
 enum Look {
     Promised,
@@ -92,18 +92,18 @@ fn after_one_that_was_left_alone_those_who_promise_count_at_once() {
         let config = world.record.configs[1].clone();
         (config.sync_set, config.degraded)
     };
-    // b lacks the last commits, and is here to have the next ones.
+    // b lacks the last commits, but it has promised and can acknowledge the next ones.
     assert_eq!(set_of(alone(true).promised("b", 2, at(2, END - 50))), (set(&["b"], 1), true));
     assert_eq!(set_of(alone(false).promised("b", 2, at(2, END - 50))), (set(&["b"], 1), false));
-    // Nobody else is here.
+    // No standby is reachable, so the sync set stays empty.
     assert_eq!(set_of(alone(true).gone("b")), (SyncSet::default(), true));
-    // Commits must not go on with fewer any more: they wait for those who are away. What a person has accepted stays.
+    // Under `strict`, a degraded set waits for the unreachable standbys. A set that a forced failover emptied stays empty.
     let strict = |world: World| world.recorded(|record| record.spec.durability = Durability::Strict);
     assert_eq!(set_of(strict(alone(true)).gone("b")), (set(&["b", "c"], 2), false));
     assert_eq!(set_of(strict(alone(false)).gone("b")), (SyncSet::default(), false));
 }
 
-/// A cluster that was forked with a seed for `b`, and one for `c` where `both`. Its own log begins on timeline 2.
+/// A fork whose own WAL begins on timeline 2. `b` starts from a seed, and so does `c` if `both` is true.
 fn forked(both: bool) -> World {
     let seed = |n| Seed { member: MemberId::from_u128(n), snapshot: SnapshotId::from_u128(n) };
     let seeds = [(member("b"), seed(91)), (member("c"), seed(92))].into_iter().take(if both { 2 } else { 1 });
@@ -136,11 +136,11 @@ fn an_older_state_than_was_forked_elects_and_never_leads() {
     let mut both = forked(true).promised("b", 2, seed).promised("c", 2, seed).later(Duration::from_secs(60));
     assert_eq!((leader(&mut both), both.findings()), (None, vec!["precedes_fork".to_string()]));
     let mut back = both.returned("a").promised("a", 2, at(2, END));
-    // Others that would do are worth a moment.
+    // The election first waits briefly for the promises of other members.
     assert_eq!(leader(&mut back), None);
     let mut back = back.later(Duration::from_secs(60));
     assert_eq!(leader(&mut back), Some(member("a")), "only it has what was forked");
-    // What the others lack they get from it, by following it or by being made anew.
+    // The seeded standbys join the sync set. They get the missing WAL from the leader, or are rebuilt.
     back.decide_and_apply().unwrap();
     assert!(!back.record.configs.last().unwrap().sync_set.members.is_empty());
 }

@@ -1,4 +1,4 @@
-//! Members that are here and not well: who leads, who is made anew, and what waits.
+//! Tests of unhealthy members: which member leads, which is rebuilt, and when the controller waits.
 
 use crate::observed::testing::*;
 use crate::plan::Plan;
@@ -33,7 +33,7 @@ impl World {
     fn ails(self, name: &str, trouble: Trouble) -> Self {
         self.report(name, |report| report.troubles.push(trouble))
     }
-    /// It is no longer in the set, and does not stream.
+    /// The standby has left the sync set and does not stream.
     fn out(self, name: &'static str) -> Self {
         self.deaf(name)
             .with_primary(|primary| primary.senders.retain(|sender| sender.incarnation != Some(life(name, 1))))
@@ -96,12 +96,12 @@ fn a_copy_made_under_an_earlier_leader_is_no_reason_to_wait() {
     let before = pgstead_types::record::MemberRecord { incarnation: 0, ..held };
     super::note_rebuild(&world.record, &world.policy, &mut world.memory, &before, now);
     assert_eq!(world.decide().change, None);
-    // More epochs of the same leader change nothing of that.
+    // Further epochs of the same leader do not end the delay before the next rebuild.
     world.record.history.push(led_by("a", 2));
     assert_eq!(world.decide().change, None);
     world.record.history.extend([led_by("b", 3), led_by("a", 4)]);
     assert!(matches!(world.decide().change, Some(ClusterChange::Rebuild { incarnation: 2, .. })));
-    // Nor does the count go on under a new one.
+    // Under a new leader, the count of rebuilds starts again.
     let later = pgstead_types::record::MemberRecord { incarnation: 1, ..before };
     super::note_rebuild(&world.record, &world.policy, &mut world.memory, &later, now);
     assert_eq!(world.memory.rebuilds[&member("c")].times, 1);
@@ -133,7 +133,7 @@ fn while_clients_are_held_nobody_who_is_needed_waits_for_the_pause() {
     let world = promised("c", promised("b", three())).ails("c", refused).chosen("b", set(&["c"], 1));
     let mut world = world.promotes("b").noted("b").gone("a");
     let (now, held) = (world.observed.now, world.record.members[&member("c")].clone());
-    // The life before was made anew a moment ago.
+    // The standby's previous incarnation was rebuilt just now.
     let before = pgstead_types::record::MemberRecord { incarnation: 0, ..held };
     super::note_rebuild(&world.record, &world.policy, &mut world.memory, &before, now);
     assert_eq!(begins(&world.decide()), Some(EpochReason::SyncSetChange));
@@ -156,11 +156,11 @@ fn a_member_whose_recovery_is_stuck_and_that_is_needed_is_made_anew_with_the_cho
 fn a_leader_on_a_full_pool_gives_way_to_one_with_room_and_loses_nothing_for_it() {
     let on_full = || Trouble::PoolFull { brimming: false };
     assert_eq!(begins(&three().ails("a", on_full()).decide()), Some(EpochReason::StorageFailed));
-    // Of those who promise, one with room.
+    // The election chooses the candidate whose storage pool has free space.
     let world = three().ails("a", on_full()).ails("b", on_full()).electing(EpochReason::StorageFailed, None);
     let world = world.promised("a", 2, at(2, END)).promised("b", 2, at(2, END));
     assert_eq!(chosen(&world.promised("c", 2, at(2, END)).decide()), Some(member("c")));
-    // It works still: with no room anywhere it stays, and so it does where a change of leader could lose something.
+    // A leader on a full pool stays if all pools are full, or if a failover could lose commits.
     let nowhere = three().ails("a", on_full()).ails("b", on_full()).ails("c", on_full());
     assert_eq!(begins(&{ nowhere }.decide()), None);
     let asynchronous = |record: &mut pgstead_types::record::ClusterRecord| {
@@ -175,7 +175,7 @@ fn a_leader_on_a_full_pool_gives_way_to_one_with_room_and_loses_nothing_for_it()
 
 #[test]
 fn nobody_is_made_anew_from_a_corrupted_leader() {
-    // b is away, so that c cannot take over; c has diverged or lost its log, and is the last good copy.
+    // b is unreachable, so c cannot be elected. c lacks WAL that the leader has removed, but has the last uncorrupted data.
     let refused = || Trouble::StreamRefused { why: "requested WAL segment has already been removed".into() };
     for in_set in [true, false] {
         let world = three().gone("b").ails("a", corrupted()).ails("c", refused());
@@ -224,17 +224,17 @@ fn a_full_disk_on_every_member_changes_no_leader() {
 fn the_corrupted_are_never_elected_where_others_are_enough() {
     let electing = || three().electing(EpochReason::NodeLost, None).gone("a");
     let longest = at(2, END + 50);
-    // Both are needed for a quorum, so the longer log may hold what was acknowledged: nobody is elected without it.
+    // Both promises are needed, so the corrupt member's longer WAL may hold acknowledged commits. No leader is elected without it.
     let mut world = electing().promised("b", 2, longest).ails("b", corrupted()).promised("c", 2, at(2, END));
     let change = world.decide_and_apply().expect("the record takes it");
     assert!(matches!(change, Some(ClusterChange::FetchLog { .. })), "{change:?}");
     let mut world = world.report("c", |report| report.fetched = Some(Epoch(2)));
     let codes = ["data_corruption", "log_not_fetched"].map(String::from).to_vec();
     assert_eq!((world.decide().change, world.findings()), (None, codes));
-    // Of equals the one that is well.
+    // With equal positions, the healthy member is chosen.
     let mut world = electing().promised("b", 2, longest).promised("c", 2, longest).ails("c", corrupted());
     assert_eq!(chosen(&world.decide()), Some(member("b")));
-    // The leader's own promise makes the other one unnecessary.
+    // With the old leader's own promise, the corrupt member's promise is not needed.
     let mut world = three().electing(EpochReason::DataCorruption, None).ails("b", corrupted());
     world = world.promised("a", 2, at(2, END)).promised("b", 2, at(2, END)).promised("c", 2, at(2, END));
     assert_ne!(chosen(&world.decide()), Some(member("b")));
@@ -284,7 +284,7 @@ fn a_hung_leader_whom_nobody_could_follow_is_looked_at_when_there_is_news_and_no
 
 #[test]
 fn an_idle_receivers_silence_is_no_witness() {
-    // The longest that an idle stream is silent, and the age of the report that says so.
+    // An idle WAL receiver is silent for up to 950 ms here, and the report that says so is 500 ms old.
     let mut world = two_idle().silent("b", Duration::from_millis(500)).gone("a");
     assert_eq!(world.decide().change, None);
     assert_eq!(world.findings(), ["daemon_unreachable"]);

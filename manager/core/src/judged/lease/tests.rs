@@ -1,4 +1,4 @@
-//! What an asynchronous cluster waits for before another leads, and what it says that this may have cost.
+//! Tests of failovers in asynchronous clusters: what the election waits for, and the possible loss that it records.
 
 use crate::observed::testing::*;
 use crate::plan::Plan;
@@ -38,10 +38,10 @@ fn a_silent_leader_is_replaced_when_its_lease_is_over_and_not_before() {
     let mut world = silent_leader();
     let plan = world.decide();
     assert_eq!((plan.settled(), plan.findings[0].code.as_str()), (true, "lease_runs"));
-    // Ten seconds of lease and two of margin, from three seconds ago.
+    // The lease of 10 s and its margin of 2 s began 3 s ago.
     let over = Tick::from_millis(100_000 + 9_000);
     assert_eq!(plan.wake_at, Some(over));
-    // What is granted to the node after the epoch was seen open is not for this cluster, and moves nothing.
+    // A grant after the epoch was seen open is not valid for the old leader, and does not extend the wait.
     let mut world = world.granted("a", Duration::ZERO);
     world.observed.now = Tick::from_millis(over.as_millis() - 1);
     for seen in world.observed.nodes.values_mut() {
@@ -61,14 +61,14 @@ fn a_new_controller_waits_a_whole_lease_for_what_others_have_granted() {
     assert_eq!(world.decide().wake_at, Some(Tick::from_millis(99_000 + 12_000)));
 }
 
-/// A led from timeline 2 on, and its lease is over.
+/// An election after leader A, on timeline 2, has gone silent and its lease has expired.
 fn without_a() -> World {
     three().granted("a", 13 * SECOND).silent("a", 13 * SECOND).electing(EpochReason::NodeSilent, None)
 }
 
 #[test]
 fn a_log_that_left_the_history_before_the_old_leader_led_is_chosen_last_and_only_after_a_while() {
-    // B's log is long, and on the timeline that A left when it began to lead.
+    // B has the longest WAL, but on the timeline that A left at its promotion.
     let mut world = without_a().silent("c", 13 * SECOND).promised("b", 2, at(1, END + 5000));
     let plan = world.decide();
     assert_eq!((chosen(&plan), plan.findings[0].code.as_str()), (None, "promise_missing"));
@@ -81,7 +81,7 @@ fn a_log_that_left_the_history_before_the_old_leader_led_is_chosen_last_and_only
     assert_eq!(plan.wake_at, Some(world.observed.now + patience));
     let mut waited = world.later(patience).silent("a", 13 * SECOND).silent("c", 13 * SECOND);
     assert_eq!(chosen(&waited.decide()), Some((life("b", 1), Some(PossibleLoss { bytes: None }))));
-    // C may lag behind, but what it has is A's.
+    // C lags, but it is on A's timeline and therefore wins.
     let mut world = without_a().promised("b", 2, at(1, END + 5000)).promised("c", 2, at(2, END - 200));
     assert_eq!(chosen(&world.decide()).map(|(life, _)| life), Some(life("c", 1)));
 }
@@ -118,13 +118,13 @@ fn the_guards_word_ends_the_wait() {
         report.promised = Epoch(2);
         report.postgres = PostgresSeen::Down { clean: None };
     };
-    // Its node has fallen silent again since it said so, and cannot promise.
+    // The old leader's node reported that Postgres is down and then went silent, so it cannot promise.
     let mut world = silent_leader().report("a", gone);
     assert_eq!(chosen(&world.decide()).map(|(leader, _)| leader), Some(life("b", 1)));
-    // Of an older epoch that word may be older than the primary.
+    // A report of a stopped Postgres from an older epoch proves nothing: it may predate the primary.
     let mut world = silent_leader().report("a", |report| report.postgres = PostgresSeen::Down { clean: None });
     assert_eq!(world.findings(), ["lease_runs"]);
-    // Processes that nobody has seen end are no word at all, nor is one that takes no connections.
+    // An unresponsive Postgres, or one that refuses connections, is not proven to have stopped.
     for postgres in [PostgresSeen::Unresponsive { why: String::new() }, PostgresSeen::Starting] {
         let mut world = silent_leader().report("a", |report| {
             report.promised = Epoch(2);
@@ -159,10 +159,10 @@ fn a_leader_that_is_back_is_awaited_and_loses_nothing() {
     let mut world = world.promised("c", 2, at(2, END - 200)).report("a", down);
     let plan = world.decide();
     assert_eq!((plan.settled(), plan.findings[0].code.as_str()), (true, "promises_arriving"));
-    // It stands as a standby now and says where its log ends: farther than anyone's.
+    // The old leader has restarted as a standby and reports more WAL than any other member.
     let mut world = world.promised("a", 2, at(2, END + 70));
     assert_eq!(chosen(&world.decide()), Some((life("a", 1), None)));
-    // With as much on another, that one is taken, and nothing is lost either.
+    // If a standby has as much WAL as the old leader, the standby is chosen and nothing is lost.
     let mut world = world.promised("a", 2, at(2, END - 50));
     assert_eq!(chosen(&world.decide()), Some((life("b", 1), None)));
 }
@@ -180,7 +180,7 @@ fn a_leader_that_is_away_is_not_awaited_once_it_is_out() {
 fn the_epoch_is_opened_without_the_leader() {
     let mut world = three().silent("a", 3 * SECOND).deaf("b").deaf("c");
     assert!(matches!(world.decide().change, Some(ClusterChange::BeginEpoch { reason: EpochReason::NodeSilent, .. })));
-    // But not where everyone who is here has given its word to refuse.
+    // No epoch is opened while all reachable members refuse elections.
     let refuse = |report: &mut pgstead_types::report::MemberReport| {
         report.refusing = Some(RefusalSeen { epoch: Epoch(1), remaining_ms: 900 });
     };
@@ -214,7 +214,7 @@ fn the_other_rule_begins_with_a_planned_epoch_of_the_same_leader() {
             if *preferred == Some(member("a"))),
         "{change:?}"
     );
-    // And back.
+    // Changing from asynchronous to strict takes a planned epoch too.
     let mut world = three();
     world.record.spec.durability = Durability::Strict;
     assert!(matches!(
@@ -273,7 +273,7 @@ fn commits_wait_for_standbys_only_when_so_many_are_here() {
     assert_eq!(behind.decide().change, None);
 }
 
-/// Nothing has failed, so nothing is given up for having the cluster back soon.
+/// An undelete is not a failure, so the controller gives up no commits in order to finish sooner.
 #[test]
 fn whoever_led_when_the_cluster_was_deleted_is_waited_for_when_it_is_given_back() {
     let undeleted = || three().electing(EpochReason::Undeleted, Some("a")).gone("a");
@@ -283,7 +283,7 @@ fn whoever_led_when_the_cluster_was_deleted_is_waited_for_when_it_is_given_back(
     let mut world = world.returned("a").promised("a", 2, at(2, END));
     world.decide();
     assert_eq!(chosen(&world.later(10 * SECOND).decide()), Some((life("a", 1), None)));
-    // A person may go on without, and one whose disk is gone has nothing that could be waited for.
+    // The operator may force a failover without the old leader. A leader that has lost its data is not waited for.
     let check = |world: &World| {
         let found = crate::check_forced(&world.record, &world.observed, &world.policy, member("b"));
         found.refused.into_iter().map(|finding| finding.code).collect::<Vec<_>>()

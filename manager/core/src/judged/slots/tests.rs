@@ -1,4 +1,4 @@
-//! What people are told of slots, by the leader's report.
+//! Tests of the findings about replication slots, and of restarts that wait for copies of logical slots.
 
 use crate::observed::testing::*;
 use pgstead_types::Bytes;
@@ -161,12 +161,12 @@ fn a_restart_hands_over_by_looks_that_show_a_slot_made_just_before_it() {
         world.report("b", |report| report.slots = copies.clone()).report("c", |report| report.slots = copies)
     };
     let hands_over = |change| matches!(change, Some(ClusterChange::RestartLeader { .. }));
-    // The leader's slots were looked at before the slot was made, or the copies before they were.
+    // The restart waits if the leader's or the standby's list of slots predates it.
     assert_eq!(restarted(slots(&[], false, now - 1), slots(&[], true, now)).decide().change, None);
     assert_eq!(restarted(slots(&["made"], false, now), slots(&[], true, now - 1)).decide().change, None);
     assert!(hands_over(restarted(slots(&["made"], false, now), slots(&["made"], true, now)).decide().change));
     assert!(hands_over(restarted(slots(&[], false, now), slots(&[], true, now)).decide().change));
-    // It was made after the standby had been started: another start copies it, and only one.
+    // The slot was created after the standby's restart. The standby is restarted exactly once more to copy it.
     let mut late = restarted(slots(&["made"], false, now), slots(&[], true, now));
     let again = late.decide().change;
     let Some(ClusterChange::RestartMember { member: Some(target) }) = again else { panic!("{again:?}") };
@@ -208,11 +208,11 @@ fn a_standbys_own_slot_is_named_where_the_leader_has_none_like_it() {
     let mut world = with(vec![]).report("b", |report| report.slots = Some(own.clone()));
     let found = findings_of(&mut world, "slot_left_behind");
     assert!(matches!(&found[..], [one, two] if one.contains("warehouse") && two.contains("mine")), "{found:?}");
-    // Its node drops that one by itself.
+    // The leader has a failover slot of the same name, so the standby's node drops its own automatically.
     world = with(vec![kept]).report("b", |report| report.slots = Some(own.clone()));
     let found = findings_of(&mut world, "slot_left_behind");
     assert!(matches!(&found[..], [one] if one.contains("mine")), "{found:?}");
-    // What is not listed may be there.
+    // The leader's report lists only some of its slots, so the standby's failover slot gets no finding.
     let many = SlotsSeen { total: 90, ..SlotsSeen::default() };
     world = world.report("a", |report| report.slots = Some(many));
     assert_eq!(findings_of(&mut world, "slot_left_behind").len(), 1);

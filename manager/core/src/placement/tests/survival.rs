@@ -1,4 +1,4 @@
-//! Members and voters of clusters that survive the loss of a zone or a region.
+//! Tests of where members and Raft voters are placed when a cluster must survive the loss of a zone or a region.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Who is to be fed by whom, when that begins and when it ends.
+//! Tests of which standbys stream from a relay, and when cascading starts and ends.
 
 use super::*;
 use crate::memory::{CascadeMemory, Pause};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const CALM: Duration = Duration::from_secs(11);
 
-/// a leads in zone 1, where c is as well; b, d and e are in zone 2.
+/// Puts leader a and standby c in zone 1, and standbys b, d and e in zone 2.
 fn placed(mut world: World) -> World {
     for (name, zone) in [("a", "1"), ("b", "2"), ("c", "1"), ("d", "2"), ("e", "2")] {
         let node = NodeId::from_u128(u128::from(name.as_bytes()[0]));
@@ -28,7 +28,7 @@ fn asynchronous() -> World {
     world.record.configs[0].sync_set = SyncSet::default();
     world.with_primary(|primary| primary.sync_set = Some(SyncSet::default()))
 }
-/// `name` streams from `relay`, by the record and its own report; the leader has no sender for it.
+/// Makes `name` stream from `relay`, in the record and in its report. The leader has no WAL sender for it.
 fn fed(mut world: World, name: &str, relay: &str) -> World {
     let upstream = Upstream { relay: Some(member(relay)), ..Upstream::of(member("a"), Epoch(1)) };
     world.record.upstreams.insert(life(name, 1), life(relay, 1));
@@ -82,13 +82,13 @@ fn a_sync_set_keeps_one_more_than_a_commit_needs_and_the_spared_leave_it_first()
     assert_eq!(world.decide().change, None, "something may have changed just now");
     let mut world = world.later(CALM);
     match world.decide_and_apply() {
-        // Of b, c, d and e two are enough: b feeds d and e.
+        // Two of the four standbys are enough for the sync set, so d and e leave it to stream from b.
         Ok(Some(ClusterChange::SetSyncSet { set, .. })) => {
             assert_eq!(set.members, [life("b", 1), life("c", 1)].into());
         }
         other => panic!("{other:?}"),
     }
-    // It is on its way; nobody comes back into the set meanwhile, and nobody is fed before it is settled.
+    // While the sync set is changing, no standby rejoins it and none is cascaded.
     assert_eq!(world.decide().change, None);
     let two = SyncSet { members: [life("b", 1), life("c", 1)].into(), needed: 2 };
     let mut short = five().recorded(|record| {
@@ -145,7 +145,7 @@ fn an_order_that_cannot_work_is_tried_ever_more_rarely() {
         assert!(!memory.is_paused(d, now));
     }
     assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 64, 64]);
-    // The next decision keeps it in mind for a while.
+    // The controller remembers the number of failed cascades for a while after the pause has ended.
     let mut world = asynchronous();
     world.memory.cascade.paused.insert(d, Pause { until: world.observed.now, times: 3 });
     world.decide();
@@ -157,20 +157,20 @@ fn an_order_that_cannot_work_is_tried_ever_more_rarely() {
 
 #[test]
 fn a_relay_whose_node_is_away_for_a_moment_or_was_not_heard_yet_goes_on() {
-    // A new controller hears the leader first.
+    // A new controller receives the leader's report first.
     let mut world = fed(asynchronous(), "d", "b");
     let nodes = std::mem::take(&mut world.observed.nodes);
     world.observed.since = world.observed.now;
     world.observed.nodes = nodes.iter().filter(|(id, _)| **id == node("a")).map(|(id, n)| (*id, n.clone())).collect();
     assert_eq!(world.decide().change, None, "nobody else was heard");
-    // Then of the relay that its connection is closed, and from the one that it feeds that all is well.
+    // Next, the relay's node is disconnected, while the cascaded standby reports that it still streams.
     world.observed.nodes = nodes;
     let mut away = world.gone("b");
     assert_eq!(away.decide().change, None, "its Postgres streams and feeds");
-    // Who joins the zone now cannot be let in there.
+    // Standby e is not cascaded now, because the relay's daemon could not admit it.
     let mut away = away.later(CALM);
     assert_eq!(away.decide().change, None);
-    // Its Postgres is gone as well, by the word of either end.
+    // The cascade ends when the leader has no WAL sender for the relay either.
     let sender = life("b", 1);
     let mut ended = away.with_primary(|primary| primary.senders.retain(|held| held.incarnation != Some(sender)));
     assert_eq!(orders(&mut ended), none());
@@ -178,7 +178,7 @@ fn a_relay_whose_node_is_away_for_a_moment_or_was_not_heard_yet_goes_on() {
 
 #[test]
 fn more_is_asked_for_only_when_those_who_are_fed_are_back() {
-    // Of b, c and e two were enough to spare d; three are not.
+    // With `k` = 2, standbys b, c and e are enough without d. With `k` = 3, d must return to the leader.
     let mut world = fed(five(), "d", "b").recorded(|record| {
         record.configs[0].sync_set = SyncSet { members: ["b", "c", "e"].map(|name| life(name, 1)).into(), needed: 2 };
         record.spec.sync_replicas = Some(3);
@@ -194,12 +194,12 @@ fn a_fed_member_is_no_witness_and_becomes_one_when_its_relay_is_gone_with_the_le
     world = world.gone("a").gone("b").deaf("d");
     assert_eq!(world.findings(), ["no_witness"]);
     assert!(matches!(world.decide_and_apply(), Ok(Some(ClusterChange::SetUpstreams { .. }))));
-    // It is told to stream from the leader, and hears nothing of it.
+    // Standby d now tries to stream from the leader and receives nothing, which makes it a witness.
     let mut world = sent_back(world, "d");
     assert_eq!(world.findings().first().map(String::as_str), Some("leader_lost"));
 }
 
-/// It has let go of its relay, and nobody lets it in.
+/// The standby has disconnected from its relay, and the leader has not admitted it.
 fn sent_back(world: World, name: &str) -> World {
     let told = Upstream::of(member("a"), Epoch(1));
     world.on_standby(name, |standby| {
@@ -214,13 +214,13 @@ fn while_the_leader_may_acknowledge_a_fed_stream_is_not_cut_and_who_is_sent_back
         let world = placed(world().leader("a").standby("b", 0).standby("d", 0)).asynchronous();
         fed(world.granted("a", Duration::from_secs(2)), "d", "b")
     };
-    // Two daemons are restarted. Both Postgres go on, and d gets every commit.
+    // The daemons of the leader and the relay restart. Both Postgres instances keep running, and d receives every commit.
     let mut world = three().gone("a").gone("b");
     let end = world.observed.lease_end(Some(node("a")), &world.policy);
     let plan = world.decide();
     assert_eq!((plan.change, plan.wake_at), (None, Some(end)));
     assert_eq!(world.findings(), ["no_witness"]);
-    // It may refuse elections for a leader that goes on by that word.
+    // The stream also stays after the lease if d refuses elections, because the leader may continue on that refusal.
     let over = end.since(world.observed.now);
     let refusing = pgstead_types::report::RefusalSeen { epoch: Epoch(1), remaining_ms: 5000 };
     let mut asked = three().gone("a").gone("b").report("d", |report| report.refusing = Some(refusing)).later(over);
@@ -228,7 +228,7 @@ fn while_the_leader_may_acknowledge_a_fed_stream_is_not_cut_and_who_is_sent_back
     let mut world = world.later(over);
     assert_eq!(orders(&mut world), none(), "it acknowledges nothing any more");
 
-    // The relay has really gone: d is sent back, and only the leader's node can let it in.
+    // The relay's Postgres is gone too. d is sent back to the leader, but only the leader's node can admit it.
     let mut world = three().gone("a").gone("b").deaf("d");
     assert!(matches!(world.decide_and_apply(), Ok(Some(ClusterChange::SetUpstreams { .. }))));
     let mut cutting = sent_back(world, "d").on_standby("d", |standby| standby.upstream = None);
@@ -237,7 +237,7 @@ fn while_the_leader_may_acknowledge_a_fed_stream_is_not_cut_and_who_is_sent_back
     let plan = world.decide();
     assert_eq!((plan.change, plan.wake_at), (None, Some(end)));
     assert_eq!(world.findings(), ["no_witness"]);
-    // The leader's node has let it in before it went away: that it hears nothing is a word.
+    // If the leader's node admitted d before it became unreachable, the silence of d is evidence.
     let revision = world.record.revision;
     let mut let_in = world.with_primary(|primary| {
         primary.admitted = [life("d", 1)].into();
@@ -246,7 +246,7 @@ fn while_the_leader_may_acknowledge_a_fed_stream_is_not_cut_and_who_is_sent_back
     assert_eq!(let_in.findings(), ["no_witness"], "that was before it was sent to b");
     let mut known = let_in.report("a", |report| report.revision = revision);
     assert_eq!(known.findings().first().map(String::as_str), Some("leader_lost"));
-    // Or its lease is over.
+    // The silence of d is also evidence once the leader's lease has expired.
     let mut late = known.report("a", |report| report.revision = 1).later(over);
     assert_eq!(late.findings().first().map(String::as_str), Some("leader_lost"));
 }
@@ -279,7 +279,7 @@ fn what_a_relay_refuses_is_no_reason_to_copy_anew() {
 fn standing(world: World, name: &str, standing: Standing) -> World {
     world.recorded(|record| record.members.get_mut(&member(name)).unwrap().standing = standing)
 }
-/// One member fewer is asked for than there are, and `name` is to go.
+/// The spec asks for one member fewer, and `name` is marked as leaving.
 fn leaving(world: World, name: &str) -> World {
     standing(world, name, Standing::Leaving).recorded(|record| record.spec.members -= 1)
 }

@@ -1,11 +1,11 @@
-//! The one that holds most is not well: who fetches, and how long that is waited for.
+//! Tests of elections in which the candidate with the most WAL is unhealthy: which member fetches, and how long the election waits.
 
 use crate::observed::testing::*;
 use crate::plan::Plan;
 use pgstead_types::record::{ClusterChange, EpochReason, LogFetch};
 use pgstead_types::{Epoch, Incarnation, Trouble};
 
-/// A is gone; B, which holds most, has a full disk; C and D lack 200 bytes and 300.
+/// Leader A is gone. B has the most WAL and a full disk. C lacks 200 bytes, and D lacks 300.
 fn lost() -> World {
     let world = world().leader("a").standby("b", lag(0)).standby("c", lag(200)).standby("d", lag(300));
     world
@@ -16,7 +16,7 @@ fn lost() -> World {
         .promised("d", 2, at(2, END - 300))
         .report("b", |report| report.troubles.push(Trouble::Unwritable { why: "no space left".into() }))
 }
-/// With D away B is needed: one of the three may have acknowledged alone.
+/// D is unreachable too. B's promise is then needed, because any one standby may have the only copy of a commit.
 fn needed() -> World {
     lost().gone("d")
 }
@@ -29,12 +29,12 @@ fn chosen(plan: &Plan) -> Option<Incarnation> {
         _ => None,
     }
 }
-/// C has dropped its answer and fetches.
+/// C has discarded its promise's answer and is fetching WAL from B.
 fn fetching() -> World {
     let mut world = needed().recorded(|record| record.configs[0].sync_set = set(&["b"], 1));
     world.decide_and_apply().expect("the record takes it");
     let mut world = world.report("c", |report| report.answer = None);
-    // It is here, so it is waited for a moment in any case.
+    // The election waits briefly for any reachable standby. Let that time pass.
     world.decide();
     let moment = world.policy.promise_patience;
     world.later(moment)
@@ -45,7 +45,7 @@ fn who_lacks_least_and_is_well_fetches_and_leads() {
     let mut world = lost().recorded(|record| record.configs[0].sync_set.members = set(&["b"], 1).members);
     let change = world.decide_and_apply().expect("the record takes it");
     assert_eq!(change, Some(ClusterChange::FetchLog { fetch: order("b", "c") }));
-    // Its old answer is there still, and does not count any more.
+    // C still reports its old answer, which no longer counts.
     assert_eq!(world.findings(), ["log_fetching"]);
     let mut further = world.recorded(|record| record.configs[0].sync_set.members = set(&["c"], 1).members);
     assert_eq!(further.findings(), ["log_fetching"], "though it would be enough");
@@ -56,7 +56,7 @@ fn who_lacks_least_and_is_well_fetches_and_leads() {
 
 #[test]
 fn nobody_fetches_where_the_others_are_enough_without_the_one_that_is_not_well() {
-    // Two acknowledgements of three: any two of them have all of it.
+    // With `k` = 2 of three standbys, any two of them have all acknowledged commits.
     let mut world = lost().recorded(|record| record.configs[0].sync_set.needed = 2);
     assert_eq!(chosen(&world.decide()), Some(life("c", 1)));
 }
@@ -71,7 +71,7 @@ fn one_that_fetches_is_waited_for_while_it_is_here_and_not_for_ever() {
     let moment = late.policy.promise_patience;
     assert_eq!(chosen(&late.later(moment).decide()), Some(life("b", 1)), "it took too long");
     assert_eq!(chosen(&fetching().gone("c").decide()), Some(life("b", 1)), "it is gone");
-    // It starts again with what it has got.
+    // C has finished fetching and restarts with the WAL that it got.
     world = world.report("c", |report| report.fetched = Some(Epoch(2)));
     assert_eq!(world.findings(), ["log_fetching"]);
     assert_eq!(chosen(&world.promised("c", 2, at(2, END - 100)).decide()), Some(life("b", 1)), "it did not get it");
@@ -102,7 +102,7 @@ fn what_an_asynchronous_leader_acknowledged_is_fetched_from_one_that_is_passed_o
         seen.push(change);
     }
     assert_eq!(seen, [ClusterChange::FetchLog { fetch: order("b", "c") }]);
-    // Another one that is well and has less does not end that.
+    // The return of another healthy member with less WAL does not end the wait for the fetch.
     world.record.configs[0].sync_set.members.clear();
     let mut world = world.returned("d").promised("d", 2, at(2, END - 100));
     assert_eq!(world.findings().last().map(String::as_str), Some("log_fetching"));

@@ -1,4 +1,4 @@
-//! Who leaves, and when.
+//! Tests of removing and moving members: which member leaves, and when its data may be removed.
 
 use crate::observed::Connection;
 use crate::observed::testing::*;
@@ -9,7 +9,7 @@ use pgstead_types::spec::Durability;
 use pgstead_types::{Epoch, OperationId};
 use std::time::Duration;
 
-/// `a` leads `b` to `d`, and so many are asked for.
+/// `a` leads `b`, `c` and `d`, and the spec asks for `members` members.
 fn asked(members: u8) -> World {
     let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).standby("d", lag(0));
     world.recorded(|record| {
@@ -20,7 +20,7 @@ fn asked(members: u8) -> World {
 fn leaving(world: World, name: &str) -> World {
     world.recorded(|record| record.members.get_mut(&member(name)).unwrap().standing = Standing::Leaving)
 }
-/// Recorded and loaded.
+/// Makes these standbys the sync set, both in the record and in the leader's Postgres.
 fn counted(world: World, names: &[&str]) -> World {
     let set = set(names, 1);
     world.recorded(|record| record.configs[0].sync_set = set.clone()).with_primary(|primary| {
@@ -36,7 +36,7 @@ fn corrupted(report: &mut MemberReport) {
 fn full(report: &mut MemberReport) {
     report.troubles.push(Trouble::Unwritable { why: "full".into() });
 }
-/// The leader goes by what was just recorded, and says so.
+/// The leader reports that it has loaded `set` under the current revision.
 fn loaded(world: World, set: SyncSet) -> World {
     let revision = world.record.revision;
     let world = world.with_primary(|primary| primary.sync_set = Some(set.clone()));
@@ -61,11 +61,11 @@ fn the_last_numbered_leaves_and_before_it_whoever_is_of_less_use() {
     assert_eq!(asked(3).decide().change, marks("d"));
     assert_eq!(asked(3).gone("b").decide().change, marks("b"));
     assert_eq!(asked(3).report("c", full).decide().change, marks("c"));
-    // Rather not the one with data that a person may still want.
+    // A member with data that was given up rather stays, because the operator may still want that data.
     let keeps = |report: &mut MemberReport| _ = report.kept.insert(1);
     assert_eq!(asked(3).report("d", keeps).decide().change, marks("c"));
     assert_eq!(asked(3).report("b", keeps).gone("b").decide().change, marks("b"));
-    // Nor anybody in a moment in which it is not known who is here.
+    // No member is marked while it is in doubt whether a node is reachable.
     let mut unsure = asked(3);
     let at = unsure.observed.now;
     unsure.observed.nodes.values_mut().nth(1).unwrap().connection = Connection::Closed { at };
@@ -88,7 +88,7 @@ fn nobody_leaves_before_the_leader_has_been_seen_well_for_a_while_in_one_session
     assert_eq!((plan.change, plan.wake_at), (None, Some(world.observed.now + world.policy.shrink_after)));
     let while_ = world.policy.shrink_after;
     assert_eq!(world.later(while_).decide().change, marks("d"));
-    // Nor does anybody count for less.
+    // A leaving member also stays in the sync set until the leader has been healthy for a while.
     let mut world = restarted(leaving(counted(asked(3), &["b", "c", "d"]), "d"));
     assert_eq!(world.decide().change, None);
     assert_eq!(world.later(while_).decide().change, set_to(&["b", "c"]));
@@ -117,7 +117,7 @@ fn a_leaving_member_leaves_the_set_once_enough_others_stream_and_joins_it_no_mor
     assert!(plan.findings.iter().any(|finding| finding.code == "member_leaving"));
     let mut out = counted(leaving(asked(3), "d"), &["b", "c"]);
     assert_eq!(out.decide().change, removes("d"));
-    // Commits do not go on with fewer while it acknowledges.
+    // The sync set does not degrade while the leaving member still acknowledges commits.
     let mut available = alone.recorded(|record| record.spec.durability = Durability::Available);
     available.decide();
     assert_eq!(available.later(Duration::from_secs(60)).decide().change, None);
@@ -133,7 +133,7 @@ fn it_is_removed_only_while_those_that_stay_have_it_all() {
     assert_eq!(asynchronous().decide().change, removes("d"));
     let nobody = asynchronous().with_primary(|primary| primary.senders.clear());
     assert_eq!({ nobody }.decide().change, None);
-    // What was asked for before comes first.
+    // A running switchover goes before the removal.
     let switching = counted(leaving(asked(3), "d"), &["b", "c"]).switchover("a", "b", false);
     assert_ne!({ switching }.decide().change, removes("d"));
 }
@@ -152,7 +152,7 @@ fn a_cluster_comes_down_to_one() {
             Some(ClusterChange::MarkLeaving { .. }) => changes.push("marked".into()),
             Some(ClusterChange::RemoveMember { member, .. }) => {
                 changes.push("removed".into());
-                // Its node ends its Postgres.
+                // The node of the removed member stops its Postgres.
                 let reports = world.observed.nodes.values_mut().flat_map(|seen| &mut seen.report.members);
                 let left = reports.filter(|report| report.member == member);
                 left.for_each(|report| report.postgres = PostgresSeen::Down { clean: None });
@@ -177,7 +177,7 @@ fn one_that_leaves_is_chosen_only_where_nobody_else_could_be() {
     let all = ["b", "c", "d"];
     let promised = |world: World| all.into_iter().fold(world, |world, name| world.promised(name, 2, at(2, END)));
     assert_ne!(chosen(promised(electing())), Some(member("b")));
-    // It holds more than those that stay, and these are not enough without it.
+    // The leaving member has the most WAL, and the other promises are not enough without it.
     let further = promised(electing()).promised("b", 2, at(2, END + 50));
     assert_eq!(chosen(further), Some(member("b")));
 }
@@ -206,7 +206,7 @@ fn a_departed_member_is_forgotten_when_its_node_says_so_by_a_record_that_knows_i
     assert_eq!(departed(counted(asked(3), &["b", "c"]), "d").report("d", gone(revision - 1)).decide().change, None);
     let forgets = Some(ClusterChange::NoteRemoved { member: member("d") });
     assert_eq!(departed(counted(asked(3), &["b", "c"]), "d").report("d", gone(revision)).decide().change, forgets);
-    // Its processes may write it again.
+    // The member is not forgotten while its Postgres runs, which could write the directory again.
     let runs = |report: &mut MemberReport| (report.volume_present, report.revision) = (false, revision);
     assert_eq!(departed(counted(asked(3), &["b", "c"]), "d").report("d", runs).decide().change, None);
     let keeps = |report: &mut MemberReport| _ = report.kept.insert(1);
@@ -231,15 +231,15 @@ fn what_a_departed_member_has_goes_only_while_a_well_leader_and_others_have_it_a
     };
     let releases = Some(ClusterChange::ReleaseData { member: member("d"), session: 1, snapshots: Vec::new() });
     assert_eq!(departed().decide().change, releases);
-    // Once for each start of its daemon: what was said to an older one may not be true any more.
+    // Each run of the daemon needs its own permission, because an older one may be out of date.
     let said =
         |to: u64| departed().recorded(move |record| record.departed.get_mut(&member("d")).unwrap().released = Some(to));
     assert_eq!((said(7).decide().change, said(1).decide().change), (releases.clone(), None));
-    // Nor where it could not go at once: it may be the last copy by the time that it can.
+    // Data that cannot be removed at once is not released. It might be the last copy by the time it can be removed.
     let foreign = |report: &mut MemberReport| report.data = DataSeen::Foreign { why: "unreadable".into() };
     assert_eq!(departed().report("d", foreign).decide().change, None);
     assert_eq!(departed().report("d", |report| _ = report.kept.insert(1)).decide().change, None);
-    // It may be the last copy by the time it returns.
+    // The data of an unreachable node is not released. It might be the last copy when the node returns.
     let mut away = departed().gone("d");
     assert_eq!((away.decide().change, away.findings().contains(&"removal_waits".to_string())), (None, true));
     assert_ne!(departed().report("a", full).decide().change, releases);
@@ -257,7 +257,7 @@ fn what_a_lost_member_has_is_left_on_its_node_once_nothing_runs_on_it() {
             record.departed.insert(member("d"), Departed { member: held, revision, released: None, lost: true });
         })
     };
-    // Its daemon ends what runs there first.
+    // The record keeps the departed member until its daemon has stopped Postgres.
     assert_eq!(lost().decide().change, None);
     assert_eq!(lost().gone("d").decide().change, None);
     let leaves = Some(ClusterChange::LeaveVolume { member: member("d") });
@@ -325,7 +325,7 @@ fn nobody_leaves_a_leader_that_is_not_well() {
         assert_eq!(marked.decide().change, None);
         assert!(marked.findings().contains(&"member_leaving".to_string()));
         assert_eq!(pair().asynchronous().report("a", unwell).decide().change, None);
-        // Nor does it go on without those who may have to be elected.
+        // An unhealthy leader also keeps an unreachable standby in its sync set, because that standby may have to be elected.
         let spec = |world: World| world.recorded(|record| record.spec.sync_replicas = None);
         let mut away = spec(counted(streams_not(pair(), "b"), &["b"])).report("a", unwell).gone("b");
         away.decide();
@@ -339,7 +339,7 @@ fn data_that_cannot_be_read_is_not_well() {
     let pair = || world().leader("a").standby("b", lag(0)).recorded(|record| record.spec.members = 1);
     assert_eq!(pair().asynchronous().report("a", unreadable).decide().change, None);
     assert_eq!(leaving(pair().asynchronous(), "b").report("a", unreadable).decide().change, None);
-    // Nor is a standby a copy by it.
+    // A standby with unreadable data does not count as a copy either.
     let three =
         world().leader("a").standby("b", lag(0)).standby("c", lag(0)).recorded(|record| record.spec.members = 2);
     let three = leaving(three.asynchronous(), "b").report("c", unreadable);
@@ -376,9 +376,9 @@ fn a_sound_member_leaves_only_where_as_many_sound_ones_stay() {
         })
     };
     assert_eq!(asked(three()).decide().change, set_to(&["c"]));
-    // Broken data leaves first, whatever the order.
+    // A corrupt standby leaves the sync set before the member that is marked as leaving.
     assert_eq!(asked(three()).report("c", corrupted).decide().change, set_to(&["b"]));
-    // The leader has it all, and b; what is left of c is no copy.
+    // b is not removed if c cannot write to its disk, because the leader would have the only good copy.
     assert_eq!(asked(three()).asynchronous().decide().change, removes("b"));
     assert_eq!(asked(three()).asynchronous().report("c", full).decide().change, None);
 }
@@ -401,12 +401,12 @@ fn the_mark_moves_when_one_that_was_to_stay_is_lost() {
     assert_eq!(lost.decide_and_apply().unwrap(), Some(moved));
     assert!(lost.record.is_leaving(member("b")) && !lost.record.is_leaving(member("c")));
     assert_eq!(lost.decide().change, Some(ClusterChange::RemoveMember { member: member("b"), lost: true }));
-    // One that came back in between is waited for anew.
+    // If the lost member returns in time, the leaving member stays marked.
     let mut back = world().gone("b");
     back.decide();
     let mut back = back.returned("b").later(shrink_after);
     assert_eq!(back.decide().change, None);
-    // And neither of two that are both lost is better.
+    // The mark does not move if the leaving member is unhealthy too.
     let mut both = world().gone("b").report("c", full);
     both.decide();
     assert_eq!(both.later(shrink_after).decide().change, None);
@@ -435,7 +435,7 @@ fn the_old_member_leaves_once_the_new_one_counts() {
     assert_eq!(counted(moving(), &["b", "c", "d"]).decide().change, marks("c"));
     assert_eq!(leaving(counted(moving(), &["b", "c", "d"]), "c").decide().change, set_to(&["b", "d"]));
     assert_eq!(leaving(counted(moving(), &["b", "d"]), "c").decide().change, removes("c"));
-    // It was well for a moment, and is lost: the old one is needed.
+    // The new member was healthy briefly and is now lost, so the old member must stay.
     let mut lost = leaving(counted(moving(), &["b", "d"]), "c").gone("d");
     assert_eq!(lost.decide().change, None);
     let while_ = lost.policy.shrink_after;

@@ -1,4 +1,4 @@
-//! What the set becomes by what is seen of the leader and its standbys, and when a change of it is settled.
+//! Tests of how the sync set follows the state of the leader and its standbys, and when a change of the set is settled.
 
 use super::View;
 use crate::memory::SetMemory;
@@ -15,7 +15,7 @@ const LONG: Duration = Duration::from_secs(60);
 fn set_to(names: &[&str], needed: u8) -> Option<ClusterChange> {
     Some(ClusterChange::SetSyncSet { epoch: Epoch(1), set: set(names, needed) })
 }
-/// Its WAL sender is gone.
+/// The leader has no WAL sender for this standby.
 fn away(world: World, name: &str) -> World {
     world.with_primary(|primary| primary.senders.retain(|sender| sender.incarnation != Some(life(name, 1))))
 }
@@ -32,7 +32,7 @@ fn loaded(world: World, set: SyncSet) -> World {
     world.with_primary(|primary| primary.sync_set = Some(set))
 }
 
-/// The leader has seen one more change of the record, and carried it out.
+/// The leader reports that it has loaded its sync set under the next revision of the record.
 fn by_the_next_record(report: &mut MemberReport) {
     report.revision += 1;
     report.set_by.as_mut().unwrap().revision = report.revision;
@@ -102,7 +102,7 @@ fn a_change_is_settled_only_when_the_senders_go_by_it_and_enough_have_what_came_
     assert_eq!(world.decide().change, None, "the senders go by the old number");
     world = loaded(world, set(&["b", "c"], 2));
     assert_eq!(world.decide().change, None, "b lacks the last 50 bytes");
-    // The leader has written more since; b has what there was when the senders were first seen to go by the new set.
+    // The leader has written more since. It is enough that b has the WAL from when the WAL senders were first seen to use the new set.
     world = world.with_primary(|primary| {
         primary.flushed = Lsn(END + 500);
         primary.senders.iter_mut().for_each(|sender| sender.flushed = Some(Lsn(END)));
@@ -113,15 +113,14 @@ fn a_change_is_settled_only_when_the_senders_go_by_it_and_enough_have_what_came_
 
 #[test]
 fn a_report_that_was_made_by_an_older_record_settles_nothing() {
-    // {b} was asked for once before, and loaded and reported. Then {b, c} was, and now {b} again: by this report c may
-    // still count, or count in a moment.
+    // The set went from {b} to {b, c} and back to {b}. This report is about the first {b}, so c may still count, or count again soon.
     let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).lost_data("c");
     let mut world = loaded(changing(world, set(&["b", "c"], 1), set(&["b"], 1)), set(&["b"], 1));
     let settled = ClusterChange::SettleSyncSet { epoch: Epoch(1), set: set(&["b"], 1) };
     world = world.recorded(|record| record.configs[0].target.as_mut().unwrap().revision += 1);
     assert_eq!(world.decide().change, None);
     assert!(world.findings().contains(&"sync_set_changing".to_string()));
-    // It knows of the change, and would carry out the one before if its daemon were restarted with an older record.
+    // The leader has seen the change but not saved its revision. A restarted daemon with an older record would load the previous set.
     world = world.report("a", |report| report.revision += 1);
     assert_eq!(world.decide().change, None);
     world = world.report("a", |report| report.set_by.as_mut().unwrap().revision += 1);
@@ -135,7 +134,7 @@ fn what_the_leader_had_written_counts_from_a_report_of_this_very_change() {
     let mut world = two(changing(world, set(&["b", "c"], 1), set(&["b", "c"], 2)));
     world = loaded(world, set(&["b", "c"], 2));
     assert_eq!(world.decide().change, None, "c lacks what b alone may have acknowledged");
-    // The change is replaced by another and asked for again: nothing that was seen of the first one counts.
+    // The change is replaced by another and then requested again. Reports about the first request do not count.
     world = world.recorded(|record| record.configs[0].target.as_mut().unwrap().revision += 2);
     world = world.report("a", by_the_next_record).with_primary(|primary| {
         primary.senders.iter_mut().for_each(|sender| sender.flushed = Some(primary.flushed));
@@ -150,11 +149,11 @@ fn nothing_changes_in_place_where_the_leader_acknowledges_alone_under_a_lease() 
     let asked = |world: World| world.recorded(|record| record.spec.durability = Durability::Asynchronous);
     let begins = |mut world: World| matches!(world.decide().change, Some(ClusterChange::BeginEpoch { .. }));
     let three = || world().leader("a").standby("b", lag(0)).standby("c", lag(0));
-    // Asked for, and not yet so.
+    // The spec has become asynchronous, and the epoch is still synchronous.
     let mut away = asked(away(three(), "c")).later(LONG);
     assert!(!matches!(away.decide().change, Some(ClusterChange::SetSyncSet { .. })));
     assert!(begins(asked(three())));
-    // It is so, and asked to be otherwise.
+    // The epoch is asynchronous, and the spec has become synchronous.
     let back = three().recorded(|record| {
         record.configs[0].asynchronous = true;
         record.configs[0].sync_set = SyncSet::default();
@@ -186,7 +185,7 @@ fn a_member_of_the_set_that_lost_its_data_leaves_in_place_while_another_streams(
 
 #[test]
 fn a_change_that_cannot_be_settled_gives_way_to_another() {
-    // The set was to become {b} alone; b is gone now, c is here, and commits are not to wait.
+    // The sync set was changing to {b}. Now b is gone and c streams, and durability `available` must not let commits wait.
     let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
     let mut world = changing(available(away(world, "b")), set(&["b", "c"], 1), set(&["b"], 1));
     assert_eq!(world.decide().change, set_to(&["b", "c"], 1), "whoever streams counts");
@@ -196,7 +195,7 @@ fn a_change_that_cannot_be_settled_gives_way_to_another() {
 fn the_wait_before_commits_go_on_with_fewer_is_seen_all_the_while() {
     let waiting = || available(away(world().leader("a").standby("b", lag(0)), "b"));
     let short = Duration::from_secs(6);
-    // The leader falls silent, and whether b was there meanwhile nobody knows.
+    // The leader's node is unreachable for a while, so the controller cannot know whether b streamed meanwhile.
     let mut world = waiting();
     world.decide();
     let mut world = world.later(short).gone("a");
@@ -207,7 +206,7 @@ fn the_wait_before_commits_go_on_with_fewer_is_seen_all_the_while() {
     assert_eq!(world.decide().change, None);
     world = world.later(short);
     assert_eq!(world.decide().change, set_to(&[], 0));
-    // The controller's own clockwork has stalled.
+    // The controller itself has stalled, which also restarts the wait.
     let mut world = waiting();
     world.decide();
     world = world.later(2 * short);
@@ -229,7 +228,7 @@ fn a_leader_is_left_alone_only_under_a_lease_and_with_storage_that_is_well() {
     let three = || world().leader("a").standby("b", lag(0)).standby("c", lag(0));
     assert_eq!(due(three()).decide().change, set_to(&[], 0));
     assert_eq!(due(three().report("a", |report| report.lease = None)).decide().change, None);
-    // Nobody else could be elected then, so the leader stays and nothing is asked of it.
+    // A leader with a full disk does not degrade: no other member could be elected afterwards.
     let full = |report: &mut MemberReport| {
         report.troubles.push(Trouble::Unwritable { why: "full".into() });
     };
@@ -246,8 +245,8 @@ fn before_commits_go_on_with_fewer_another_leads_where_one_can() {
         });
         loaded(available(world), set(&["b", "c", "d"], 2))
     };
-    // b is here and cannot reach the leader, c is away: not enough are deaf to say that nothing can be acknowledged, but
-    // it is so, and b and d can elect.
+    // b is reachable but cannot connect to the leader, and c is unreachable. One disconnected standby does not prove that the leader is
+    // isolated. But commits hang, and b and d are enough to elect.
     let mut world = away(away(four().deaf("b").gone("c"), "b"), "c");
     assert_eq!(world.decide().change, None);
     let mut world = world.later(Duration::from_secs(10));
@@ -256,7 +255,7 @@ fn before_commits_go_on_with_fewer_another_leads_where_one_can() {
         matches!(change, Some(ClusterChange::BeginEpoch { reason: EpochReason::CutFromStandbys, .. })),
         "{change:?}"
     );
-    // With d gone as well nobody else could lead; and one that replays what it has is not cut off.
+    // With d gone too, no other member can be elected, so the set degrades. It also degrades if b is only replaying its local WAL.
     let mut world = away(away(away(four().deaf("b").gone("c").gone("d"), "b"), "c"), "d");
     world.decide();
     assert_eq!(world.later(Duration::from_secs(10)).decide().change, set_to(&[], 0));
@@ -285,7 +284,7 @@ fn commits_that_went_on_with_fewer_wait_again_once_the_spec_is_strict() {
     let config = &world.record.configs[0];
     assert_eq!((config.loaded(), config.sync_set.needed, config.degraded), (&set(&["b"], 1), 0, true));
     assert_eq!(world.decide().change, None, "it stays so until b is back");
-    // It is: with what was acknowledged without it on its disk, nothing is degraded any more.
+    // b is back and has flushed the commits that were acknowledged without it, so the set is no longer degraded.
     let back = away(world, "b").with_primary(|primary| {
         primary.sync_set = Some(set(&["b"], 1));
         primary.senders.push(SenderSeen {
@@ -304,7 +303,7 @@ fn commits_that_went_on_with_fewer_wait_again_once_the_spec_is_strict() {
     let settled = ClusterChange::SettleSyncSet { epoch: Epoch(1), set: set(&["b"], 1) };
     assert_eq!(back.decide_and_apply().expect("the record takes it"), Some(settled));
     assert!(!back.record.configs[0].degraded);
-    // What a person has left alone goes on alone, and so does what is still to be raised.
+    // An empty set that is not marked as degraded stays empty. It comes from a forced failover, or its `k` has yet to be raised.
     let alone = |world: World| world.recorded(|record| record.configs[0].sync_set = SyncSet::default());
     let mut world = alone(away(crate::observed::testing::world().leader("a").standby("b", lag(0)), "b"));
     assert_eq!(world.decide().change, None);
@@ -314,7 +313,7 @@ fn commits_that_went_on_with_fewer_wait_again_once_the_spec_is_strict() {
 fn strict_waits_for_a_standby_that_must_be_made_anew_as_well() {
     let broken = away(world().leader("a").standby("b", lag(0)), "b")
         .report("b", |report| report.troubles = vec![Trouble::RecoveryStuck { why: "x".into() }]);
-    // Made anew in vain a moment ago, so that it is not made anew again yet; commits do not go on without it for that.
+    // The broken standby may be waiting for its next rebuild. Under `strict`, commits must wait for it all the same.
     let mut world = broken.recorded(|record| {
         record.configs[0].sync_set = SyncSet::default();
         record.configs[0].degraded = true;

@@ -1,4 +1,4 @@
-//! When a cluster takes another one's place: never before that one is seen to take no clients.
+//! Tests that a rollback replaces a cluster only after that cluster has reported that it accepts no clients.
 
 use super::*;
 use crate::observed::testing::{World, lag, member, world};
@@ -19,7 +19,7 @@ fn new() -> World {
             Some(TakesPlace { operation: OperationId::from_u128(60), of: OLD, kept_as: "app-kept".into() });
     })
 }
-/// By a record that has it.
+/// Sets the cluster aside in the next revision of its record.
 fn aside(world: World) -> World {
     world.recorded(|record| {
         record.revision += 1;
@@ -66,7 +66,7 @@ fn it_goes_step_by_step() {
     assert!(waits(&aside(old()), &new()).contains("has not said yet"));
     let taken = PlaceStep::Take { cluster: NEW, revision: 10, of_revision: 11 };
     assert_eq!(next(&holds(aside(old())), &new()), Some(taken));
-    // Nobody is set aside who could not say that it takes no clients.
+    // A cluster is not set aside while its leader is unreachable, because it could not report that it holds clients.
     assert!(waits(&old().gone("a"), &new()).contains("no leader that is seen"));
     let nobody = new().recorded(|record| record.takes_place = None);
     assert_eq!(next(&old(), &nobody), None);
@@ -88,7 +88,7 @@ fn it_waits_until_it_is_all_that_its_spec_says() {
     assert!(waits(&old(), &streams_none).contains("0 of the 1"));
     let holding = new().with_primary(|primary| primary.access = ClientAccess::Holding);
     assert!(waits(&old(), &holding).contains("does not let clients in"));
-    // One that takes its place back lets nobody in before it has it.
+    // A cluster that was kept aside may hold its clients until it is restored.
     let back = holding.recorded(|record| record.aside = Some(Aside { to: OLD, revision: 9 }));
     assert!(matches!(next(&old(), &back), Some(PlaceStep::Change { cluster: OLD, .. })));
 }
@@ -99,7 +99,7 @@ fn it_waits_for_a_leader_that_is_not_heard_or_may_still_open() {
     assert!(waits(&ready().gone("a"), &new()).contains("has not said yet"));
     let open = ready().with_primary(|primary| primary.access = ClientAccess::Open);
     assert!(waits(&open, &new()).contains("has not said yet"));
-    // Held for another reason, as a full pool is: an older record would let clients in again.
+    // The leader holds clients for another reason, such as a full pool. An older record could admit them again.
     let not_noted = ready().report("a", |report| report.set_by = Some(SetBy { epoch: Epoch(1), revision: 10 }));
     assert!(waits(&not_noted, &new()).contains("has not said yet"));
     let older = ready().report("a", |report| report.revision = 10);

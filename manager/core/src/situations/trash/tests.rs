@@ -1,4 +1,4 @@
-//! When a deleted cluster is removed for good, and when its stop has ended.
+//! Tests of when the members of a deleted cluster count as stopped, and when the cluster is removed for good.
 
 use crate::observed::testing::*;
 use pgstead_types::record::{ClusterChange, Deleted, Lifecycle};
@@ -8,7 +8,7 @@ use std::time::Duration;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const REMOVAL: OperationId = OperationId::from_u128(8);
 
-/// Not all members are seen to have stopped yet.
+/// A deleted cluster whose members are not all known to have stopped.
 fn deleted() -> World {
     kept(Some(OPERATION))
 }
@@ -36,7 +36,7 @@ fn a_clock_that_is_put_forward_removes_nothing() {
     assert_eq!((plan.change, plan.wake_at), (None, Some(world.observed.now + DAY)));
     let mut world = world.later(DAY - Duration::from_secs(1));
     assert_eq!(world.decide().change, None);
-    // A controller that begins counts anew.
+    // A new controller counts the retention from the start.
     let mut other = kept(None);
     other.observed = world.observed.clone();
     assert_eq!(other.decide().change, None);
