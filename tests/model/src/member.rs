@@ -1,4 +1,4 @@
-//! One member: its log, its notes, its Postgres, and what its node sees of them.
+//! A member in the exhaustive check: its WAL, its node's durable state, its Postgres, and the report that its node sends.
 
 use pgstead_types::record::{HistoryEntry, SyncSet};
 use pgstead_types::report::{
@@ -9,7 +9,7 @@ use pgstead_types::{ClusterId, Epoch, Incarnation, Lsn, MemberId, Position, Time
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
-/// One record of a log. Two logs agree as far as their records do.
+/// One WAL record. Two members' WAL is the same as far as their records are equal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Entry {
     pub timeline: u32,
@@ -23,10 +23,10 @@ pub enum What {
     EndOfRecovery,
 }
 
-/// Every record and every report has this one: here everybody knows the newest record, and reports the present.
+/// The revision of every record and report. In this model all nodes see the newest record, and no report is stale.
 pub const REVISION: u64 = 1;
 
-/// Each record is as long as the others.
+/// The length of every WAL record.
 const BYTES: u64 = 0x80;
 
 pub fn lsn(count: usize) -> Lsn {
@@ -63,18 +63,19 @@ pub enum Postgres {
 pub struct Primary {
     pub epoch: Epoch,
     pub timeline: u32,
-    /// So many records lie before its own timeline.
+    /// The number of WAL records before the primary's own timeline.
     pub fork: usize,
     pub sync: SyncSetHeld,
-    /// While a change is being loaded, some processes go by one of these still: one change may replace another meanwhile.
+    /// The older sync sets that some WAL senders may still use while a change is being loaded. Changes may overlap, so there can be
+    /// several.
     pub before: BTreeSet<SyncSetHeld>,
     pub admitted: BTreeSet<Incarnation>,
     pub open: bool,
-    /// Who is connected, and how many records each has said to have flushed.
+    /// The connected standbys, each with the number of WAL records that it has reported as flushed.
     pub senders: BTreeMap<Incarnation, Option<usize>>,
 }
 
-/// A sync set as a state holds it.
+/// A sync set in a form that can be hashed and ordered, as part of a search state.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SyncSetHeld {
     pub members: BTreeSet<Incarnation>,
@@ -105,7 +106,7 @@ impl From<&SyncSetHeld> for SyncSet {
 }
 
 impl Primary {
-    /// Whether the first `count` records count as acknowledged, by what is loaded or by what some still go by.
+    /// Whether the first `count` WAL records are acknowledged, under the loaded sync set or an older one that is still in use.
     pub fn acknowledges(&self, count: usize) -> bool {
         let enough = |set: &SyncSetHeld| {
             let have = set.members.iter().filter(|life| self.senders.get(life).is_some_and(|at| *at >= Some(count)));
@@ -118,16 +119,16 @@ impl Primary {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Member {
     pub data: Option<Data>,
-    /// The number of the last complete data here, by the node's notes.
+    /// The incarnation number of the last complete data on this node. The node remembers it after the data is lost.
     pub held: u32,
     pub promised: Epoch,
     pub answer: Option<PromiseHeld>,
     pub postgres: Postgres,
-    /// A word on its way to the primary of that epoch: so many records are flushed.
+    /// A flush acknowledgement in transit to the primary of that epoch, with the number of flushed WAL records.
     pub word: Option<(Epoch, Incarnation, usize)>,
 }
 
-/// An answer as a state holds it.
+/// The answer to a promise in a form that can be hashed, as part of a search state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct PromiseHeld {
     pub epoch: Epoch,
@@ -153,7 +154,7 @@ impl Member {
         }
     }
 
-    /// What its node reports: always the present.
+    /// The report of the member's node. It always shows the current state.
     pub fn report(&self, n: usize, cluster: ClusterId) -> MemberReport {
         let member = member_id(n);
         let data = match &self.data {
@@ -182,7 +183,7 @@ impl Member {
             postgres: self.postgres_seen(),
             restarts: 0,
             checkpointed: None,
-            // Only a leader is asked, and it has promised its own epoch.
+            // Only a leader's `set_by` is read, and a leader has promised its own epoch.
             set_by: Some(SetBy { epoch: self.promised, revision: REVISION }),
             lease: None,
             refusing: None,
@@ -243,7 +244,7 @@ impl Member {
     }
 }
 
-/// Where the first epoch's promotion lies in every log at the start.
+/// The history entry of the first promotion, which every member's WAL contains at the start.
 pub fn first_promotion(epoch: Epoch, leader: MemberId) -> HistoryEntry {
     HistoryEntry {
         epoch,

@@ -1,28 +1,28 @@
-//! Breadth first through every state, so that the first course found to a broken property is a shortest one.
+//! Searches all states breadth first, so that the first path found to a violation is a shortest one.
 
 use crate::state::{Bounds, Happens, State};
 use std::collections::HashSet;
 use std::collections::VecDeque;
 
-/// What a search came to.
+/// The result of a search.
 #[derive(Debug)]
 pub struct Found {
     pub states: usize,
     pub transitions: usize,
-    /// States in which a later epoch than the first is confirmed.
+    /// The number of states in which an epoch after the first is confirmed.
     pub confirmed_later: usize,
-    /// Transitions that end a change of the set under its leader.
+    /// The number of transitions that settle a change of the sync set.
     pub settled: usize,
-    /// False when the limit on states ended it.
+    /// False if the search stopped at the limit on states.
     pub complete: bool,
-    /// What is broken, and the course to it.
+    /// The violated property, and the sequence of events that leads to the violation.
     pub broken: Option<(String, Vec<Happens>)>,
 }
 
 pub fn search(bounds: &Bounds, states_max: usize) -> Found {
     let start = State::start(bounds);
     let mut known = HashSet::from([start.hashes()]);
-    // Where each state came from, by its number.
+    // For each state, the index of its predecessor and the event that led to it.
     let mut from: Vec<(usize, Happens)> = vec![(0, Happens::BeginEpoch { preferred: None })];
     let mut open = VecDeque::from([(0usize, start)]);
     let mut found = Found { states: 1, transitions: 0, confirmed_later: 0, settled: 0, complete: true, broken: None };

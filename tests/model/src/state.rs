@@ -1,4 +1,4 @@
-//! The whole world as a value, what can happen to it next, and what must hold of it.
+//! One state of the exhaustive check, the transitions that can follow it, and the properties that it must satisfy.
 
 use crate::member::{Data, Entry, Member, Postgres, Primary, PromiseHeld, REVISION, SyncSetHeld, What, member_id};
 use pgstead_agent::Action;
@@ -21,20 +21,20 @@ use pgstead_types::{Epoch, Incarnation, Tick, WallTime};
 
 pub use bounds::Bounds;
 
-/// What happens between two states.
+/// The event that leads from one state to the next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Happens {
     Write {
         at: usize,
     },
-    /// The next record goes to a standby, which flushes it and says so.
+    /// A standby receives the next WAL record, flushes it and sends an acknowledgement.
     Replicate {
         to: usize,
     },
     Connect {
         from: usize,
     },
-    /// A standby's word arrives.
+    /// A standby's acknowledgement arrives at the primary.
     Hear {
         from: usize,
     },
@@ -44,7 +44,7 @@ pub enum Happens {
     LoseData {
         whom: usize,
     },
-    /// Every process goes by the new names.
+    /// All processes of the primary have loaded the new sync set.
     Loaded {
         at: usize,
     },
@@ -52,7 +52,7 @@ pub enum Happens {
         of: usize,
         step: pgstead_types::Step,
     },
-    /// The controller, which hears these nodes (a bit each), changes the record.
+    /// The controller changes the record. `hears` has one bit for each node whose report it has.
     Decide {
         hears: u8,
         change: &'static str,
@@ -71,7 +71,7 @@ impl fmt::Display for Happens {
 #[derive(Clone, Debug)]
 pub struct State {
     pub record: Arc<ClusterRecord>,
-    /// Taken once per change of the record.
+    /// The hash of the record, computed once per change.
     record_hash: (u64, u64),
     pub members: Vec<Member>,
     pub acknowledged: BTreeSet<u8>,
@@ -81,11 +81,11 @@ pub struct State {
     pub losses: u8,
 }
 
-/// A change of the record and of the members, or a broken property.
+/// The possible next events, each with the resulting state or the property that it violates.
 pub type Next = Vec<(Happens, Result<State, String>)>;
 
 impl State {
-    /// Epoch 1 is confirmed, everyone streams, nothing is written.
+    /// The initial state: epoch 1 is confirmed, all standbys stream, and no row is written.
     pub fn start(bounds: &Bounds) -> Self {
         let record = founded(bounds);
         let cluster = &record.clusters[&CLUSTER];
@@ -126,8 +126,7 @@ impl State {
         }
     }
 
-    /// Two hashes of 64 bits of all that distinguishes it from another state. With ten million states, one in 10^24 that
-    /// two of them are taken for the same.
+    /// Two 64-bit hashes that identify the state. Among ten million states, the chance of a collision is one in 10^24.
     pub fn hashes(&self) -> (u64, u64) {
         let hash = |seed: u8| {
             let mut hasher = DefaultHasher::new();
@@ -185,7 +184,7 @@ impl State {
         next.push((Happens::Write { at: n }, after.acknowledge(n)));
     }
 
-    /// A standby connects to the primary of the epoch that it was told, or gets its next record from it.
+    /// A standby connects to the primary of its upstream's epoch, or receives the next WAL record from it.
     fn stream(&self, n: usize, next: &mut Next) {
         let (Some(upstream), Some(life)) = (self.members[n].upstream(), self.members[n].life(n)) else { return };
         let Some(leader) = self.index(upstream.leader) else { return };
@@ -244,7 +243,7 @@ impl State {
         }
     }
 
-    /// Whatever a primary's sessions wait for and now have is acknowledged at once. Any delay of it is a delay of a word.
+    /// Acknowledges every waiting commit that enough standbys have flushed. Delays are modelled only by acknowledgements in transit.
     fn acknowledge(mut self, n: usize) -> Result<Self, String> {
         let Some(primary) = self.primary(n).filter(|primary| primary.open).cloned() else { return Ok(self) };
         for (at, entry) in self.members[n].log().to_vec().into_iter().enumerate() {
@@ -287,7 +286,7 @@ impl State {
         }
     }
 
-    /// What the real agent does next, whole.
+    /// Executes the real agent's next action for member `n` as one atomic event.
     fn step(&self, n: usize, next: &mut Next) {
         let report = self.members[n].report(n, CLUSTER);
         let Some(action) = pgstead_agent::decide(&self.record, member_id(n), &report).action else { return };
@@ -298,7 +297,7 @@ impl State {
         }
     }
 
-    /// False when it fails, which changes nothing.
+    /// Applies an action to member `n`. Returns false if the action fails, which changes nothing.
     fn carry_out(&mut self, n: usize, action: Action) -> bool {
         let member = &mut self.members[n];
         match action {
@@ -361,8 +360,7 @@ impl State {
                 member.held = incarnation.number;
                 member.postgres = Postgres::Down;
             }
-            // They belong to a cluster's beginning and end, to planned changes, to members that are not well, and to standbys
-            // that feed others.
+            // The model does not cover creation, deletion, planned changes, unhealthy members or cascading.
             Action::FetchLog { .. }
             | Action::CreateVolume
             | Action::InitDatabase { .. }
@@ -376,7 +374,7 @@ impl State {
         true
     }
 
-    /// The real controller, which hears any part of the nodes.
+    /// Runs the real controller once for each subset of the nodes whose reports it might have.
     fn decide(&self, bounds: &Bounds, next: &mut Next) {
         let patience = Duration::from_secs(1 << 30);
         let policy = Policy {
@@ -384,7 +382,7 @@ impl State {
             preferred_patience: Duration::ZERO,
             promotion_deadline: patience,
             cut_patience: patience,
-            // A set of which one does not stream may shrink at once.
+            // A standby that does not stream may leave the sync set at once.
             shrink_after: Duration::ZERO,
             ..Policy::default()
         };
@@ -412,7 +410,7 @@ impl State {
             let observed = Observed { now, revision: REVISION, nodes: nodes.collect(), ..Observed::default() };
             let plan = pgstead_core::decide(&self.record, &observed, &policy, &mut Memory::default());
             let Some(change) = plan.change else { continue };
-            // Epochs are begun freely below.
+            // `begin_epoch` already opens an epoch in every state, so the controller's own `BeginEpoch` adds nothing.
             if matches!(change, ClusterChange::BeginEpoch { .. }) || seen.contains(&change) {
                 continue;
             }
@@ -424,7 +422,7 @@ impl State {
         }
     }
 
-    /// An epoch may begin at any time, for no reason at all.
+    /// Opens a new epoch. This may happen in any state, without a reason.
     fn begin_epoch(&self, bounds: &Bounds, next: &mut Next) {
         if self.record.epoch.0 >= bounds.epochs {
             return;
@@ -443,7 +441,7 @@ impl State {
         }
     }
 
-    /// The real transition; `None` when it is refused.
+    /// Applies a change with the record's real transition. `None` if the record refuses it.
     fn changed(&self, change: &ClusterChange) -> Option<Self> {
         let mut record = Record::default();
         record.clusters.insert(CLUSTER, (*self.record).clone());
@@ -455,7 +453,7 @@ impl State {
         };
         record.apply(&command).ok()?;
         let mut cluster = record.clusters.remove(&CLUSTER)?;
-        // So that the same record reached by another way is the same.
+        // Revisions are reset, so that equal records reached by different paths count as one state.
         cluster.revision = REVISION;
         for change in cluster.configs.iter_mut().filter_map(|config| config.target.as_mut()) {
             change.revision = REVISION;
@@ -466,7 +464,7 @@ impl State {
         Some(after)
     }
 
-    /// Every acknowledged row is in the log of every later confirmed leader.
+    /// Checks that a confirmed leader's WAL has every acknowledged row.
     fn hold_property(self, _: &Bounds) -> Result<Self, String> {
         let Leadership::Confirmed { leader } = self.record.leadership else { return Ok(self) };
         let Some(n) = self.index(leader) else { return Err("the leader is no member".into()) };
@@ -501,7 +499,7 @@ fn hash_record(record: &ClusterRecord) -> (u64, u64) {
     (hash(1), hash(2))
 }
 
-/// What Postgres itself checks of a standby: its timeline is in the primary's history, and it is not past its end there.
+/// Postgres' own check of a connecting standby: its timeline is in the primary's history, and it is not past the fork point.
 fn admits(theirs: &[Entry], mine: &[Entry]) -> bool {
     let Some(timeline) = mine.last().map(|entry| entry.timeline) else { return false };
     let is_current = theirs.last().is_some_and(|entry| entry.timeline == timeline);

@@ -1,9 +1,9 @@
-//! Small clusters whole, and a course that must be found: a check that cannot fail checks nothing.
+//! Checks every state of small clusters, and shows that the check fails if disks lose flushed WAL.
 
 use pgstead_model::search::{Found, search};
 use pgstead_model::state::Bounds;
 
-/// A search in a test ends here; what is larger is for `make model`.
+/// The limit on states for a search in a test. `make model` runs the larger searches.
 const STATES_MAX: usize = 2_000_000;
 
 fn holds(bounds: Bounds) -> Found {

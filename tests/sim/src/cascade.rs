@@ -1,4 +1,4 @@
-//! Standbys that feed others: which courses have them, and who is to be fed in the end, computed apart from the controller.
+//! Simulates cascading replication, and computes independently of the controller which standbys should be cascaded in the end.
 
 use crate::machine::{Mode, Told};
 use crate::rng::Rng;
@@ -9,23 +9,23 @@ use pgstead_types::survival::Place;
 use pgstead_types::{Epoch, Incarnation, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Every other node is in the same zone.
+/// The zone of node `n`. Nodes alternate between two zones.
 pub fn zone(n: usize) -> String {
     format!("z{}", n % 2 + 1)
 }
 
-/// Half of the seeds ask for it; it shows where a zone has two standbys more than a commit needs.
+/// Half of the seeds use `cascade: zone`. It takes effect only if a zone has two standbys and the sync set can spare one.
 pub fn of_seed(seed: u64) -> Cascade {
     if Rng::new(seed ^ 0xCA5C).chance(50) { Cascade::Zone } else { Cascade::None }
 }
 
-/// What a controller is told of the nodes.
+/// The region and zone of each node, as the controller needs them.
 pub fn places(record: &Record) -> BTreeMap<NodeId, Place> {
     record.nodes.values().map(|node| (node.id, node.place())).collect()
 }
 
 impl World {
-    /// A relay admits these in its epoch, and nobody else: written first, then loaded.
+    /// Makes a relay admit exactly these standbys in its epoch. Step 0 writes the configuration, and the next step loads it.
     pub fn relay(
         &mut self,
         n: usize,
@@ -55,7 +55,7 @@ impl World {
         Ok(())
     }
 
-    /// Ends the WAL senders that are not to stay.
+    /// Terminates the WAL senders of machine `n` for which `stays` is false.
     pub fn end_senders(&mut self, n: usize, stays: impl Fn(&crate::machine::Sender) -> bool) {
         let Some(run) = self.machines[n].run.as_mut() else { return };
         let ended: Vec<(u64, usize)> =
@@ -69,7 +69,7 @@ impl World {
     }
 }
 
-/// Why those who are fed are not those who should be; `None` when they are.
+/// Describes how the cascaded standbys differ from the expected ones. `None` if they match.
 pub fn unsettled(world: &World, leader: usize) -> Option<String> {
     let cluster = world.cluster()?;
     let members = world.member_machines();
@@ -96,7 +96,7 @@ pub fn unsettled(world: &World, leader: usize) -> Option<String> {
             return Some(format!("app-{} is fed from another zone, or in the leader's", n + 1));
         }
     }
-    // The leader keeps no log for those whom others feed.
+    // The leader must keep no slot for a cascaded standby.
     let run = world.machines[leader].run.as_ref()?;
     let kept = run.slots.iter().find(|life| cluster.relay_of(life.member).is_some());
     kept.map(|life| format!("the leader keeps a slot for {life}, which another standby feeds"))

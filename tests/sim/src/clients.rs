@@ -1,5 +1,5 @@
-//! Clients that write numbered rows to whichever member takes them, and note which ones were acknowledged to them.
-//! They ask every member in turn, gateway or not: only `pg_hba` and the sync set stand between them and a wrong primary.
+//! Simulated clients that write numbered rows and remember which were acknowledged. They try every member in turn without a
+//! gateway, so only `pg_hba.conf` and the sync set keep them from committing on the wrong primary.
 
 use crate::machine::{Mode, SyncNames, Wait};
 use crate::wal::What;
@@ -9,18 +9,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub struct Client {
-    /// The machine that it runs on, and is cut off with; clients outside reach everything that runs.
+    /// The machine on which the client runs, and with which it is cut off. A client without one reaches every running machine.
     pub home: Option<usize>,
     pub target: usize,
     pub waiting: Option<u64>,
     pub acknowledged: BTreeSet<u64>,
-    /// It writes while this is positive.
+    /// The number of rows that the client still has to get acknowledged.
     pub to_write: u64,
 }
 
 pub enum Turn {
     Write,
-    /// No answer to this row came.
+    /// The client's wait for an answer about this row times out.
     GiveUp(u64),
 }
 
@@ -28,7 +28,7 @@ pub enum Turn {
 pub enum Answer {
     Committed,
     Refused,
-    /// The connection ended before the outcome was known.
+    /// The connection was closed before the client knew whether the row was committed.
     Broken,
 }
 
@@ -41,12 +41,12 @@ impl World {
         self.clients.push(Client { home, target, waiting: None, acknowledged: BTreeSet::new(), to_write });
         self.after(Duration::from_millis(1), Event::Client { client, what: Turn::Write });
     }
-    /// One that had written enough writes on.
+    /// Makes a client that had stopped write again, without a limit.
     pub fn resume_client(&mut self, client: usize) {
         self.clients[client].to_write = u64::MAX;
         self.after(Duration::from_millis(1), Event::Client { client, what: Turn::Write });
     }
-    /// But for those that a recorded change of leader has left behind.
+    /// All rows that were acknowledged to clients, except those lost in a failover that recorded a possible loss.
     pub fn acknowledged_rows(&self) -> impl Iterator<Item = u64> + '_ {
         let all = self.clients.iter().flat_map(|client| client.acknowledged.iter().copied());
         all.filter(|row| !self.given_up.contains(row))
@@ -109,10 +109,10 @@ impl World {
         self.after(way, Event::ToClient { client, from, row, answer });
     }
 
-    /// A row arrives at a member.
+    /// Handles a client's write when it arrives at a member.
     pub fn on_write(&mut self, client: usize, to: usize, row: u64) {
         if !self.machines[to].powered {
-            return; // Nobody answers; the client gives up by itself.
+            return; // A machine without power does not answer, so the client times out.
         }
         let Some((run, data)) = self.machines[to].live() else {
             return self.answer(to, client, row, Answer::Refused);
@@ -126,7 +126,7 @@ impl World {
         self.flush(to);
     }
 
-    /// Log of a transaction that never commits, where a primary takes clients.
+    /// Writes a large amount of WAL for a transaction that never commits, if the member is a primary that accepts writes.
     pub(crate) fn write_bulk(&mut self, n: usize) {
         let Some((run, data)) = self.machines[n].live() else { return };
         let Mode::Primary { timeline, .. } = run.mode else { return };
@@ -136,7 +136,7 @@ impl World {
         }
     }
 
-    /// Ends the waits that have what they wait for. Counted per WAL sender, as Postgres does.
+    /// Answers the commits that enough standbys have flushed. Like Postgres, it counts acknowledgements per WAL sender.
     pub(crate) fn release(&mut self, n: usize) {
         let Some((run, data)) = self.machines[n].live() else { return };
         let flushed = data.flushed_lsn();
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// Sessions end without an answer.
+    /// Closes the sessions that wait for a commit, without telling them the outcome.
     pub(crate) fn break_waits(&mut self, n: usize) {
         let waits = match self.machines[n].run.as_mut() {
             Some(run) => std::mem::take(&mut run.waits),

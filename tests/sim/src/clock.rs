@@ -1,16 +1,15 @@
-//! A node's own clock. It begins anywhere and may go slower or faster than time does, so nothing of one node's clock means
-//! anything on another.
+//! A simulated node's own clock. It starts at any value and may run fast or slow, so times from different nodes cannot be compared.
 
 use pgstead_types::Tick;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// At this time of the world ...
+    /// The simulation's time at which the clock's rate was last set.
     at: Tick,
-    /// ... it showed this.
+    /// The clock's reading at the time `at`.
     showed: Tick,
-    /// How far it goes on while the world goes on by 1000.
+    /// The clock's rate, in thousandths of the true rate.
     per_mille: u32,
 }
 
@@ -20,18 +19,18 @@ impl Clock {
     pub fn new(showed: Duration) -> Self {
         Self { at: Tick::default(), showed: Tick::default() + showed, per_mille: TRUE_RATE }
     }
-    /// What it shows at `now` of the world.
+    /// The clock's reading at the simulation's time `now`.
     pub fn shows(&self, now: Tick) -> Tick {
         self.showed + now.since(self.at) * self.per_mille / TRUE_RATE
     }
-    /// Time of the world that passes while it goes on by `own`.
+    /// The simulated time that passes while this clock advances by `own`.
     pub fn lasts(&self, own: Duration) -> Duration {
         own * TRUE_RATE / self.per_mille
     }
     pub fn is_true(&self) -> bool {
         self.per_mille == TRUE_RATE
     }
-    /// It goes on from where it is, at another rate; a clock of this kind never jumps.
+    /// Changes the clock's rate from `now` on. Like a monotonic clock, it never jumps.
     pub fn set_rate(&mut self, now: Tick, per_mille: u32) {
         *self = Self { at: now, showed: self.shows(now), per_mille };
     }

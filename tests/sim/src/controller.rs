@@ -1,5 +1,5 @@
-//! The shell around `pgstead-core`: on the node that leads the consensus it keeps what it hears, decides once per
-//! change, and proposes. One proposal at a time: the next decision is made on its outcome.
+//! The simulated controller loop around `pgstead-core`. On the Raft leader it stores reports, decides once per change, and proposes
+//! the result. It has one proposal in flight at most, and decides again when that has an outcome.
 
 use crate::lease::Granting;
 use crate::raft::Outcome;
@@ -21,7 +21,7 @@ pub struct Controller {
 }
 
 impl World {
-    /// Begins or ends this node's being the controller.
+    /// Starts or stops the controller on node `n`, depending on whether it leads Raft.
     pub fn look_at_leadership(&mut self, n: usize) {
         let term = self.raft.leads(n);
         let now = self.own(n);
@@ -65,7 +65,7 @@ impl World {
     pub fn on_connection_closed(&mut self, n: usize, from: usize, session: u64) {
         let now = self.own(n);
         if !self.reaches(from, n) {
-            return; // It hears nothing of it.
+            return; // Across a network cut, the controller does not notice the closed connection.
         }
         let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) else {
             return;
@@ -147,7 +147,7 @@ impl World {
         }
     }
 
-    /// A person's request, made to whichever node leads.
+    /// Submits an operator's request to the Raft leader. Returns false if there is none.
     pub fn request(&mut self, change: ClusterChange) -> bool {
         let Some(n) = (0..self.machines.len()).find(|n| !self.machines[*n].frozen && self.raft.leads(*n).is_some())
         else {
@@ -167,12 +167,12 @@ impl World {
         self.operation += 1;
         pgstead_types::OperationId::from_u128(self.operation)
     }
-    /// The node that leads the consensus by its own belief.
+    /// The first node that believes that it is the controller.
     pub fn controller(&self) -> Option<usize> {
         (0..self.machines.len())
             .find(|n| self.machines[*n].daemon.as_ref().is_some_and(|daemon| daemon.controller.is_some()))
     }
-    /// Whether deciding again on the present world would change nothing.
+    /// Whether another decision on the current state would change nothing. `None` without a controller.
     pub fn plan_is_empty(&mut self) -> Option<bool> {
         let n = self.controller()?;
         let record = self.raft.record(n);

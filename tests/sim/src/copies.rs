@@ -1,4 +1,4 @@
-//! How a member comes by its data: made, copied from the leader, or rewound to a prefix of its history.
+//! Simulates the three ways in which a member gets its data: `initdb`, a base backup from the leader, and `pg_rewind`.
 
 use crate::daemon::Part;
 use crate::faults::FaultKind;
@@ -7,7 +7,7 @@ use crate::wal::Wal;
 use crate::world::{World, member_id};
 use pgstead_types::{Epoch, Incarnation, MemberId};
 
-/// So much of the log goes along with a copy.
+/// The number of recent WAL records that a base backup includes.
 const COPIED_LOG: usize = 20;
 
 impl World {
@@ -26,7 +26,7 @@ impl World {
         Part::Done
     }
 
-    /// The leader of `epoch` as a source, if it runs as its primary, lets this member in, and is the one from before.
+    /// The machine to copy from: the leader of `epoch`, if it runs as primary, admits this member and has not restarted during the copy.
     fn source(
         &self,
         n: usize,
@@ -40,7 +40,7 @@ impl World {
             return None;
         }
         let run = self.machines[leader].run.as_ref()?;
-        // Copies are verified; a corrupted one is none.
+        // A base backup verifies page checksums, so it fails on a corrupt source.
         let sound = self.machines[leader].data().is_some_and(|data| !data.corrupted);
         let serves = sound && run.postmaster && run.is_primary() && !run.stopping && run.serving == Some(epoch);
         let same = work.source.is_none_or(|id| id == run.id);
@@ -85,7 +85,7 @@ impl World {
             wal: source.wal.first(source.flushed),
             flushed: source.flushed,
             history_files: source.history_files,
-            // A copy brings the log from its own checkpoint on, and no older one.
+            // A base backup has the WAL from its starting checkpoint on, and nothing older.
             removed: source.flushed.saturating_sub(COPIED_LOG).max(source.removed),
             ..Data::begun(incarnation)
         };
@@ -113,14 +113,14 @@ impl World {
                 self.count_fault(FaultKind::RewindFails);
                 Part::Failed("pg_rewind could not find the common checkpoint".into())
             }
-            // A member that is to be rewound lies beyond the fork, by the record.
+            // `pg_rewind` may wrongly say that no rewind is required. The record shows that the member has diverged, so the step fails.
             0 if luck < 50 => {
                 self.count_fault(FaultKind::RewindSaysNotRequired);
                 Part::Failed("pg_rewind says that no rewind is required, and the record says that one is".into())
             }
             0 => Part::Next(took),
             1 => {
-                // From here until the end the folder is neither the one nor the other.
+                // Until the rewind finishes, the data directory is neither the old data nor a usable copy.
                 if let Some(data) = self.machines[n].disk.data.as_mut() {
                     data.complete = false;
                 }

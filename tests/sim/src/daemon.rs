@@ -1,5 +1,5 @@
-//! The shell around `pgstead-agent`: it looks at the member, asks what comes next, carries it out in parts between which
-//! anything may happen, and reports. The real daemon does the same on real processes.
+//! The simulated daemon around `pgstead-agent`. It observes its member, asks the agent for the next action, executes it and reports.
+//! An action runs in several parts, and any fault may happen between them.
 
 use crate::faults::FaultKind;
 use crate::machine::{Daemon, Disk, Work};
@@ -14,16 +14,16 @@ use std::time::Duration;
 mod steps;
 
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
-/// A failed step is tried again after this.
+/// The delay before a failed step is retried.
 const RETRY: Duration = Duration::from_millis(300);
-/// A clean stop that takes longer becomes a fence.
+/// A clean shutdown that takes longer than this is ended by fencing Postgres.
 pub(crate) const STOP_LIMIT: Duration = Duration::from_secs(3);
 
-/// What a part of an action leads to.
+/// The outcome of one part of an action.
 pub(crate) enum Part {
-    /// The next part after a while.
+    /// Run the action's next part after this delay.
     Next(Duration),
-    /// This part again.
+    /// Repeat the same part after this delay.
     Again(Duration),
     Done,
     Failed(String),
@@ -54,7 +54,7 @@ impl World {
             findings: BTreeSet::new(),
             stands_since: None,
         });
-        // How much of it has passed while the daemon was away, nobody knows: it counts anew.
+        // A restarted daemon cannot know how much of a saved refusal has passed, so it counts the full time again.
         let own = self.own(n);
         let noted = self.machines[n].disk.notes.refusing.map(|(epoch, time)| (epoch, own + time));
         if let Some(daemon) = self.machines[n].daemon.as_mut() {
@@ -65,7 +65,7 @@ impl World {
         self.touch(n);
     }
 
-    /// The daemon dies; guard and Postgres go on.
+    /// Kills the daemon. Its guard and Postgres keep running.
     pub fn kill_daemon(&mut self, n: usize) {
         let Some(daemon) = self.machines[n].daemon.take() else { return };
         if daemon.work.is_some() {
@@ -77,7 +77,7 @@ impl World {
         }
     }
 
-    /// Something about the member or the record changed: its daemon will see it in a moment.
+    /// Makes the daemon check its member within a few milliseconds, because the member or the record has changed.
     pub fn touch(&mut self, n: usize) {
         let soon = self.rng.ms(1, 15);
         if let Some(daemon) = self.machines[n].daemon.as_mut().filter(|daemon| !daemon.probe_due) {
@@ -103,7 +103,7 @@ impl World {
         MemberReport {
             cluster: cluster.id,
             member: member_id(n),
-            // A step that an older record has ordered may yet change what is seen here.
+            // While an action from an older revision runs, the report names that revision, because the action may still change the member.
             revision: (machine.daemon.as_ref().and_then(|daemon| daemon.work.as_ref()))
                 .map_or(cluster.revision, |work| work.revision.min(cluster.revision)),
             volume_present: machine.has_volume(),
@@ -117,7 +117,7 @@ impl World {
             restarts: notes.restarts,
             checkpointed: notes.checkpointed,
             set_by: notes.set_by,
-            // How much is left is not told, so that a report is not news by that alone.
+            // The remaining time of the lease is a constant here, so that its countdown alone does not cause a new report.
             lease: machine
                 .run
                 .as_ref()
@@ -158,7 +158,7 @@ impl World {
         }
     }
 
-    /// One look: decide from it, and report it.
+    /// One round of the daemon: observe the member, decide, start the action, and report.
     fn look(&mut self, n: usize) {
         let record = self.record_of(n);
         self.end_refusal(n);
@@ -194,7 +194,7 @@ impl World {
         self.report(n, record.revision, members);
     }
 
-    /// A member that comes to this node later has another volume.
+    /// Turns the volume of a lost member that the record has forgotten into an orphan. A later member on this node gets a new volume.
     fn leave_volume(&mut self, n: usize, record: &Record) {
         let cluster = record.clusters.get(&CLUSTER);
         let departed = cluster.and_then(|cluster| cluster.departed.get(&member_id(n)));
@@ -208,7 +208,7 @@ impl World {
         }
     }
 
-    /// Starts an action if none is under way, or instead of a long one that is not wanted any more.
+    /// Starts an action if none is running. A running copy is interrupted if the agent no longer wants it.
     fn begin(&mut self, n: usize, revision: u64, action: Option<Action>) {
         self.serial += 1;
         let (serial, now) = (self.serial, self.now);
@@ -288,7 +288,7 @@ impl World {
         }
     }
 
-    /// Sends a report to the node that leads the consensus, as far as this node knows, if it says anything new.
+    /// Sends a report to the node that this node believes to lead Raft, if the report differs from the last one.
     fn report(&mut self, n: usize, revision: u64, members: Vec<MemberReport>) {
         let leader = self.raft.leader_known_to(n);
         let id = self.machines[n].id;
@@ -318,7 +318,7 @@ impl World {
             daemon.last_sent = Some(report.clone());
             daemon.sequence += 1;
             report.sequence = daemon.sequence;
-            // Compared without the number of the report itself.
+            // The saved report gets the new sequence number, so that the next comparison ignores that number.
             if let Some(last) = daemon.last_sent.as_mut() {
                 last.sequence = daemon.sequence;
             }

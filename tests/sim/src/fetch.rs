@@ -1,4 +1,4 @@
-//! One promiser takes log that only another one holds, over the way between their daemons.
+//! Simulates a candidate that fetches missing WAL from another candidate, over the connection between their daemons.
 
 use crate::daemon::{Part, STOP_LIMIT};
 use crate::machine::{NotedFetch, Work};
@@ -44,7 +44,7 @@ impl World {
         }
     }
 
-    /// Whether anything came. A connection that breaks in the midst leaves a part.
+    /// Copies the missing WAL, and returns whether any arrived. A connection that breaks delivers only a part.
     fn take_log(&mut self, n: usize, epoch: Epoch, from: MemberId, upto: Position) -> bool {
         let broken = self.later.chance(15);
         let Some(holder) = (0..self.members).find(|m| member_id(*m) == from) else { return false };
@@ -53,7 +53,7 @@ impl World {
             record.clusters.get(&CLUSTER).and_then(|cluster| cluster.fetch()).is_some_and(|fetch| fetch.epoch == epoch)
         };
         let gives = self.machines[holder].daemon.is_some() && !self.machines[holder].frozen && orders(self, holder);
-        // An election that has ended here ends the fetch.
+        // The fetch also fails if the fetching node sees that the election is over.
         if !gives || !orders(self, n) || !self.reaches(n, holder) || !self.reaches(holder, n) || self.machines[n].full {
             return false;
         }

@@ -1,5 +1,5 @@
-//! Leases in the model: asked for with a node's heartbeat, granted after a real quorum round, counted by a guard on its
-//! node's own clock; and refusals, asked from member to member when no controller answers.
+//! Simulates leases: a node asks with its heartbeat, the controller grants after a real quorum round, and the guard counts on its node's
+//! clock. Also simulates the refusals of elections that a leader asks for when no controller answers.
 
 use crate::machine::Held;
 use crate::world::{CLUSTER, Event, Inner, World, member_id, node_id};
@@ -11,12 +11,12 @@ use pgstead_types::report::RefusalSeen;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node's question with a report, and where its answer goes.
+/// A node's request for a lease or a refusal, with the daemon session that gets the answer.
 #[derive(Clone, Copy)]
 pub struct Asked {
     from: usize,
     session: u64,
-    /// By the asker's own clock.
+    /// The time at which the request was sent, on the sender's clock.
     sent: Tick,
 }
 
@@ -27,7 +27,7 @@ pub enum Message {
     Refuses { asked: Asked, member: usize },
 }
 
-/// What a controller does about leases.
+/// The controller's pending lease requests: those that wait for the next quorum round, and those in the current one.
 #[derive(Default)]
 pub struct Granting {
     waiting: Vec<Asked>,
@@ -35,7 +35,7 @@ pub struct Granting {
 }
 
 impl World {
-    /// The record by which a node's agent goes.
+    /// The record that a node's agent sees. A fault may show it an older one.
     pub(crate) fn record_of(&self, n: usize) -> Arc<Record> {
         self.shown.get(&n).cloned().unwrap_or_else(|| self.raft.record(n))
     }
@@ -102,7 +102,7 @@ impl World {
         self.raft.confirm(n, ticket);
     }
 
-    /// A quorum round has ended.
+    /// Grants the waiting leases when a quorum round has confirmed the controller.
     pub(crate) fn on_confirmed(&mut self, ticket: u64, confirmed: bool) {
         let of = |machine: &crate::machine::Machine| {
             let controller = machine.daemon.as_ref()?.controller.as_ref()?;
@@ -110,7 +110,7 @@ impl World {
         };
         let Some(n) = self.machines.iter().position(|machine| of(machine).is_some()) else { return };
         if self.machines[n].frozen {
-            // It hears of it when it wakes, and by then somebody else may have been elected.
+            // A frozen controller gets the result when it wakes. Another controller may have been elected by then.
             return self.after(Duration::from_millis(20), Event::Confirmed { ticket, confirmed });
         }
         let (now, lease, term) = (self.own(n), self.policy.lease, self.raft.leads(n));
@@ -134,7 +134,7 @@ impl World {
 
     // --- a leader's node
 
-    /// With each heartbeat: asks for a lease when it is time, and sees to the one that is held.
+    /// Requests a new lease if one is due, and passes the current one to the guard. It is called with each heartbeat.
     pub(crate) fn tend_lease(&mut self, n: usize) {
         if n >= self.members {
             return;
@@ -155,7 +155,7 @@ impl World {
         self.go_on_by_refusals(n);
     }
 
-    /// The guard is given what the node was granted, once the node has seen the record that it was granted for.
+    /// Passes a granted lease to the guard, once the node has applied the revision that the grant names.
     pub(crate) fn keep_lease(&mut self, n: usize) {
         let record = self.record_of(n);
         let Some(cluster) = record.clusters.get(&CLUSTER) else { return };
@@ -192,13 +192,13 @@ impl World {
         self.touch(n);
     }
 
-    /// The guard's timer.
+    /// The guard's timer has fired: it kills Postgres if the lease has expired.
     pub(crate) fn on_lease_over(&mut self, n: usize) {
         let now = self.own(n);
         let Some(run) = self.machines[n].run.as_ref() else { return };
         let (id, Some(end)) = (run.id, run.lease) else { return };
         if now < end {
-            // Renewed, or the clock has become slower.
+            // The lease was renewed or the clock has slowed down, so the timer is set again.
             let left = self.machines[n].clock.lasts(end.since(now)).max(Duration::from_millis(1));
             return self.after(left, Event::Postgres { node: n, run: id, what: Inner::LeaseOver });
         }
@@ -207,7 +207,7 @@ impl World {
         self.end_processes(n);
     }
 
-    /// A machine that was frozen past the end: its guard is taken to be the first that wakes.
+    /// Kills Postgres on a machine that was frozen past the end of its lease. The guard is assumed to wake first.
     pub(crate) fn end_what_outlived_its_lease(&mut self, n: usize) {
         let now = self.own(n);
         if self.machines[n].run.as_ref().and_then(|run| run.lease).is_some_and(|end| now >= end) {
@@ -215,7 +215,7 @@ impl World {
         }
     }
 
-    /// No controller answers: whoever could elect another is asked not to.
+    /// Asks members to refuse elections when the lease is about to expire, and extends the lease if enough of them agree.
     fn go_on_by_refusals(&mut self, n: usize) {
         let record = self.record_of(n);
         let (Some(cluster), now, lease) = (record.clusters.get(&CLUSTER), self.own(n), self.policy.lease) else {
@@ -243,13 +243,13 @@ impl World {
         }
     }
 
-    // --- a member that is asked
+    // --- a member that is asked to refuse elections
 
     fn on_asked_to_refuse(&mut self, n: usize, asked: Asked, request: &RefusalRequest) {
         let record = self.record_of(n);
         let Some(cluster) = record.clusters.get(&CLUSTER) else { return };
         if self.machines[n].daemon.as_ref().is_none_or(|daemon| daemon.work.is_some()) {
-            return; // Busy with a step, or not there.
+            return; // The daemon is dead or busy with a step, so it does not answer.
         }
         if may_refuse(Some(cluster), &self.member_report(n, cluster), request).is_err() {
             return;
@@ -270,11 +270,11 @@ impl World {
 
     pub(crate) fn refusing(&self, n: usize) -> Option<RefusalSeen> {
         let (epoch, until) = self.machines[n].daemon.as_ref()?.refusing?;
-        // How long is not told, so that a report is not news by that alone.
+        // The remaining time of the refusal is a constant here, so that its countdown alone does not cause a new report.
         (self.own(n) < until).then_some(RefusalSeen { epoch, remaining_ms: 1 })
     }
 
-    /// A word that is over is forgotten, on disk as well.
+    /// Removes an expired refusal from memory and from disk.
     pub(crate) fn end_refusal(&mut self, n: usize) {
         if self.refusing(n).is_none()
             && let Some(daemon) = self.machines[n].daemon.as_mut()

@@ -1,5 +1,5 @@
-//! Hosts that are lost for good: what the daemon's shell does for their members, and courses in which as many standbys are lost as a
-//! commit needs, one after the other. Each of them is replaced, and the hosts come back only when the cluster is whole without them.
+//! Simulates hosts that are lost for good, and the daemon's replacement of their members. In these runs some or all standbys are lost,
+//! one after another. The hosts return only when the cluster is complete without them.
 
 use crate::faults::Fault;
 use crate::invariants::final_state;
@@ -13,15 +13,15 @@ use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{OperationId, WallTime};
 use std::time::Duration;
 
-/// Enough for a quorum of the record when three of them are lost.
+/// Seven nodes keep a Raft quorum when three of them are lost.
 const NODES: usize = 7;
-/// So long may it take until everybody is replaced: they are waited for, copied, and well for a while before the old ones go.
+/// The time limit for replacing all lost members: waiting for them, copying their successors, and seeing those healthy for a while.
 const REPLACED: Duration = Duration::from_secs(300);
 
-/// The move that begins now, and the machine of the new member. The shell begins it where nothing else is to be recorded.
+/// The move that should begin now, and the machine of the new member. The controller starts it if no other change is due.
 pub fn next_move(record: &Record, observed: &Observed, policy: &Policy, machines: usize) -> Option<(Command, usize)> {
     let cluster = record.clusters.get(&CLUSTER)?;
-    // A leader on a node that is drained hands over first, which is not modelled.
+    // A leader on a drained node needs a switchover first, which the simulation does not model.
     let stays = |member: &&MemberRecord| cluster.leadership.leader() != Some(member.id);
     let is_due = |member: &&MemberRecord| {
         let why = record.nodes.get(&member.node).and_then(|node| emptied(node, observed, policy));
@@ -39,7 +39,7 @@ pub fn next_move(record: &Record, observed: &Observed, policy: &Policy, machines
 }
 
 impl World {
-    /// It does not come back when faults end, but only when it is found again.
+    /// Kills a host that stays down when the faults end, until `find_hosts` restarts it.
     pub fn lose_host(&mut self, n: usize, heard: bool) {
         self.lost_hosts.insert(n);
         self.inflict(Fault::KillNode { node: n, heard });
@@ -73,21 +73,21 @@ fn course(world: &mut World) -> Result<(), String> {
     settle(world, Duration::from_secs(60))?;
     let leader = world.leader().ok_or("nobody leads")?;
     let standbys: Vec<usize> = world.member_machines().into_iter().filter(|n| *n != leader).collect();
-    // The next one is lost before the first is replaced, or meanwhile, or long after.
+    // The next standby is lost before, during or long after the replacement of the first.
     let apart = [500, 15_000, 40_000][world.rng.below(3) as usize];
     let first = world.rng.below(standbys.len() as u64) as usize;
     let count = 1 + world.rng.below(standbys.len() as u64) as usize;
     for place in 0..count {
         let heard = world.rng.chance(60);
         let lost = standbys[(first + place) % standbys.len()];
-        // It may lead by now, and have the only copy of something where all others are gone.
+        // The member is spared if it has become the leader, because it may then have the only copy of some commits.
         if world.leader() != Some(lost) {
             world.lose_host(lost, heard);
         }
         let pause = world.rng.ms(0, apart);
         world.run_for(pause)?;
     }
-    // Not the leader's Postgres: with too few standbys to confirm it again, nobody lost is replaced yet.
+    // Only a daemon is killed, not the leader's Postgres. With too few standbys to confirm a new epoch, no lost member would be replaced.
     if world.rng.below(4) == 1 {
         let node = world.controller().unwrap_or(leader);
         let back = world.rng.ms(500, 3000);

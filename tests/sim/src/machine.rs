@@ -1,4 +1,4 @@
-//! A node of the simulated world: its power, its disk, its daemon, and the processes of its Postgres.
+//! The state of a simulated node: its power, its disk, its daemon and the processes of its Postgres.
 
 use crate::clock::Clock;
 use crate::controller::Controller;
@@ -24,35 +24,35 @@ pub struct Machine {
     pub name: String,
     pub id: NodeId,
     pub powered: bool,
-    /// While set, nothing on this machine goes on; what would have happened waits.
+    /// The whole machine is paused. Its events wait in `deferred` until it resumes.
     pub frozen: bool,
     pub deferred: Vec<Event>,
-    /// Disk writes take so many times longer.
+    /// The factor by which all disk writes are slowed down.
     pub slow: u32,
-    /// Syncs of the volume alone take so many times longer: the notes are on another disk.
+    /// The factor by which only syncs of the volume are slowed down. The node's own state is on another disk.
     pub slow_volume: u32,
-    /// Nothing more can be written to the volume.
+    /// The volume is full, so no more can be written to it.
     pub full: bool,
-    /// Where its volumes are.
+    /// The storage pool that holds the node's volumes.
     pub pool: Pool,
-    /// Volumes in it that no member has: who comes to this node later has another one.
+    /// The number of volumes that belong to no member. Each later member on this node gets a volume with a new id.
     pub orphans: u32,
     pub clock: Clock,
     pub daemon: Option<Daemon>,
     pub disk: Disk,
     pub run: Option<Run>,
-    /// The newest epoch whose promise was ever answered here, whatever the notes say now.
+    /// The newest epoch whose promise this node has ever answered. The invariants use it, even if the node has lost its own state.
     pub answered: Epoch,
-    /// The stop under way is to remove the history of a timeline that the log never got.
+    /// The current shutdown removes the history file of a timeline from which the standby never received WAL.
     pub forgets: bool,
 }
 
-/// The node's daemon, and what it forgets when it dies.
+/// The state of a node's daemon, which is lost when the daemon dies.
 pub struct Daemon {
-    /// Random in real life; here it grows with every start in the world.
+    /// Identifies this run of the daemon. It is random in the real daemon, and a growing number here.
     pub session: u64,
     pub sequence: u64,
-    /// Whom it sends its reports to.
+    /// The node to which the daemon sends its reports.
     pub reports_to: Option<usize>,
     pub last_sent: Option<NodeReport>,
     pub probe_due: bool,
@@ -60,78 +60,78 @@ pub struct Daemon {
     /// The step that failed last, and when to try again.
     pub failed: Option<(Working, Tick)>,
     pub controller: Option<Controller>,
-    /// The lease that the node was granted.
+    /// The lease that the controller has granted to this node.
     pub held: Option<Held>,
-    /// When it asked for one last.
+    /// The time at which the daemon last asked for a lease.
     pub asked_at: Option<Tick>,
-    /// Members that obey no election, until then, and when they were asked last.
+    /// The members that refuse elections for this node's leader, each with the end of its refusal.
     pub refusals: BTreeMap<MemberId, Tick>,
     pub asked_to_refuse: Option<Tick>,
-    /// Its own word to a leader.
+    /// The epoch for whose leader this node's member refuses elections, and the end of that refusal.
     pub refusing: Option<(Epoch, Tick)>,
     pub findings: BTreeSet<String>,
-    /// Its member replays nothing since then, for want of places.
+    /// The time since which the standby's replay has been paused because its `max_connections` is too low.
     pub stands_since: Option<Tick>,
 }
 
-/// A grant, by the node's own clock, and the revision of the record that it is good for.
+/// A granted lease: its end on the node's own clock, and the revision of the record that it is valid for.
 #[derive(Clone, Copy)]
 pub struct Held {
     pub end: Tick,
     pub revision: u64,
 }
 
-/// An action under way.
+/// An action that the daemon is executing.
 pub struct Work {
-    /// Of the cluster's record that ordered it.
+    /// The revision of the cluster's record that ordered the action.
     pub revision: u64,
     pub serial: u64,
     pub action: Action,
     pub step: usize,
     pub attempt: u32,
     pub began: Tick,
-    /// The run of the member that is copied from, to notice that it is another one now.
+    /// The run of Postgres that is being copied from, so that a restart of the source is noticed.
     pub source: Option<u64>,
-    /// Its Postgres runs as a primary for a moment, to have fewer places.
+    /// Postgres is running briefly as a primary without clients, in order to lower `max_connections`.
     pub lowers_places: bool,
 }
 
 #[derive(Default)]
 pub struct Disk {
     pub data: Option<Data>,
-    /// Complete data that a copy in progress will replace.
+    /// The old, complete data that is set aside until a running copy has replaced it.
     pub aside: Option<Data>,
-    /// Lives of data that were given up and are kept for a person.
+    /// The numbers of the incarnations that were given up and are kept for the operator.
     pub kept: BTreeSet<u32>,
     pub notes: Notes,
-    /// The member left while its node was away: what it has is nobody's once the record has forgotten it.
+    /// The member left while its node was unreachable. Its volume becomes an orphan once the record has forgotten the member.
     pub to_be_left: bool,
-    /// `postgresql.auto.conf` empties the sync set, and the daemon has not seen it yet.
+    /// `postgresql.auto.conf` empties the sync set, and the daemon has not noticed that yet.
     pub overridden: bool,
 }
 
-/// The node's own notes, outside the volume. Each change is synced before it counts.
+/// The node's durable state about its member, stored outside the volume. Each change is synced before it takes effect.
 #[derive(Default)]
 pub struct Notes {
     pub promised: Epoch,
     pub answer: Option<PromiseAnswer>,
-    /// The incarnation of the last complete data here.
+    /// The incarnation of the last complete data on this node.
     pub held: Option<Incarnation>,
     pub restarts: u32,
     pub checkpointed: Option<OperationId>,
     pub set_by: Option<SetBy>,
-    /// A word to a leader, with how long it holds in full.
+    /// A saved refusal of elections: the leader's epoch, and the full duration of the refusal.
     pub refusing: Option<(Epoch, Duration)>,
     pub fetch: Option<NotedFetch>,
     /// How often the daemon has found the sync set overridden.
     pub overrides: u32,
 }
 
-/// Log fetched from another promiser, from before the first change of it.
+/// A fetch of WAL from another candidate. The node saves this before it changes the member's WAL.
 #[derive(Clone, Copy)]
 pub struct NotedFetch {
     pub epoch: Epoch,
-    /// Where its own log ended, by the answer that was dropped.
+    /// The end of the member's own WAL before the fetch, from the promise's answer that it has discarded.
     pub own: Position,
     pub done: bool,
 }
@@ -141,21 +141,21 @@ pub struct Data {
     pub complete: bool,
     pub incarnation: Incarnation,
     pub wal: Wal,
-    /// So many records are synced.
+    /// The number of WAL records that are synced to disk.
     pub flushed: usize,
     pub clean: Option<CleanStop>,
-    /// `N.history` files, the burned ones included.
+    /// The timelines that have an `N.history` file, including placeholders that block skipped timeline numbers.
     pub history_files: BTreeSet<u32>,
-    /// So many records at the beginning are no longer on disk.
+    /// The number of WAL records at the beginning that have been removed from disk.
     pub removed: usize,
-    /// Pages of it have wrong checksums.
+    /// Some data pages have wrong checksums.
     pub corrupted: bool,
-    /// The newest timeline that an upstream has given it the history of; 0 for none.
+    /// The newest timeline whose history file the standby has received from an upstream, or 0.
     pub told: u32,
 }
 
 impl Data {
-    /// Of this life, with nothing in it yet.
+    /// An empty, incomplete data directory for this incarnation.
     pub fn begun(incarnation: Incarnation) -> Self {
         Self {
             complete: false,
@@ -169,11 +169,11 @@ impl Data {
             told: 0,
         }
     }
-    /// A timeline that it was told of and has none of the log of.
+    /// A newer timeline whose history file the standby has, but none of its WAL.
     pub fn expects(&self) -> Option<u32> {
         (self.told > self.wal.timeline(self.flushed)).then_some(self.told)
     }
-    /// What a crash leaves: everything synced and, of what was only written, so many records.
+    /// Truncates the WAL as a crash does. The first `kept` records survive, and synced records always do.
     pub fn lose_after(&mut self, kept: usize) {
         self.wal.truncate(kept.max(self.flushed));
     }
@@ -187,55 +187,55 @@ impl Data {
 pub enum SyncNames {
     /// `ANY 1 ("pgstead_none")`: nothing is ever acknowledged.
     Nobody,
-    /// Empty: a commit needs nobody else.
+    /// The setting is empty, so commits wait for no standby.
     Alone,
     Set(SyncSet),
 }
 
-/// The processes of one Postgres, from its start to the end of the last of them.
+/// One run of Postgres, from its start until its last process has exited.
 pub struct Run {
     pub id: u64,
-    /// False once the postmaster is gone and others still run.
+    /// Whether the postmaster is alive. Its children may still run after it has died.
     pub postmaster: bool,
-    /// Its processes take connections and do nothing; what they would do waits.
+    /// Postgres accepts connections but does nothing. Its events wait in `held`.
     pub hung: bool,
     pub held: Vec<Event>,
     pub mode: Mode,
     pub access: ClientAccess,
-    /// As a primary: it takes no writes of clients.
+    /// The primary rejects clients' writes.
     pub read_only: bool,
     pub stopping: bool,
     pub promoting: bool,
-    /// A flush is under way and covers so many records.
+    /// The number of WAL records that the running flush will cover.
     pub flushing: Option<usize>,
-    /// Until when its guard lets it run, by the node's own clock.
+    /// The end of the lease that the guard enforces, on the node's own clock.
     pub lease: Option<Tick>,
-    // As a standby.
-    /// As Postgres has loaded it.
+    // The state of a standby.
+    /// The upstream that Postgres has loaded from its configuration.
     pub upstream: Option<Upstream>,
-    /// What its node has written, and what it has seen in effect; where they differ a step was cut short.
+    /// The configuration that the node has written. It differs from `seen`, which the node has verified, if a step was interrupted.
     pub wanted: Told,
     pub seen: Told,
-    /// Whom it admits was changed, and that was not seen to its end.
+    /// The standbys that this relay admits were changed, and the node has not verified the change yet.
     pub pending: bool,
-    /// It has a certificate to connect with.
+    /// The standby has a certificate with which it can connect to its upstream.
     pub certificate: bool,
     pub receiver: Option<Receiver>,
     pub replayed: usize,
-    /// For sessions, from its start to its end.
+    /// The value of `max_connections`, which is fixed while Postgres runs.
     pub places: u64,
     pub recovered: bool,
-    /// The timeline that recovery goes for, from its start or from the last upstream on.
+    /// The target timeline of recovery. It is set at the start, and again by each new upstream.
     pub goes_for: u32,
-    /// The epoch in which it feeds other standbys, those that are `admitted`.
+    /// The epoch in which this standby relays WAL to the `admitted` standbys.
     pub relaying: Option<Epoch>,
-    // As a primary, prepared before the promotion.
+    // The state of a primary, prepared before the promotion.
     pub serving: Option<Epoch>,
     pub target_timeline: Option<u32>,
     pub sync: SyncNames,
-    /// While changes of names are being loaded, some processes still go by older ones, of one or more changes.
+    /// The older values of `synchronous_standby_names` that some processes still use while changes are being loaded.
     pub sync_before: Vec<SyncNames>,
-    /// `ALTER SYSTEM` has emptied the names, whatever the daemon has loaded.
+    /// `ALTER SYSTEM` has emptied `synchronous_standby_names`, whatever the daemon has loaded.
     pub overridden: bool,
     pub admitted: BTreeSet<Incarnation>,
     pub slots: BTreeSet<Incarnation>,
@@ -243,11 +243,11 @@ pub struct Run {
     pub waits: VecDeque<Wait>,
 }
 
-/// What the configuration of a standby says.
+/// The replication settings in a standby's configuration.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Told {
     pub upstream: Option<Upstream>,
-    /// Whom it feeds, and in which epoch.
+    /// The epoch in which this standby is a relay, and the standbys that it admits.
     pub relays: Option<(Epoch, BTreeSet<Incarnation>)>,
 }
 
@@ -268,7 +268,7 @@ pub struct Receiver {
 
 pub struct Sender {
     pub to: usize,
-    /// In which the other end streams.
+    /// The epoch in which the connected standby streams.
     pub epoch: Epoch,
     pub incarnation: Incarnation,
     pub streaming: bool,
@@ -278,7 +278,7 @@ pub struct Sender {
     pub heard: Tick,
 }
 
-/// A session that has written a row and waits for its acknowledgements.
+/// A session that has written a row and waits for the standbys' acknowledgements.
 pub struct Wait {
     pub client: usize,
     pub row: u64,
@@ -286,12 +286,12 @@ pub struct Wait {
 }
 
 impl Run {
-    /// The node writes it; nothing of it is in effect yet.
+    /// Writes a standby's configuration, which Postgres has not loaded yet.
     pub fn tell(&mut self, told: Told) {
         self.pending |= told.relays != self.wanted.relays || self.seen.relays != self.wanted.relays;
         self.wanted = told;
     }
-    /// All of it was seen in effect.
+    /// Notes that the node has verified that the written configuration is in effect.
     pub fn note_told(&mut self) {
         self.seen = self.wanted.clone();
         self.pending = false;
@@ -308,8 +308,9 @@ impl Run {
         let relaying = [&self.wanted, &self.seen].into_iter().filter(|told| told.upstream.is_some());
         relaying.filter_map(|told| told.relays.as_ref()).flat_map(|(_, fed)| fed.iter().copied()).collect()
     }
-    /// The least that a commit may have waited for: while a change is being loaded, each WAL sender counts by the names that
-    /// it has, and one of the old ones and one of the new ones may together be enough for the smallest number.
+    /// The weakest sync set that a commit may wait for. While a change is being loaded, each WAL sender uses its own version of the
+    /// setting.
+    /// So standbys of the old and the new set may together reach the lower `k`.
     pub fn may_go_by(&self) -> SyncNames {
         let all = || self.sync_before.iter().chain([&self.sync]);
         if self.overridden || all().any(|names| *names == SyncNames::Alone) {
@@ -324,7 +325,7 @@ impl Run {
     pub fn is_primary(&self) -> bool {
         matches!(self.mode, Mode::Primary { .. })
     }
-    /// Of clients, as a primary.
+    /// Whether this Postgres, if it is a primary, accepts clients' writes.
     pub fn takes_writes(&self) -> bool {
         self.postmaster && !self.stopping && self.access == ClientAccess::Open && !self.read_only
     }
@@ -369,7 +370,7 @@ impl Machine {
     pub fn create_volume(&mut self) -> Creation {
         self.pool.create(self.new_volume(), WallTime(0))
     }
-    /// Without what the simulated disk has of it.
+    /// Removes the member's volume from the pool. The caller clears the data on the simulated disk.
     pub fn remove_volume(&mut self) {
         let NewVolume { id, tags, .. } = self.new_volume();
         self.pool.remove(id, &tags, Removal::Hard);
@@ -377,7 +378,7 @@ impl Machine {
     pub fn data(&self) -> Option<&Data> {
         self.disk.data.as_ref().filter(|data| data.complete)
     }
-    /// The run and its data, if both are there.
+    /// The running Postgres and its data, if both exist.
     pub fn live(&mut self) -> Option<(&mut Run, &mut Data)> {
         Some((self.run.as_mut()?, self.disk.data.as_mut()?))
     }
@@ -408,7 +409,7 @@ impl Machine {
         }
     }
 
-    /// What its own node sees of it, at `now` of the node's own clock.
+    /// The state of Postgres as its node observes it, at `now` on the node's own clock.
     pub fn postgres_seen(&self, now: Tick) -> PostgresSeen {
         let (Some(run), Some(data)) = (&self.run, &self.disk.data) else {
             let clean = self.data().and_then(|data| data.clean);

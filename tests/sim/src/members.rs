@@ -1,4 +1,4 @@
-//! A person asks for more members or for fewer.
+//! Simulates an operator who changes the number of members, moves a member or drains a node.
 
 use crate::world::{World, member_id, member_record, node_id};
 use pgstead_types::record::{ClusterChange, Command, Lifecycle, NodeService};
@@ -6,8 +6,8 @@ use pgstead_types::{MemberId, WallTime};
 use std::collections::BTreeSet;
 
 impl World {
-    /// So many members are asked for, and `needed` acknowledgements. New ones get the first nodes that hold nothing of the
-    /// cluster. Whether anybody took the request; what the record refuses changes nothing.
+    /// Requests `members` members and `needed` acknowledgements. New members go to the first nodes that have no data of the cluster.
+    /// Success only means that the request was submitted. The record may still refuse it.
     pub fn ask_members(&mut self, members: usize, needed: Option<u8>) -> Result<(), String> {
         let Some(cluster) = self.cluster() else { return Err("there is no cluster".into()) };
         let mut spec = cluster.spec.clone();
@@ -35,7 +35,7 @@ impl World {
         }
     }
 
-    /// The member on a machine is to be replaced by one on the first machine that holds nothing of the cluster.
+    /// Requests a move of the member on machine `from` to the first machine that has no data of the cluster.
     pub fn move_member(&mut self, from: usize) -> Result<(), String> {
         let Some(cluster) = self.cluster() else { return Err("there is no cluster".into()) };
         let held: BTreeSet<MemberId> = cluster.members.keys().chain(cluster.departed.keys()).copied().collect();
@@ -50,21 +50,21 @@ impl World {
         }
     }
 
-    /// Its members are to move to other nodes.
+    /// Drains node `n`, so that its members move to other nodes.
     pub fn drain(&mut self, n: usize) -> Result<(), String> {
         let at = WallTime(self.now.as_millis() as i64);
         self.propose(Command::SetNodeService { at, node: node_id(n), service: NodeService::Draining });
         Ok(())
     }
 
-    /// Machines with a member of the cluster, by the record.
+    /// The machines that have a member of the cluster, according to the record.
     pub fn member_machines(&self) -> Vec<usize> {
         let recorded = |n: &usize| self.cluster().is_some_and(|cluster| cluster.members.contains_key(&member_id(*n)));
         (0..self.members).filter(recorded).collect()
     }
 
-    /// Machines without a member that still have data or a process of one. An empty volume is none of these: a daemon that was
-    /// restarted makes one where it is shown a record from before its member has left, and cannot be copied to.
+    /// The machines without a member that still have a member's data or processes. An empty volume does not count: a restarted daemon
+    /// creates one if it sees a record from before its member left, but cannot copy data into it.
     pub fn left_overs(&self) -> Vec<usize> {
         let active = self.cluster().is_some_and(|cluster| cluster.lifecycle == Lifecycle::Active);
         let members = self.member_machines();
@@ -76,7 +76,7 @@ impl World {
         (0..self.machines.len()).filter(|n| active && !members.contains(n) && holds(n)).collect()
     }
 
-    /// A member has left this machine, and data that was given up stays for a person.
+    /// Whether machine `n` keeps a departed member's data for the operator, because that data was given up.
     pub fn is_kept_for_a_person(&self, n: usize) -> bool {
         let given_up = |life| self.cluster().is_some_and(|cluster| cluster.is_abandoned(life));
         let departed = self.cluster().is_some_and(|cluster| cluster.departed.contains_key(&member_id(n)));

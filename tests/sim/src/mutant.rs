@@ -1,28 +1,29 @@
-//! Mutations: each removes one rule of the protocol by search and replace, and the simulation must notice. The files in
-//! `mutants/` are read here; `bin/mutants` applies them to a copy of the tree, never to the tree itself.
+//! Reads the files in `mutants/`. Each removes one rule of the protocol by search and replace, and the simulation must detect that.
+//! `bin/mutants` applies them to a copy of the tree, never to the tree itself.
 
 use std::path::Path;
 
-/// One file of `mutants/`: a title, the rule in our words, and the edits that remove it.
+/// One file of `mutants/`: a title, a safety rule, and the source edits that remove the rule.
 pub struct Mutant {
     pub name: String,
     pub title: String,
     pub rule: String,
-    /// The option of `sim` for the kind of run that meets the rule, if the usual kind does not.
+    /// The option of `sim` that selects the runs which exercise the rule, if the default runs do not.
     pub courses: Option<String>,
     pub edits: Vec<Edit>,
 }
 
 pub struct Edit {
-    /// From the root of the repository.
+    /// The path of the source file, relative to the root of the repository.
     pub file: String,
-    /// Stands exactly once in that file.
+    /// The text to replace. It must occur exactly once in the file.
     pub before: String,
     pub after: String,
 }
 
 impl Mutant {
-    /// Lines `title:`, `rule:`, perhaps `courses:`, then one or more of `file:`, `before:` with the text below it, `after:` likewise.
+    /// Parses the lines `title:`, `rule:` and optionally `courses:`. Each edit follows as `file:`, then `before:` and `after:` with their
+    /// texts below.
     pub fn parse(name: &str, text: &str) -> Result<Self, String> {
         let mut mutant = Self {
             name: name.to_string(),
@@ -54,7 +55,7 @@ impl Mutant {
             }
         }
         for text in mutant.edits.iter_mut().flat_map(|edit| [&mut edit.before, &mut edit.after]) {
-            // A part of a line may be replaced, too.
+            // The final newline is dropped, so that an edit can replace part of a line.
             text.truncate(text.trim_end_matches('\n').len());
         }
         let empty = mutant.title.is_empty() || mutant.rule.is_empty() || mutant.edits.is_empty();
@@ -64,7 +65,7 @@ impl Mutant {
         Ok(mutant)
     }
 
-    /// Every file of a folder, by name.
+    /// Reads every mutant in a directory, sorted by name.
     pub fn all(folder: &Path) -> Result<Vec<Self>, String> {
         let entries = std::fs::read_dir(folder).map_err(|why| format!("{}: {why}", folder.display()))?;
         let mut files: Vec<_> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
@@ -79,7 +80,7 @@ impl Mutant {
 }
 
 impl Edit {
-    /// The file with the rule removed.
+    /// Returns the source file's text with this edit applied.
     pub fn applied(&self, text: &str) -> Result<String, String> {
         match text.matches(self.before.as_str()).count() {
             1 => Ok(text.replacen(self.before.as_str(), &self.after, 1)),

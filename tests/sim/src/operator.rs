@@ -1,5 +1,5 @@
-//! What a person does in a disaster, as the commands do it: looks at what would be lost, and forces a leader. Also the
-//! courses of those seeds that have one; no other seed may lose a row.
+//! Simulates an operator's commands: forced failovers, recovery of the record, and scheduled or undone switchovers.
+//! Also has the disaster runs, in which the operator forces a failover and may give up rows.
 
 use crate::faults::Fault;
 use crate::rng::Rng;
@@ -9,7 +9,7 @@ use pgstead_types::record::{ClusterChange, ClusterRecord, Command, ScheduledSwit
 use pgstead_types::{Finding, MemberId, RecoveryId, WallTime};
 use std::time::Duration;
 
-/// Nodes of a course with a forced failover: three members, and enough others that the consensus outlives two of them.
+/// A disaster run has three members on five nodes, so that Raft keeps its quorum when two members' nodes are lost.
 const NODES: usize = 5;
 
 /// One seed in twenty-five has a forced failover.
@@ -18,7 +18,7 @@ pub fn is_forced(seed: u64) -> bool {
 }
 
 impl World {
-    /// What forcing a leader would mean, by what the controller knows.
+    /// Checks what a forced failover to machine `to` would lose, according to the controller's reports.
     pub fn check_forced(&mut self, to: usize) -> Result<ForcedCheck, String> {
         let n = self.newest_controller().ok_or("no node is the controller now")?;
         let record = self.raft.record(n);
@@ -30,7 +30,7 @@ impl World {
         Ok(check_forced(cluster, &controller.observed, &policy, member_id(to)))
     }
 
-    /// Forces a leader, if that is not refused.
+    /// Forces a failover to machine `to`, unless the check refuses it.
     pub fn force(&mut self, to: usize) -> Result<(), String> {
         let ForcedCheck { loss, epoch, refused, .. } = self.check_forced(to)?;
         if let Some(finding) = refused.first() {
@@ -49,14 +49,15 @@ impl World {
         Ok(())
     }
 
-    /// One that was cut off may still believe that it is the controller; a person finds out that it decides nothing.
+    /// The Raft leader with the highest term. An isolated node may still believe that it leads, but an operator would notice that it cannot
+    /// decide.
     fn newest_controller(&self) -> Option<usize> {
         let thawed =
             (0..self.machines.len()).filter(|n| !self.machines[*n].frozen && self.machines[*n].daemon.is_some());
         thawed.filter_map(|n| Some((self.raft.leads(n)?, n))).max().map(|(_, n)| n)
     }
 
-    /// To whoever leads, where somebody does.
+    /// Proposes a command to the Raft leader, if there is one.
     pub fn propose(&mut self, command: Command) {
         if let Some(n) = self.newest_controller() {
             self.propose_by_hand(n, command);
@@ -69,8 +70,8 @@ impl World {
         self.raft.propose(n, self.serial, command);
     }
 
-    /// What the recovery of the record from a survivor's copy does to it, with these nodes given up as lost. The consensus itself
-    /// goes on: that the last entries are missing is not modelled.
+    /// Applies the record's recovery from one survivor, giving up the `lost` nodes. Raft itself keeps running, so the loss of the last
+    /// entries is not modelled.
     pub fn recover_record(&mut self, lost: &[usize]) -> Result<(), String> {
         let n = self.newest_controller().ok_or("no node is the controller now")?;
         let at = WallTime(self.now.as_millis() as i64);
@@ -83,7 +84,7 @@ impl World {
         Ok(())
     }
 
-    /// Asks for a switchover that begins after `from` and before `until` from now.
+    /// Schedules a switchover that may begin between `from` and `until` from now.
     pub fn schedule(&mut self, to: Option<usize>, from: Duration, until: Duration) -> Result<(), String> {
         let now = WallTime(self.now.as_millis() as i64);
         let (not_before, not_after) = (now.plus(from), now.plus(until));
@@ -104,7 +105,7 @@ impl World {
         }
     }
 
-    /// Back to the leader before the last switchover, as the route decides it.
+    /// Switches back to the leader before the last switchover, with the same checks as the API.
     pub fn undo(&mut self) -> Result<(), String> {
         let n = self.controller().ok_or("no node is the controller now")?;
         let cluster = self.cluster().cloned().ok_or("there is no cluster")?;
@@ -118,14 +119,15 @@ impl World {
         Ok(())
     }
 
-    /// What speaks against handing over to `to`, as the command shows it.
+    /// The findings of the switchover check for target `to`, as the command would show them.
     fn blocks_switchover(&self, n: usize, cluster: &ClusterRecord, to: MemberId) -> Result<Vec<Finding>, String> {
         let controller = self.machines[n].daemon.as_ref().and_then(|daemon| daemon.controller.as_ref());
         let observed = &controller.ok_or("no node is the controller now")?.observed;
         Ok(check_switchover(cluster, observed, &self.policy, Some(to)).findings)
     }
 
-    /// Whom a person hands over to where a finding says that only that helps. Nobody, where none does, or nobody could take over.
+    /// The member to which the operator switches over if a finding asks for that. `None` without such a finding, or if no member could
+    /// lead.
     pub fn next_leader_by_hand(&self) -> Option<MemberId> {
         let says = |finding: &String| finding.contains("have another member lead with `pgstead cluster switchover");
         self.findings.iter().find(|finding| says(finding))?;
@@ -141,13 +143,13 @@ impl World {
     }
 }
 
-/// A world for [`course`].
+/// Creates the world for a disaster run.
 pub fn world(seed: u64) -> World {
     World::new(seed, 3, None, NODES)
 }
 
-/// The leader and a standby become useless in one of several ways, a person forces the one that is left, and later
-/// everything comes back.
+/// The disaster run: the leader and a standby are killed, frozen or cut off. The operator forces the third member to lead, and later
+/// all nodes return.
 pub fn course(world: &mut World) -> Result<(), String> {
     for home in [None, Some(0), Some(2)] {
         world.add_client(home, u64::MAX);
@@ -159,7 +161,7 @@ pub fn course(world: &mut World) -> Result<(), String> {
     let leader = world.leader().unwrap_or(0);
     let survivor = (leader + 1 + world.rng.below(2) as usize) % 3;
     let other = 3 - leader - survivor;
-    // One that lags, so that something is lost.
+    // The survivor often lags, so that the forced failover loses commits.
     if world.rng.chance(60) {
         world.inflict(Fault::CutPostgres(leader, survivor));
         let pause = world.rng.ms(200, 3000);
@@ -169,7 +171,7 @@ pub fn course(world: &mut World) -> Result<(), String> {
         0 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::KillNode { node, heard: true })),
         1 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::KillNode { node, heard: false })),
         2 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::Freeze(node))),
-        // The harshest: the two go on for clients on their side.
+        // The worst case: the two members are partitioned off together, and keep serving clients on their side.
         _ => {
             for near in [leader, other] {
                 for far in (0..NODES).filter(|far| ![leader, other].contains(far)) {
@@ -180,13 +182,13 @@ pub fn course(world: &mut World) -> Result<(), String> {
         }
     }
     if world.rng.chance(30) {
-        // Until those who are left have a controller.
+        // Wait until the remaining nodes have elected a controller.
         let pause = world.rng.ms(3000, 9000);
         world.run_for(pause)?;
         let lost = if world.rng.chance(50) { vec![leader, other] } else { vec![other] };
         let _ = world.recover_record(&lost);
     }
-    // The person comes late, looks, and is refused as long as an ordinary election may succeed.
+    // The operator retries the forced failover, which is refused as long as an ordinary election may succeed.
     for _ in 0..20 {
         let pause = world.rng.ms(1000, 6000);
         world.run_for(pause)?;
@@ -208,7 +210,7 @@ pub fn course(world: &mut World) -> Result<(), String> {
     }
     let pause = world.rng.ms(500, 15_000);
     world.run_for(pause)?;
-    // Without a person it stays without a leader, also when everything is back: the data of the lost is not the cluster's.
+    // After a recovery that gave up nodes, the cluster needs a forced failover even when all nodes are back.
     if world.cluster().is_some_and(|cluster| cluster.recovering().is_some()) {
         world.calm();
         for _ in 0..20 {
@@ -216,7 +218,7 @@ pub fn course(world: &mut World) -> Result<(), String> {
             if world.cluster().is_none_or(|cluster| cluster.recovering().is_none()) {
                 break;
             }
-            // Refused where another that is back has more: the person names that one then.
+            // The failover is refused if another member has returned with more WAL. The operator then names that member.
             if [survivor, leader, other].into_iter().any(|member| world.force(member).is_ok()) {
                 break;
             }

@@ -1,5 +1,5 @@
-//! `ALTER SYSTEM` empties a leader's `synchronous_standby_names`: the fault, the daemon's part in its repair, and the runs in
-//! which it happens. The other kinds of run do not draw it, so their seeds keep their courses.
+//! Simulates `ALTER SYSTEM` emptying a leader's `synchronous_standby_names`, and the daemon's repair.
+//! Only the `--overrides` runs draw this fault, so that the other runs keep their random draws.
 
 use crate::faults::Fault;
 use crate::invariants::Window;
@@ -15,7 +15,7 @@ use std::time::Duration;
 const SETTLE: Duration = Duration::from_secs(60);
 
 impl World {
-    /// Overrides the set of the confirmed leader, if its commits wait for standbys. Its daemon is not told.
+    /// Empties the confirmed leader's sync set, if its commits wait for standbys. Its daemon is not notified.
     pub fn override_sync_set(&mut self) -> Option<usize> {
         let epoch = self.cluster().filter(|cluster| cluster.is_confirmed())?.epoch;
         let leader = self.leader()?;
@@ -32,7 +32,7 @@ impl World {
         Some(leader)
     }
 
-    /// The daemon empties the file. Postgres goes by the empty set until the daemon has loaded the real one again.
+    /// The daemon empties `postgresql.auto.conf`. Postgres keeps using the empty sync set until the daemon has loaded the real one.
     pub(crate) fn remove_override(&mut self, n: usize) {
         let machine = &mut self.machines[n];
         if !std::mem::take(&mut machine.disk.overridden) {
@@ -82,7 +82,7 @@ fn course(world: &mut World, mut rng: Rng) -> Result<(), String> {
     heal(world)
 }
 
-/// The standbys often receive nothing for a while, and the leader often dies before or after its daemon has noticed.
+/// Often cuts off the standbys for a while, and often kills the leader before or after its daemon has noticed the override.
 fn lose_the_only_copy(world: &mut World, rng: &mut Rng, leader: usize) {
     if rng.chance(70) {
         let lasts = rng.ms(200, 6000);

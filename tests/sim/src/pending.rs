@@ -12,11 +12,11 @@ use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
 use std::time::Duration;
 
-/// When three nodes are lost, the others still have a quorum, and room for four members.
+/// With seven nodes, three can be lost while the others keep a quorum and have room for four members.
 const NODES: usize = 7;
-/// Covers the deadline of a switchover, and two rounds of replacements.
+/// The time limit for healing. It covers the deadline of a switchover, and two rounds of replacements.
 const HEALED: Duration = Duration::from_secs(500);
-/// A switchover at this distance stays scheduled for the whole run.
+/// A switchover that is scheduled this far ahead stays pending for the whole run.
 const FAR_AHEAD: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +79,7 @@ fn course(world: &mut World, first: Operation, round: u64) -> Result<(), String>
         let heard = world.rng.chance(60);
         world.lose_host(*n, heard);
     }
-    // Until the remaining nodes have a controller.
+    // Wait until the remaining nodes have elected a controller.
     world.run_for(Duration::from_secs(6))?;
     start(world, first, lost[0])?;
     if round % 3 == 1 {
@@ -110,7 +110,7 @@ fn course(world: &mut World, first: Operation, round: u64) -> Result<(), String>
     }
 }
 
-/// The record refuses some operations in some states. That is a valid answer.
+/// Requests an operation. The record refuses some operations in some states, which is not a failure.
 fn start(world: &mut World, operation: Operation, lost: usize) -> Result<(), String> {
     world.say(format!("> {operation:?}"));
     match operation {
@@ -160,7 +160,7 @@ fn lose_a_new_member(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
-/// Only with one lost standby and `k` = 1. With fewer standbys no leader is confirmed again without a forced failover.
+/// Deletes and undeletes the cluster, if `k` = 1 and only one standby is lost. With fewer standbys, no new epoch could be confirmed.
 fn delete_and_undelete(world: &mut World) -> Result<(), String> {
     let can_confirm = |cluster: &ClusterRecord| cluster.spec.members == 3 && cluster.spec.needed() == 1;
     if world.lost_hosts.len() > 1 || !world.cluster().is_some_and(can_confirm) {

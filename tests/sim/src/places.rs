@@ -1,6 +1,6 @@
-//! Places for sessions, as `max_connections` gives them: a standby must not have fewer than its primary had. Postgres tells that in the
-//! log, stops replaying at that record where it has fewer, and ends where such a standby is promoted. And courses in which a person asks
-//! for more and for fewer of them all the while.
+//! Simulates `max_connections`, which must not be lower on a standby than on its primary. The primary writes its value to the WAL.
+//! A standby with a lower value pauses replay at that record, and exits if it is promoted. In the `--settings` runs, an operator keeps
+//! raising and lowering the value.
 
 use crate::invariants::final_state;
 use crate::machine::{Data, Mode, Run};
@@ -18,15 +18,15 @@ use std::time::Duration;
 const SETTING: &str = "max_connections";
 const NODES: usize = 3;
 const SETTLE: Duration = Duration::from_secs(60);
-/// For a restart of every member, whose standbys have a deadline each.
+/// The time limit for a rolling restart, in which each standby has its own deadline.
 const RESTARTED: Duration = Duration::from_secs(300);
-/// A restart is given up where a member takes too long, and a person asks again.
+/// How often the operator repeats a rolling restart that was abandoned because a member took too long.
 const RESTARTS_MAX: usize = 10;
-/// A standby that has replayed nothing for so long is started again.
+/// The daemon restarts a standby whose replay has been paused for this long.
 const STANDS: Duration = Duration::from_secs(2);
 
 impl Wal {
-    /// How many the last primary had, by the first `count` records.
+    /// The primary's `max_connections` according to the first `count` WAL records.
     pub fn places(&self, count: usize) -> u64 {
         let told = self.records()[..count.min(self.len())].iter().rev().find_map(|record| match record.what {
             What::Places(places) => Some(places),
@@ -35,7 +35,7 @@ impl Wal {
         told.unwrap_or(CONNECTIONS_DEFAULT)
     }
 
-    /// How far a standby with so many replays, of what it has up to `end`.
+    /// The number of WAL records, up to `end`, that a standby can replay with this `max_connections`.
     pub fn replays(&self, from: usize, end: usize, places: u64) -> usize {
         let asks_for_more = |place: &usize| matches!(self.records()[*place].what, What::Places(more) if more > places);
         (from..end.min(self.len())).find(asks_for_more).unwrap_or(end)
@@ -43,7 +43,7 @@ impl Wal {
 }
 
 impl Run {
-    /// It has stopped replaying, and only another start goes on.
+    /// Whether replay is paused because `max_connections` is too low. Only a restart resumes it.
     pub fn lacks_places(&self, data: &Data) -> bool {
         let stands = data.wal.replays(self.replayed, data.flushed, self.places) == self.replayed;
         self.mode == Mode::Standby && self.replayed < data.flushed && stands
@@ -55,19 +55,19 @@ fn asked(cluster: &ClusterRecord) -> u64 {
 }
 
 impl World {
-    /// As many as this node's record asks for.
+    /// The `max_connections` in the spec that node `n` sees.
     fn places_asked(&self, n: usize) -> u64 {
         self.record_of(n).clusters.get(&CLUSTER).map_or(CONNECTIONS_DEFAULT, asked)
     }
 
-    /// What a member starts with.
+    /// The `max_connections` with which a member starts: the spec's value, or the primary's last value in its WAL if that is higher.
     pub(crate) fn places_at_start(&self, n: usize) -> u64 {
         let had = self.machines[n].disk.data.as_ref().map_or(0, |data| data.wal.places(data.wal.len()));
         self.places_asked(n).max(had)
     }
 
-    /// A leader that was stopped cleanly and is to lead again runs as a primary in between, alone and for a moment: only that lowers
-    /// what standbys must have. `goes_on`: it has begun to. Whether another part of that follows.
+    /// Lowers `max_connections` by running a cleanly stopped leader briefly as a primary. Only a primary can lower the value that standbys
+    /// must match. `goes_on` is true for the second part, the shutdown. Returns whether another part follows.
     pub(crate) fn lowers_places(&mut self, n: usize, goes_on: bool) -> bool {
         let asked = self.places_asked(n);
         let record = self.record_of(n);
@@ -93,7 +93,7 @@ impl World {
         true
     }
 
-    /// What a node says of settings that not every member runs with yet.
+    /// A node's report about changed settings that some members do not run with yet.
     pub(crate) fn settings_seen(&self, n: usize, cluster: &ClusterRecord) -> Option<SettingsSeen> {
         cluster.unproven.as_ref().filter(|_| cluster.is_confirmed())?;
         let run = self.machines[n].run.as_ref()?;
@@ -108,7 +108,7 @@ impl World {
         })
     }
 
-    /// A standby that stands for want of places is ended, and started next.
+    /// Stops a standby whose replay is paused because `max_connections` is too low. The agent then restarts it.
     pub(crate) fn ends_to_replay(&mut self, n: usize) {
         let now = self.own(n);
         let machine = &mut self.machines[n];
@@ -124,7 +124,7 @@ impl World {
         }
     }
 
-    /// A person asks for so many, and maybe for the restart that gives them to every member.
+    /// The operator sets `max_connections`, optionally with a rolling restart that applies it.
     pub fn ask_places(&mut self, places: u64, restart: bool) {
         self.say(format!("> {SETTING} = {places}{}", if restart { ", and a restart" } else { "" }));
         let operation = self.next_operation();
@@ -165,7 +165,7 @@ fn course(world: &mut World, mut rng: Rng) -> Result<(), String> {
         world.run_for(rng.ms(500, 12_000))?;
     }
     heal(world)?;
-    // A restart that was given up, or never asked for.
+    // The operator restarts the cluster if the last restart was abandoned, or none was requested.
     for _ in 0..RESTARTS_MAX {
         if world.cluster().is_none_or(|cluster| cluster.unproven.is_none()) {
             break;

@@ -1,5 +1,5 @@
-//! A simulated pool of thin volumes. It decides as the real drivers do, and is held to the same promises (`tests/volumes.rs` runs the bodies of
-//! `volumes/tests/contract` against it); what is in the volumes is kept by whoever uses it: the simulated disks, or a test's folders.
+//! A simulated pool of thin volumes. `tests/volumes.rs` runs the real drivers' contract tests (`volumes/tests/contract`) against it.
+//! The pool holds only metadata. The volumes' contents are on the simulated disks, or in a test's directories.
 
 use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, SnapshotId, VolumeId, WallTime};
@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 const SIZE: Bytes = Bytes(1 << 40);
-/// Of a volume that is asked for without one.
+/// The size of a volume that is requested without a size.
 const VOLUME_SIZE: Bytes = Bytes(1 << 30);
 
-/// How much room there is. Writes work at any level; what follows from it is the product's.
+/// How full the simulated pool is. Writes succeed at every level, so only pgstead's own reaction has an effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PoolLevel {
     Fine,
@@ -22,13 +22,13 @@ pub enum PoolLevel {
     Brimming,
 }
 
-/// What storage has of it: nothing of this is forgotten when a daemon dies.
+/// The volumes and snapshots in a node's storage. They survive the death of the daemon.
 #[derive(Debug)]
 pub struct Pool {
     pub level: PoolLevel,
     root: PathBuf,
     volumes: BTreeMap<VolumeId, Volume>,
-    /// Removed, with their data, oldest first.
+    /// The volumes that were removed softly and still have their data, oldest first.
     aside: Vec<Volume>,
     snapshots: BTreeMap<SnapshotId, Snapshot>,
 }
@@ -54,7 +54,7 @@ impl Pool {
         }
     }
 
-    /// It has what is in the snapshot, of which it is independent from then on.
+    /// Creates a volume from a snapshot. The volume does not depend on the snapshot afterwards.
     pub fn fork(&mut self, new: NewVolume, from: SnapshotId, now: WallTime) -> Forking {
         match self.made_before(&new) {
             Some(Ok(volume)) => return Forking::AlreadyThere(volume),
@@ -140,7 +140,7 @@ impl Pool {
         Snapshotted::Made(taken)
     }
 
-    /// In the order in which they were taken.
+    /// The pool's snapshots, oldest first.
     pub fn snapshots(&self) -> Vec<Snapshot> {
         let mut all: Vec<Snapshot> = self.snapshots.values().cloned().collect();
         all.sort_by_key(|taken| (taken.created, taken.id));

@@ -1,5 +1,5 @@
-//! The modelled Postgres: flushes that take time, WAL senders and receivers, replay that lags, promotions that take
-//! the next free timeline, and processes that outlive their postmaster until the guard has ended them.
+//! The simulated Postgres: flushes that take time, WAL senders and receivers, lagging replay, and backends that outlive their
+//! postmaster until the guard kills them.
 
 use crate::faults::FaultKind;
 use crate::machine::{Mode, Receiver, Run, Sender, SyncNames, Told};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 mod promotion;
 
-/// What passes between a sender and a receiver.
+/// A message between a WAL sender and a WAL receiver.
 #[derive(Clone, Debug)]
 pub enum Message {
     Connect {
@@ -27,7 +27,7 @@ pub enum Message {
         from: usize,
         records: Vec<LogRecord>,
     },
-    /// The receiver's word on what it has synced.
+    /// The standby's feedback: how far it has flushed and replayed.
     Flushed {
         flushed: Lsn,
         replayed: Lsn,
@@ -36,9 +36,9 @@ pub enum Message {
     Closed,
 }
 
-/// `wal_retrieve_retry_interval`.
+/// The simulated `wal_retrieve_retry_interval`.
 const RETRY_MS: u64 = 50;
-/// For `wal_receiver_timeout` and `wal_sender_timeout`, longer than the first and shorter than the second.
+/// One value for `wal_receiver_timeout` and `wal_sender_timeout`. It is longer than the real first and shorter than the real second.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// In order within a connection and direction, as TCP is.
+    /// Sends a replication message. As with TCP, messages stay in order within one connection and direction.
     fn send(&mut self, from: usize, to: usize, connection: u64, message: Message) {
         let far = self.far_ms.get(&(from, to)).copied().unwrap_or(0);
         let way = self.rng.ms(far, far + 3);
@@ -60,7 +60,7 @@ impl World {
         self.at(time, Event::Wire { from, to, connection, message });
     }
 
-    /// A member's Postgres is started as a standby. There is no other way to start it.
+    /// Starts a member's Postgres as a standby, which is the only way in which it ever starts.
     pub fn start_postgres(&mut self, n: usize, access: ClientAccess, alone: bool) -> bool {
         self.serial += 1;
         let id = self.serial;
@@ -73,11 +73,11 @@ impl World {
         if machine.full {
             return false;
         }
-        // Burned numbers beyond the log's own timeline belong to promotions that did not happen.
+        // History files beyond the target timeline are placeholders from promotions that did not happen, and are removed.
         let own = data.wal.timeline(data.wal.len());
         let goes_for = own.max(data.told);
         data.history_files.retain(|n| *n <= goes_for);
-        // Postgres syncs the whole folder before it recovers.
+        // Postgres syncs the whole data directory before crash recovery.
         data.flushed = data.wal.len();
         data.clean = None;
         machine.run = Some(Run {
@@ -119,7 +119,7 @@ impl World {
         true
     }
 
-    /// The postmaster dies; its children do not know yet. The guard sees it and ends them.
+    /// Kills the postmaster. Its children keep running until the guard notices and kills them.
     pub fn kill_postmaster(&mut self, n: usize) {
         let Some(run) = self.machines[n].run.as_mut() else { return };
         if !run.postmaster {
@@ -131,7 +131,7 @@ impl World {
         self.touch(n);
     }
 
-    /// The guard dies, and the kernel ends its children at its word: all of them, in a moment.
+    /// Kills the guard. The parent-death signal then kills all processes of its Postgres within milliseconds.
     pub fn kill_guard(&mut self, n: usize) {
         let Some(run) = self.machines[n].run.as_mut() else { return };
         run.postmaster = false;
@@ -139,7 +139,7 @@ impl World {
         self.inner(gone, n, Inner::Fenced);
     }
 
-    /// A write to the log failed: the server ends itself.
+    /// Postgres exits with a PANIC, because a write to the WAL has failed.
     fn panic(&mut self, n: usize) {
         if let Some(data) = self.machines[n].disk.data.as_mut() {
             data.wal.truncate(data.flushed);
@@ -148,10 +148,10 @@ impl World {
         self.kill_postmaster(n);
     }
 
-    /// What a hung Postgres would do waits; only its end does not.
+    /// Defers an event for a hung Postgres until it resumes. Events that kill it are not deferred.
     pub(crate) fn hold_if_hung(&mut self, event: Event) -> Option<Event> {
         let node = match &event {
-            // Senders go on beside backends that hang, and so does the guard.
+            // WAL senders keep sending keepalives while backends hang, and the guard keeps working too.
             Event::Postgres { what: Inner::Fenced | Inner::LeaseOver | Inner::KeepAlive, .. } => return Some(event),
             Event::Postgres { node, .. } => *node,
             Event::Wire { to, .. } | Event::ToPostgres { to, .. } => *to,
@@ -174,7 +174,7 @@ impl World {
         self.touch(n);
     }
 
-    /// No process is left. What was written stays in the kernel's cache, what was not even written does not.
+    /// Ends all processes of Postgres. Written WAL survives in the kernel's cache, and the last unwritten records are lost.
     pub fn end_processes(&mut self, n: usize) {
         self.break_waits(n);
         let Some(run) = self.machines[n].run.take() else { return };
@@ -196,7 +196,7 @@ impl World {
         self.touch(n);
     }
 
-    /// The power goes: nobody hears of it, and only what was synced stays.
+    /// Cuts the power. Connections are not closed, and only synced WAL survives.
     pub fn lose_power(&mut self, n: usize) {
         self.machines[n].run = None;
         let Some(data) = self.machines[n].disk.data.as_mut() else { return };
@@ -211,7 +211,7 @@ impl World {
         (0..self.members).find(|n| crate::world::member_id(*n) == upstream.source())
     }
 
-    /// Starts a flush of what is written, if none is under way.
+    /// Starts to flush the written WAL, unless a flush is already running.
     pub(crate) fn flush(&mut self, n: usize) {
         let machine = &self.machines[n];
         let (slow, full) = (machine.slow.max(machine.slow_volume), machine.full);
@@ -271,7 +271,7 @@ impl World {
 
     // --- standby
 
-    /// Written by its node.
+    /// The node writes the standby's new upstream to its configuration. Postgres has not loaded it yet.
     pub(crate) fn begin_to_follow(&mut self, n: usize, upstream: Upstream) {
         if let Some(run) = self.machines[n].run.as_mut() {
             run.certificate = true;
@@ -279,7 +279,7 @@ impl World {
         }
     }
 
-    /// Loaded, and seen to be.
+    /// Postgres loads the new upstream, the node verifies that, and a WAL receiver starts soon.
     pub(crate) fn follow(&mut self, n: usize, upstream: Upstream) {
         if let Some(run) = self.machines[n].run.as_mut() {
             run.upstream = Some(upstream);
@@ -312,7 +312,7 @@ impl World {
             at: data.wal.position(data.flushed),
             have: data.flushed,
         };
-        // What was written and not synced by an older receiver is asked for again.
+        // A new WAL receiver requests again the WAL that an earlier one wrote but did not sync.
         data.wal.truncate(data.flushed);
         run.flushing = None;
         if let Some(to) = self.member_at(upstream) {
@@ -335,7 +335,7 @@ impl World {
         self.touch(n);
     }
 
-    /// SIGTERM to the receiver. Until it is gone it goes on receiving and acknowledging.
+    /// Sends SIGTERM to the WAL receiver. It keeps receiving and acknowledging WAL until it has exited.
     pub(crate) fn terminate_receiver(&mut self, n: usize) {
         let Some(receiver) = self.machines[n].run.as_ref().and_then(|run| run.receiver.as_ref()) else { return };
         let connection = receiver.connection;
@@ -362,7 +362,7 @@ impl World {
             }
             let lag = self.rng.ms(1, 40);
             self.inner(lag, n, Inner::Replay);
-            // What is on its own disk it passes on.
+            // A relay forwards the WAL that it has flushed.
             self.stream(n);
         }
         self.flush(n);
@@ -370,7 +370,7 @@ impl World {
 
     // --- primary
 
-    /// Sends what is synced and was not sent.
+    /// Sends each connected standby the flushed WAL that it has not been sent yet.
     pub(crate) fn stream(&mut self, n: usize) {
         let Some((run, data)) = self.machines[n].live() else { return };
         let mut out = Vec::new();
@@ -439,21 +439,21 @@ impl World {
         if !run.postmaster || !serves || run.stopping || !known || busy {
             return false;
         }
-        // A standby that is behind the one that asks says so.
+        // A relay refuses a standby that is ahead of it.
         if !run.is_primary() && have > data.flushed {
             return false;
         }
-        // Requested log has already been removed.
+        // The requested WAL has been removed, or is not part of this server's history.
         if have < data.removed || !data.wal.admits(at) {
             return false;
         }
-        // Before it asks for any log, the standby takes the histories that it lacks, and goes for the newest from then on,
-        // if that comes from what it goes for already. It asks for the log of whatever it goes for.
+        // Before it requests WAL, the standby fetches the history files that it lacks. It switches its target to the newest timeline,
+        // but only if that descends from its current target. It then requests the WAL of its target timeline.
         let leads = data.wal.timelines();
         let (Some(newest), Some((standby, theirs))) = (leads.last().copied(), self.machines[from].live()) else {
             return false;
         };
-        // A receiver that has ended meanwhile takes nothing.
+        // A WAL receiver that has exited meanwhile fetches no history files.
         if standby.receiver.as_ref().is_none_or(|receiver| receiver.connection != connection) {
             return false;
         }
@@ -499,7 +499,7 @@ impl World {
         sender.heard = now;
         sender.flushed = Some(sender.flushed.map_or(flushed, |at| at.max(flushed)));
         sender.replayed = Some(replayed);
-        // In Postgres' sense: everything has been sent, not flushed.
+        // Postgres shows a WAL sender as `streaming` once it has sent all WAL, even if the standby has not flushed it.
         sender.streaming |= sender.sent >= data.flushed;
         if news {
             self.touch(n);
@@ -529,7 +529,7 @@ impl World {
             }
             Message::Log { from, records } => {
                 if from != data.wal.len() {
-                    // A gap: no receiver writes beyond it.
+                    // A WAL receiver never writes past a gap. It disconnects instead.
                     self.end_receiver(n);
                     return;
                 }

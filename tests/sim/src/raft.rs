@@ -1,5 +1,5 @@
-//! The real consensus on virtual time: every node runs `pgstead-consensus` over openraft's simulated runtime, with its
-//! redb file on a disk in memory. The world asks it to go on until a time or until something changed.
+//! Runs the real Raft on virtual time. Every node runs `pgstead-consensus` on openraft's simulated runtime, with its redb file in memory.
+//! The simulation advances it until a given time, or until something changes.
 
 #[path = "../../../manager/consensus/tests/support/medium.rs"]
 #[allow(dead_code, reason = "the simulation uses its part of it")]
@@ -25,18 +25,18 @@ type Node = Consensus<SimRuntime>;
 pub type Outcome = Result<Result<Applied, Refusal>, ProposeError>;
 
 const DEPLOYMENT: DeploymentId = DeploymentId::from_u128(9);
-/// How long a controller waits for its proposal.
+/// How long a controller waits for the outcome of its proposal.
 const PROPOSAL_LIMIT: Duration = Duration::from_secs(3);
-/// How long it waits for a quorum to confirm that it leads.
+/// How long a controller waits for a quorum to confirm that it still leads Raft.
 const ROUND_LIMIT: Duration = Duration::from_secs(2);
-/// Slower than the daemon's, because idle heartbeats are most of what a seed costs.
+/// Raft's timers are slower than in the real daemon, because idle heartbeats take most of a run's CPU time.
 const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(400),
     election_min: Duration::from_millis(1200),
     election_max: Duration::from_millis(1900),
     round_trip_max: Duration::ZERO,
 };
-/// One way between two nodes.
+/// The one-way delay of a Raft message between two nodes.
 const WAY: Duration = Duration::from_millis(1);
 
 fn node_id(n: usize) -> NodeId {
@@ -46,23 +46,23 @@ fn address(n: usize) -> RaftAddress {
     RaftAddress { host: format!("10.0.0.{}", n + 1), port: 7480 }
 }
 
-/// What the wire and the watchers share with the world.
+/// The state that Raft's simulated network and the watcher tasks share with the simulation.
 #[derive(Default)]
 struct Shared {
     peers: BTreeMap<NodeId, (u64, Node)>,
-    /// Directed pairs that carry nothing.
+    /// The pairs of nodes (from, to) whose Raft messages are dropped.
     cut: BTreeSet<(NodeId, NodeId)>,
     frozen: BTreeSet<NodeId>,
-    /// Percent of messages lost, and as many doubled; and how late each may be, in milliseconds, so that they overtake.
+    /// The percentage of Raft messages that are lost, and of those that are duplicated. Delays of up to `late_ms` reorder them.
     loss: u64,
     late_ms: u64,
     luck: Option<Rng>,
     changed: bool,
     waker: Option<Waker>,
     outcomes: Vec<(u64, Outcome)>,
-    /// Rounds that have ended, and whether a quorum has confirmed.
+    /// The finished quorum rounds, each with whether it confirmed the Raft leader.
     confirmed: Vec<(u64, bool)>,
-    /// Nobody hears anybody, though daemons and Postgres do.
+    /// All Raft messages are dropped, while reports and replication still work.
     silent: bool,
 }
 
@@ -73,7 +73,7 @@ impl Wire {
     fn lock(&self) -> MutexGuard<'_, Shared> {
         self.0.lock().expect("nothing panics while it holds this")
     }
-    /// What becomes of one message: how late it is, whether it is lost, whether it comes twice.
+    /// Draws the fate of one Raft message: its delay, whether it is lost, and whether it is duplicated.
     fn weather(&self) -> (Duration, bool, bool) {
         let mut shared = self.lock();
         let (loss, late_ms) = (shared.loss, shared.late_ms);
@@ -102,7 +102,7 @@ impl Wire {
     }
 }
 
-/// One life of a node on the wire: a node that was killed says nothing more, whatever its tasks still do.
+/// The Raft transport for one run of a node. After the node is killed it delivers nothing, even if its tasks keep running.
 struct Plug {
     wire: Wire,
     life: u64,
@@ -125,7 +125,7 @@ impl Transport for Plug {
                 if gone {
                     return Err(lost());
                 }
-                // A frozen end neither sends nor takes; its messages wait as packets do in a kernel.
+                // A frozen node neither sends nor receives. Its messages wait, as packets do in the kernel's buffers.
                 while [a, b].iter().any(|end| wire.lock().frozen.contains(end)) {
                     SimRuntime::sleep(Duration::from_millis(20)).await;
                 }
@@ -136,7 +136,7 @@ impl Transport for Plug {
             let twice = pass(from, to).await?;
             let peer = wire.lock().peers.get(&to).map(|(_, peer)| peer.clone()).ok_or_else(lost)?;
             if twice {
-                // Its double comes later, and nobody waits for the answer.
+                // The duplicate arrives later, and its answer is discarded.
                 let (again, peer, (late, _, _)) = (rpc.clone(), peer.clone(), wire.weather());
                 drop(SimRuntime::spawn(async move {
                     SimRuntime::sleep(late).await;
@@ -151,19 +151,19 @@ impl Transport for Plug {
     }
 }
 
-/// All nodes' consensus.
+/// The Raft instances of all simulated nodes.
 pub struct Raft {
     runtime: SimRuntime,
     wire: Wire,
     media: Vec<Medium>,
     nodes: Vec<Option<Node>>,
-    /// The record that a dead node had applied last.
+    /// The last record that each dead node had applied.
     last: Vec<Arc<Record>>,
     lives: u64,
 }
 
 impl Raft {
-    /// A group of `count` voters that agree on nothing yet.
+    /// Creates a Raft group of `count` voters with an empty record.
     pub fn found(seed: u64, count: usize) -> Self {
         let mut raft = Self {
             runtime: SimRuntime::with_seed(seed),
@@ -225,13 +225,13 @@ impl Raft {
         self.nodes[n] = Some(node);
     }
 
-    /// The power of a node's daemon goes; its disk keeps what was synced.
+    /// Kills a node's Raft instance as a power cut would. Its disk keeps the synced writes, and only some of the others.
     pub fn kill(&mut self, n: usize) {
         let Some(node) = self.nodes[n].take() else { return };
         self.last[n] = node.record();
         self.wire.lock().peers.remove(&node_id(n));
         self.media[n] = self.media[n].after_power_cut(Survives::SomeSectors(self.lives));
-        // Only to free its memory: it can neither write nor speak any more.
+        // The instance can no longer write or send. It is stopped only to free its memory.
         self.runtime.block_on(async move { drop(SimRuntime::spawn(async move { node.stop().await })) });
     }
     pub fn start(&mut self, n: usize) {
@@ -246,7 +246,7 @@ impl Raft {
     pub fn thaw(&mut self, n: usize) {
         self.wire.lock().frozen.remove(&node_id(n));
     }
-    /// Messages are lost and doubled (percent each) and late by up to so much.
+    /// Sets the percentage of Raft messages that are lost and duplicated, and their maximum delay.
     pub fn set_weather(&mut self, loss: u64, late_ms: u64) {
         let mut shared = self.wire.lock();
         (shared.loss, shared.late_ms) = (loss, late_ms);
@@ -258,8 +258,8 @@ impl Raft {
         self.wire.lock().cut.remove(&(node_id(from), node_id(to)));
     }
 
-    /// Virtual time passes until `to`, or until a node has applied something, changed its mind about who leads, or has
-    /// an answer to a proposal.
+    /// Advances virtual time until `to`. It stops early if a node applies an entry, sees a new Raft leader, or gets the outcome of a
+    /// proposal.
     pub fn advance(&mut self, to: Tick) -> Tick {
         let wire = self.wire.clone();
         self.runtime.block_on(async move {
@@ -273,14 +273,14 @@ impl Raft {
             tick()
         })
     }
-    /// The consensus has no quorum, and everything else goes on.
+    /// Drops or restores all Raft messages, so that only Raft loses its quorum.
     pub fn silence(&mut self, silent: bool) {
         self.wire.lock().silent = silent;
     }
     pub fn take_confirmed(&mut self) -> Vec<(u64, bool)> {
         std::mem::take(&mut self.wire.lock().confirmed)
     }
-    /// Has a quorum confirm that the node leads, in a round that begins now.
+    /// Starts a quorum round to confirm that node `n` still leads Raft. The result arrives under `ticket`.
     pub fn confirm(&mut self, n: usize, ticket: u64) {
         let Some(node) = self.nodes[n].clone() else { return };
         let wire = self.wire.clone();
@@ -292,7 +292,7 @@ impl Raft {
             }));
         });
     }
-    /// Whether anything changed since the last call.
+    /// Whether any Raft node has changed its record or its leader, or finished a request, since the last call.
     pub fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.wire.lock().changed)
     }
@@ -300,11 +300,11 @@ impl Raft {
         std::mem::take(&mut self.wire.lock().outcomes)
     }
 
-    /// What the node has applied, or had when it died.
+    /// The record that node `n` has applied, or had applied when it died.
     pub fn record(&self, n: usize) -> Arc<Record> {
         self.nodes[n].as_ref().map_or_else(|| self.last[n].clone(), Consensus::record)
     }
-    /// The term in which the node believes that it leads.
+    /// The Raft term in which node `n` believes that it is the leader.
     pub fn leads(&self, n: usize) -> Option<u64> {
         let leadership = self.nodes[n].as_ref()?.leadership();
         leadership.am_leader.then_some(leadership.term)
@@ -313,7 +313,7 @@ impl Raft {
         let leader = self.nodes[n].as_ref()?.leadership().leader?;
         (0..self.nodes.len()).find(|n| node_id(*n) == leader)
     }
-    /// The answer comes back under `ticket`.
+    /// Proposes a command on node `n`. The outcome arrives later under `ticket`.
     pub fn propose(&mut self, n: usize, ticket: u64, command: Command) {
         let Some(node) = self.nodes[n].clone() else { return };
         let wire = self.wire.clone();
@@ -329,7 +329,7 @@ impl Raft {
 
 impl Drop for Raft {
     fn drop(&mut self) {
-        // The peers hold each other through the wire.
+        // The nodes refer to each other through the shared network. Clearing it breaks the reference cycle.
         self.wire.lock().peers.clear();
         self.nodes.clear();
     }

@@ -1,5 +1,5 @@
-//! Zones and regions that fail together. Clients must write again while one is away, whatever happened before: other faults, changes
-//! of what the cluster is to survive, members that came, moved and left.
+//! Runs in which a whole zone or region fails. Clients must be able to write again without it, whatever came before: other faults,
+//! changes of `survive`, or members that joined, moved or left.
 
 use crate::faults::Fault;
 use crate::invariants::unsettled;
@@ -11,13 +11,13 @@ use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::survival::{Place, Survive};
 use std::time::Duration;
 
-/// Every node votes here, and no region has most of seven.
+/// All seven nodes are Raft voters, and no region has a majority of them.
 const NODES: usize = 7;
-/// Detection, an election, and the wait before a leader that is cut from its standbys is replaced.
+/// The time limit until writes resume. It covers detection, an election, and the wait before an isolated leader is replaced.
 const WRITES_AGAIN: Duration = Duration::from_secs(40);
 const SETTLE: Duration = Duration::from_secs(180);
 
-/// Three regions in turn. `n1` and `n4` share a zone; the other nodes have one each.
+/// Spreads the nodes over three regions in turn. `n1` and `n4` share a zone, and every other node has its own.
 pub fn places() -> Vec<Place> {
     let place =
         |n| Place { region: format!("r{}", n % 3 + 1), zone: format!("z{}", if n == 3 { 1 } else { n / 3 + 1 }) };
@@ -25,7 +25,7 @@ pub fn places() -> Vec<Place> {
 }
 
 impl World {
-    /// The machines in the zone or region of machine `n`, itself among them.
+    /// The machines in the zone or region of machine `n`, including `n`.
     pub fn lost_with(&self, n: usize, survive: Survive) -> Vec<usize> {
         let area = |n| {
             let node = &self.record.nodes[&node_id(n)];
@@ -60,7 +60,7 @@ fn course(world: &mut World, survive: Survive) -> Result<(), String> {
         world.add_client(home, u64::MAX);
     }
     settle(world, SETTLE)?;
-    // A neighbour has each commit first, and would acknowledge it if it could.
+    // Links between areas are slower. A standby near the leader gets each commit first, and would acknowledge it if it counted.
     for from in 0..NODES {
         let near = world.lost_with(from, survive);
         for to in (0..NODES).filter(|to| !near.contains(to)) {
@@ -85,7 +85,7 @@ fn stir(world: &mut World, survive: Survive) -> Result<(), String> {
             // The record refuses some requests, which then change nothing.
             let _ = world.ask_members(members, Some(1));
         }
-        // Within its region, as placement would have it.
+        // The member moves within its region, as placement would choose.
         2 if world.member_machines() == [0, 1, 2, 3] => _ = world.move_member(1),
         _ => {
             let settled = unsettled(world).is_none();
@@ -94,7 +94,7 @@ fn stir(world: &mut World, survive: Survive) -> Result<(), String> {
     }
     if world.cluster().is_some_and(|cluster| cluster.members_surplus() == 0) && world.rng.chance(50) {
         world.run_for(Duration::from_secs(1))?;
-        // Members that leave under `host` may be the last ones of their regions.
+        // `survive` is turned off only if no member is surplus. Under `host`, the last member of a region could leave.
         if world.cluster().is_some_and(|cluster| cluster.members_surplus() == 0) {
             world.count("changes of what is survived");
             world.ask_to_survive(Survive::Host);

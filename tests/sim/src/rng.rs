@@ -1,4 +1,4 @@
-//! Randomness from one seed: splitmix64, so that the same seed gives the same course on every machine.
+//! The simulation's random numbers. It uses splitmix64, so that a seed gives the same run on every machine.
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ impl Rng {
         z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
         z ^ (z >> 31)
     }
-    /// 0 to `bound - 1`.
+    /// A random number from 0 to `bound - 1`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.draw() % bound.max(1)
     }
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
-    /// A time between the two, in steps of a tenth of a millisecond.
+    /// A random duration between `from` and `to` milliseconds, in steps of 0.1 ms.
     pub fn ms(&mut self, from: u64, to: u64) -> Duration {
         Duration::from_micros(from * 1000 + self.below((to - from) * 10 + 1) * 100)
     }

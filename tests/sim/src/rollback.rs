@@ -1,6 +1,5 @@
-//! A person has the cluster go back to a snapshot: another one is to take its place, which is complete as soon as it is recorded, and of
-//! which nothing else is modelled. From when the place is taken nothing may be acknowledged by the cluster, until the other one is
-//! deleted.
+//! Simulates a rollback to a snapshot. The replacement cluster exists only in the record, and counts as complete at once.
+//! From the exchange until the replacement is deleted, the old cluster must acknowledge no commit.
 
 use crate::world::{CLUSTER, World, member_id, node_id};
 use pgstead_core::{Observed, Policy, takes_no_clients};
@@ -13,14 +12,14 @@ use pgstead_types::{ClusterId, MemberId, SnapshotId, Tick, VolumeId, WallTime};
 
 const TAKER: ClusterId = ClusterId::from_u128(0xc2);
 
-/// Whether another one has the cluster's place.
+/// Whether a rollback has replaced the simulated cluster.
 pub fn is_taken(record: &Record) -> bool {
     let taker = record.clusters.get(&TAKER).filter(|taker| taker.lifecycle == Lifecycle::Active);
     let aside = record.clusters.get(&CLUSTER).is_some_and(|cluster| cluster.aside.is_some());
     aside && taker.is_some_and(|taker| taker.takes_place.is_none())
 }
 
-/// What comes next of it, in the order of `pgstead_core::take_place`.
+/// The next command of a rollback, in the order of `pgstead_core::decide_rollback`.
 pub fn next(record: &Record, observed: &Observed, policy: &Policy, now: Tick) -> Option<Command> {
     let taker = record.clusters.get(&TAKER)?;
     taker.takes_place.as_ref()?;
@@ -39,7 +38,7 @@ pub fn next(record: &Record, observed: &Observed, policy: &Policy, now: Tick) ->
 }
 
 impl World {
-    /// Once in a course: what was made for it is never gone for good.
+    /// Starts a rollback. A run has at most one, because the replacement cluster never leaves the record.
     pub fn roll_back(&mut self) {
         let Some(cluster) = self.cluster().filter(|_| !self.record.clusters.contains_key(&TAKER)) else { return };
         let (cluster, forked, operation) = (taker(cluster), forked(cluster), self.next_operation());
@@ -50,7 +49,7 @@ impl World {
         self.propose(Command::RollBackCluster { at, cluster: Box::new(cluster), forked, takes_place });
     }
 
-    /// What was to take its place, or has, is deleted. Whether that is still to be recorded.
+    /// Requests the deletion of the replacement cluster. Returns false if its deletion is already recorded, or it does not exist.
     pub fn keep_as_it_is(&mut self) -> bool {
         let taker = self.record.clusters.get(&TAKER).filter(|taker| taker.lifecycle == Lifecycle::Active);
         let Some(revision) = taker.map(|taker| taker.revision) else { return false };

@@ -1,4 +1,4 @@
-//! One seed: a cluster is made, faults come in rounds, then all of them end and the world must heal.
+//! Runs one seed: creates a cluster, injects rounds of faults, then ends them all and requires the cluster to heal.
 
 use crate::faults::Fault;
 use crate::invariants::{final_state, lost_rows, unsettled};
@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-/// Bounds on simulated time. A clone takes up to two seconds, a failed step is repeated after 0.3, and the longest
-/// deadline that a healed world may have to wait for is the switchover's checkpoint (120 s).
+/// The limits on simulated time for settling and healing. A base backup takes up to 2 s, and a failed step is retried after 0.3 s.
+/// The longest deadline that a healing cluster may wait for is a switchover's checkpoint (120 s).
 const SETTLE: Duration = Duration::from_secs(60);
 const HEAL: Duration = Duration::from_secs(180);
-/// A request is lost where nobody leads, or where who leads is lost.
+/// How often the operator repeats a request. A request is lost if there is no Raft leader, or if that leader dies.
 const ASKED_MAX: usize = 20;
 
 pub struct Course {
@@ -31,7 +31,7 @@ pub struct Course {
     pub failure: Option<String>,
 }
 
-/// Members and k of a seed: three and one mostly.
+/// The number of members and `k` for a seed. Most seeds have three members and `k` = 1.
 pub fn shape(seed: u64) -> (usize, Option<u8>) {
     match Rng::new(seed ^ 0x5AAD).below(10) {
         0 => (1, None),
@@ -41,7 +41,7 @@ pub fn shape(seed: u64) -> (usize, Option<u8>) {
     }
 }
 
-/// A share of the seeds whose leader acknowledges alone.
+/// Whether a seed's cluster is asynchronous. A fifth of those with several members are.
 fn is_asynchronous(seed: u64, members: usize) -> bool {
     members > 1 && Rng::new(seed ^ 0xA5).below(10) < 2
 }
@@ -55,7 +55,7 @@ pub fn run_seed(seed: u64) -> Course {
     spec.cascade = crate::cascade::of_seed(seed);
     let forced = operator::is_forced(seed);
     let mut world = if forced { operator::world(seed) } else { World::of(seed, spec, members.max(3)) };
-    // Some courses see standbys leave the set in every pause, and others in none.
+    // `shrink_after` varies widely, so that some runs drop a standby from the sync set in every outage, and others never do.
     let mut times = Rng::new(seed ^ 0x5E7);
     world.policy.shrink_after = times.ms(500, 30_000);
     world.policy.degrade_after = world.policy.cut_patience + times.ms(100, 5000);
@@ -76,7 +76,7 @@ fn draw_cascade_times(world: &mut World, times: &mut Rng) {
     world.policy.cascade_pause = times.ms(1000, 20_000);
 }
 
-/// The same with more nodes than members, and a person who asks for other numbers of members all the while.
+/// Runs a seed with more nodes than members, in which the operator keeps changing the number of members.
 pub fn run_moving_seed(seed: u64) -> Course {
     let mut rng = Rng::new(seed ^ 0x30_7E);
     let (members, nodes) = (1 + rng.below(5) as usize, 5 + rng.below(3) as usize);
@@ -112,7 +112,7 @@ fn text_of(panic: &(dyn std::any::Any + Send)) -> String {
     text.or_else(|| panic.downcast_ref::<&str>().map(|text| text.to_string())).unwrap_or_default()
 }
 
-/// Faults are over: it heals, and writes work.
+/// Ends all faults, and requires that the cluster heals and acknowledges writes again.
 pub(crate) fn heal(world: &mut World) -> Result<(), String> {
     world.calm();
     if world.rolled_back {
@@ -135,15 +135,15 @@ pub(crate) fn heal(world: &mut World) -> Result<(), String> {
         client.to_write = 0;
     }
     world.run_for(Duration::from_secs(3))?;
-    // What was asked for while nothing could be recorded may have been recorded only since.
+    // A request from a time without a Raft quorum may have been recorded only now, so the cluster must settle again.
     settle(world, HEAL)?;
-    // Where nobody has to acknowledge, a standby that streams may have the last rows in a moment only.
+    // In an asynchronous cluster, a streaming standby may need a little longer to receive the last rows.
     let end = world.now + Duration::from_secs(3);
     world.run_until(end, |world| world.member_machines().into_iter().all(|n| lost_rows(world, n).is_empty()))?;
     final_state(world)
 }
 
-/// What was asked for while nothing could be recorded is recorded first, and then whoever wants the cluster as it is asks until that is.
+/// Undoes a rollback: waits for pending requests to be recorded, then repeats the deletion of the replacement cluster until it is recorded.
 fn stay(world: &mut World) -> Result<(), String> {
     for _ in 0..ASKED_MAX {
         world.run_for(Duration::from_secs(5))?;
@@ -158,7 +158,7 @@ fn course(world: &mut World) -> Result<(), String> {
     for home in [None, Some(0), Some(world.members - 1)] {
         world.add_client(home, u64::MAX);
     }
-    // One standby farther away than another is behind it by what was just acknowledged.
+    // Some links get extra latency, so that one standby can lack a commit that another has just acknowledged.
     for from in 0..world.members {
         for to in (0..world.members).filter(|to| *to != from) {
             if world.rng.chance(30) {
@@ -167,7 +167,7 @@ fn course(world: &mut World) -> Result<(), String> {
             }
         }
     }
-    // Some courses begin before the cluster has come to be, but none before it is recorded: whoever asked for it would ask again.
+    // Faults may begin while the cluster is being created, but not before it is recorded. An operator would simply repeat a lost request.
     if !world.run_until(world.now + SETTLE, |world| world.cluster().is_some())? {
         return Err("the cluster is not recorded in a sound world".into());
     }
@@ -179,7 +179,7 @@ fn course(world: &mut World) -> Result<(), String> {
         let settled = unsettled(world).is_none();
         world.draw_faults(settled);
         world.run_for(Duration::from_secs(4))?;
-        // Half of the rounds fall into what the one before has left.
+        // Half of the rounds begin before the cluster has recovered from the previous one.
         let pause = if world.rng.chance(50) { world.rng.ms(0, 1000) } else { world.rng.ms(2000, 12_000) };
         world.run_for(pause)?;
     }
@@ -200,14 +200,14 @@ fn moving_course(world: &mut World) -> Result<(), String> {
     settle(world, SETTLE)?;
     let rounds = 2 + world.rng.below(4);
     for _ in 0..rounds {
-        // At least two while faults take data away: what one disk has alone goes with it.
+        // The cluster keeps at least two members while faults destroy data, because a single copy would be lost.
         let members = 2 + world.rng.below(world.machines.len() as u64 - 1) as usize;
-        // What is asked for while there is no controller, or no leader, is refused and asked for no more.
+        // A request that is refused for lack of a controller or a leader is not repeated.
         let _ = world.ask_members(members, None);
         if world.later.chance(40) {
             let machines = world.member_machines();
             let from = world.later.below(machines.len().max(1) as u64) as usize;
-            // A leader, or one of a cluster whose members are coming or going, is refused.
+            // The record refuses to move a leader, or any member while others are joining or leaving.
             let _ = machines.get(from).map(|from| world.move_member(*from));
         }
         let pause = world.rng.ms(0, 4000);
@@ -220,7 +220,7 @@ fn moving_course(world: &mut World) -> Result<(), String> {
         world.run_for(pause)?;
     }
     heal(world)?;
-    // Down to one, and up again.
+    // The healed cluster shrinks to one member and grows again.
     for members in [1, 2] {
         let asked = world.ask_members(members, None);
         asked.map_err(|why| format!("{members} members were asked for in the healed world: {why}"))?;
@@ -234,7 +234,7 @@ fn moving_course(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
-/// The cluster is deleted and asked back, before all of it has stopped or after, and daemons die meanwhile: it is what it was.
+/// Deletes and undeletes the cluster, before or after its members have stopped, while a daemon dies. The cluster must come back unchanged.
 fn undelete(world: &mut World) -> Result<(), String> {
     world.say("> the cluster is deleted for now");
     let (operation, removal) = (world.next_operation(), world.next_operation());
@@ -251,7 +251,7 @@ fn undelete(world: &mut World) -> Result<(), String> {
     world.run_until(until, |_| false)?;
     let is_active = |world: &World| world.cluster().is_some_and(|cluster| cluster.lifecycle == Lifecycle::Active);
     if is_active(world) {
-        // The one that was asked died with the question.
+        // The deletion was never recorded, because the node that received the request died.
         return settle(world, SETTLE);
     }
     world.say("> and asked back");
@@ -268,7 +268,7 @@ fn undelete(world: &mut World) -> Result<(), String> {
     final_state(world)
 }
 
-/// The cluster is not wanted any more, and a daemon dies on the way: nothing of it stays.
+/// Deletes the cluster for good while a daemon dies. No volume or process may remain.
 fn delete(world: &mut World) -> Result<(), String> {
     let operation = world.next_operation();
     world.say("> the cluster is deleted");
@@ -285,7 +285,7 @@ fn delete(world: &mut World) -> Result<(), String> {
         let folders: Vec<_> = world.machines.iter().filter(has).map(|machine| machine.name.clone()).collect();
         (world.cluster().is_some(), folders)
     };
-    // Whoever hears no answer, the one that was asked having died with the question, asks again.
+    // The operator repeats the request if the node that received it died before recording it.
     let is_known = |world: &World| world.cluster().is_none_or(|cluster| cluster.lifecycle != Lifecycle::Active);
     let mut asked_again = 0;
     while !world.run_until(world.now + Duration::from_secs(5), is_known)? && asked_again < 5 {
@@ -299,7 +299,7 @@ fn delete(world: &mut World) -> Result<(), String> {
     }
 }
 
-/// Until the cluster is what its spec says, or the time is over.
+/// Runs until the cluster matches its spec. Fails if that takes longer than `limit`.
 pub fn settle(world: &mut World, limit: Duration) -> Result<(), String> {
     let end = world.now + limit;
     if world.run_until(end, |world| unsettled(world).is_none())? {

@@ -1,5 +1,5 @@
-//! Scripts that a DBA can read. A file is: a title, `expect:` lines that only a person changes, `do:` with one command
-//! per line, and `transcript:` with what happened, which blessing rewrites.
+//! Parses and runs the scenario scripts. A script has a title, `expect:` lines that are edited by hand, `do:` with one command per line,
+//! and a `transcript:` that `make bless` rewrites.
 
 use crate::faults::{Fault, Phase};
 use crate::invariants::{lost_rows, unsettled};
@@ -9,9 +9,9 @@ use pgstead_types::record::{ClusterChange, Deleted, EpochReason};
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
 use std::time::Duration;
 
-/// A scenario as written.
+/// A parsed scenario file.
 pub struct Script {
-    /// Everything up to and including the commands; kept as it is.
+    /// The file's text up to the transcript. Blessing keeps it unchanged.
     pub head: String,
     pub expects: Vec<(String, String)>,
     pub commands: Vec<String>,
@@ -42,10 +42,10 @@ pub fn parse(text: &str) -> Result<Script, String> {
     Ok(Script { head: head.trim_end().to_string(), expects, commands, transcript: transcript.to_string() })
 }
 
-/// What came of it.
+/// The result of running a scenario.
 pub struct Played {
     pub transcript: String,
-    /// Expectations that do not hold, and broken invariants.
+    /// The expectations that were not met, and the violated invariants.
     pub failures: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ pub fn play(script: &Script) -> Played {
         ["cluster", "app", "members", members] => {
             members.parse().ok().map(|members: usize| World::new(1, members, None, members.max(3)))
         }
-        // More nodes than members: enough of them stay for the consensus.
+        // Extra nodes keep Raft's quorum when the members' nodes fail.
         ["cluster", "app", "members", members, "nodes", nodes] => {
             members.parse().ok().zip(nodes.parse().ok()).map(|(members, nodes)| World::new(1, members, None, nodes))
         }
@@ -65,14 +65,14 @@ pub fn play(script: &Script) -> Played {
             let durability = Durability::Asynchronous;
             World::of(1, ClusterSpec { members, durability, ..ClusterSpec::named("app") }, usize::from(members).max(3))
         }),
-        // In three regions in turn, on seven nodes.
+        // The members are spread over three regions, on seven nodes.
         ["cluster", "app", "members", members, "survive", survive] => {
             members.parse().ok().zip(survive.parse().ok()).map(|(members, survive)| {
                 let spec = ClusterSpec { members, survive, ..ClusterSpec::named("app") };
                 World::spread_over(1, spec, &crate::regions::places())
             })
         }
-        // In two zones, turn and turn about.
+        // The members alternate between two zones.
         ["cluster", "app", "members", members, "cascade"] => members.parse().ok().map(|members: u8| {
             let spec = ClusterSpec { members, cascade: Cascade::Zone, ..ClusterSpec::named("app") };
             World::of(1, spec, usize::from(members).max(3))
@@ -128,7 +128,7 @@ fn request(world: &mut World, change: ClusterChange) -> Result<(), String> {
     if world.request(change) { Ok(()) } else { Err("no node is the controller now".into()) }
 }
 
-/// `n2`, `app-2`, `leader`, `controller`, or `standby` (the first one that does not lead).
+/// Resolves a script's name for a machine: `n2`, `app-2`, `leader`, `controller`, or `standby` (the first member that does not lead).
 fn who(world: &World, text: &str) -> Result<usize, String> {
     let leader = world.leader().ok_or_else(|| "nobody leads now".to_string());
     let number = |text: &str| text.parse::<usize>().ok().and_then(|n| n.checked_sub(1));
@@ -165,7 +165,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             let home = who(world, node)?;
             write(world, count.parse().map_err(|_| "expected a number of rows")?, Some(home))
         }
-        // Writes whose answers nobody waits for here.
+        // A client writes in the background while the script continues.
         ["begin", "writing"] => {
             world.add_client(None, u64::MAX);
             Ok(())
@@ -233,7 +233,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         ["cut", "leader", "from", "its", "standbys", "in", "postgres"] => {
             let leader = who(world, "leader")?;
             for n in (0..world.members).filter(|n| *n != leader) {
-                // The daemons still talk: only the replication's way is broken.
+                // Only replication is cut. The daemons can still communicate.
                 world.cut_postgres.insert((leader, n));
                 world.cut_postgres.insert((n, leader));
             }
@@ -258,7 +258,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.inflict(Fault::RegainQuorum);
             Ok(())
         }
-        // From every other node, or from the daemons alone: its standbys still stream.
+        // `cut off` isolates the whole node. `cut daemon` cuts only its link to the controller's node, so its other standbys still stream.
         ["cut", "off", node] => fault(world, node, Fault::CutOff),
         ["cut", "daemon", "of", node, "from", "the", "controller"] => {
             let node = who(world, node)?;
@@ -332,7 +332,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             let operation = world.next_operation();
             request(world, ClusterChange::Undelete { operation })
         }
-        // For good: it is not there when everything else has healed.
+        // A lost host stays down when the other faults end.
         ["lose", "host", node] => {
             let node = who(world, node)?;
             world.lose_host(node, true);
@@ -350,7 +350,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             let from = who(world, member)?;
             world.move_member(from)
         }
-        // As soon as somebody is to leave.
+        // Runs the rest of the command as soon as a member is marked as leaving.
         ["while", "a", "member", "leaves", rest @ ..] => {
             let end = world.now + Duration::from_secs(60);
             let leaving =
@@ -365,7 +365,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.inflict(Fault::ChangeCascade(cascade.ok_or("expected none or zone")?));
             Ok(())
         }
-        // As soon as the record says that the set is being changed.
+        // Runs the rest of the command as soon as the record has a pending change of the sync set.
         ["while", "the", "set", "changes", rest @ ..] => {
             let end = world.now + Duration::from_secs(60);
             let changing = |world: &World| {
@@ -398,7 +398,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.inflict(Fault::Restart);
             Ok(())
         }
-        // A person opens an epoch without need.
+        // Opens an epoch although the leader is healthy.
         ["begin", "epoch"] => {
             let epoch = world.cluster().map(|cluster| cluster.epoch.next()).ok_or("there is no cluster")?;
             let change = ClusterChange::BeginEpoch { epoch, reason: EpochReason::SyncSetChange, preferred: None };
@@ -406,11 +406,11 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         }
         ["force", member] => {
             let member = who(world, member)?;
-            // What it refuses is in the transcript.
+            // A refused failover appears in the transcript, and does not fail the script.
             let _ = world.force(member);
             Ok(())
         }
-        // The record goes on from a survivor's copy, with these nodes given up.
+        // Recovers the record from a survivor's copy, giving up these nodes.
         ["recover", "record", "lost", nodes @ ..] => {
             let lost = nodes.iter().map(|node| who(world, node)).collect::<Result<Vec<_>, _>>()?;
             world.recover_record(&lost)
@@ -435,7 +435,7 @@ fn fault(world: &mut World, whom: &str, fault: impl Fn(usize) -> Fault) -> Resul
     Ok(())
 }
 
-/// Rows by a new client, all of them acknowledged before the script goes on.
+/// Writes `count` rows with a new client, and waits until all are acknowledged.
 fn write(world: &mut World, count: u64, home: Option<usize>) -> Result<(), String> {
     world.add_client(home, count);
     let client = world.clients.len() - 1;
@@ -455,18 +455,18 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
             _ => "none".to_string(),
         },
         "epoch" => world.cluster().map_or(0, |cluster| cluster.epoch.0).to_string(),
-        // Acknowledged rows that a change of leader has left behind and says so, or whose loss a person has accepted.
+        // The number of acknowledged rows that were lost under a recorded possible loss, or by a forced failover.
         "given-up" => {
             let left = |row: &u64| world.given_up.contains(row) || world.checks.forgiven.contains(row);
             world.clients.iter().flat_map(|client| &client.acknowledged).filter(|row| left(row)).count().to_string()
         }
         "writes" => {
-            // Whether the member that leads still acknowledges.
+            // Whether the leader accepts writes.
             let open =
                 |n: usize| world.machines[n].run.as_ref().is_some_and(|run| run.is_primary() && run.takes_writes());
             if world.leader().is_some_and(open) { "yes" } else { "no" }.to_string()
         }
-        // On the leader; where nobody leads, on the disk that holds most.
+        // The number of acknowledged rows missing on the leader. Without a leader, the member with the most rows counts.
         "lost" => {
             let leads = |n: &usize| world.machines[*n].run.as_ref().is_some_and(|run| run.is_primary());
             match world.leader().filter(leads) {
@@ -474,7 +474,7 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
                 None => (0..world.members).map(|n| lost_rows(world, n).len()).min().unwrap_or(0).to_string(),
             }
         }
-        // As recorded: how many acknowledgements of which members, such as `1 of app-2+app-3`.
+        // The recorded sync set with its `k`, such as `1 of app-2+app-3`.
         "set" => match world.cluster().and_then(|cluster| cluster.config()) {
             Some(config) => {
                 let names = config.sync_set.members.iter().filter_map(|life| {
@@ -489,17 +489,17 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
             }
             None => "none".to_string(),
         },
-        // Who is a member, such as `app-1+app-2`.
+        // The cluster's members, such as `app-1+app-2`.
         "members" => {
             let names: Vec<String> = world.member_machines().into_iter().map(World::member_name).collect();
             names.join("+")
         }
-        // Nothing of a member is on a node without one.
+        // The nodes that have no member but still have a member's data or processes.
         "left-over" => match world.left_overs().as_slice() {
             [] => "none".to_string(),
             all => all.iter().map(|n| format!("n{}", n + 1)).collect::<Vec<_>>().join("+"),
         },
-        // Volumes that no member has.
+        // The number of volumes that belong to no member.
         "orphans" => world.machines.iter().map(|machine| machine.orphans).sum::<u32>().to_string(),
         "settled" => if unsettled(world).is_none() { "yes" } else { "no" }.to_string(),
         "finding" => {
@@ -510,14 +510,14 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
             let told = world.transcript.iter().any(|line| line.contains(&format!(" {value}:")));
             return if told { Ok(()) } else { Err(format!("expected the refusal {value} in the transcript")) };
         }
-        // By the record: `upstream-of-app-4`, which is the leader's name where nobody else feeds it.
+        // A key such as `upstream-of-app-4` gives the member's recorded relay, or the leader if it has none.
         _ if key.starts_with("upstream-of-") => {
             let n = who(world, &key["upstream-of-".len()..])?;
             let relay = world.cluster().and_then(|cluster| cluster.relay_of(member_id(n)));
             let relay = relay.and_then(|relay| (0..world.machines.len()).find(|m| member_id(*m) == relay));
             relay.or(world.leader()).map_or("none".to_string(), World::member_name)
         }
-        // `incarnation-of-app-2`
+        // A key such as `incarnation-of-app-2` gives the member's incarnation number.
         _ if key.starts_with("incarnation-of-") => {
             let n = who(world, &key["incarnation-of-".len()..])?;
             let member = world.cluster().and_then(|cluster| cluster.members.get(&member_id(n)));
@@ -525,7 +525,7 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
         }
         _ => return Err(format!("unknown expectation {key:?}")),
     };
-    // `leader=app-2/app-3`: either.
+    // A value such as `app-2/app-3` accepts either alternative.
     if value.split('/').any(|value| found == value) {
         Ok(())
     } else {

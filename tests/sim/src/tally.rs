@@ -1,15 +1,15 @@
-//! How often what happened, and what must have happened in a long enough run. The lists follow the enums themselves: a
-//! fault, step or reason that is new and never happens is noticed.
+//! Counts how often each fault, step and reason for an epoch occurred, and requires each of them in a long series of seeds.
+//! The lists come from the enums, so a new variant that never occurs is noticed.
 
 use crate::faults::FaultKind;
 use pgstead_types::Step;
 use pgstead_types::record::EpochReason;
 use std::collections::BTreeMap;
 
-/// Runs of at least so many seeds must have seen everything.
+/// In a series of at least this many seeds, every fault, step and reason for an epoch must occur.
 pub const SEEDS_THAT_SHOW_ALL: u64 = 200;
 
-/// A list and a match from one line: a variant that is not in the list does not compile.
+/// Defines a list of an enum's variants together with an exhaustive `match`, so that a missing variant fails to compile.
 macro_rules! every {
     ($list:ident: $type:ident = $($name:ident),+ $(,)?) => {
         const $list: &[$type] = &[$($type::$name),+];
@@ -22,7 +22,7 @@ macro_rules! every {
 every!(REASONS: EpochReason = Created, PostgresEnded, NodeLost, NodeSilent, CutFromStandbys, PostgresHung, StorageFailed,
     DataCorruption, SyncSetChange, PromotionFailed, Switchover, Restart, Forced, RecordBehind, Undeleted);
 
-/// Reasons that no simulated record gives.
+/// The reasons for an epoch that need not occur in the simulation, each with an explanation.
 fn never_recorded(reason: EpochReason) -> Option<&'static str> {
     match reason {
         EpochReason::RecordBehind => Some("recoveries of the record are drawn in few seeds"),
@@ -30,7 +30,7 @@ fn never_recorded(reason: EpochReason) -> Option<&'static str> {
     }
 }
 
-/// Steps that no simulated agent takes, with the reason.
+/// The steps that no simulated agent takes, each with an explanation.
 fn never_simulated(step: Step) -> Option<&'static str> {
     match step {
         Step::Reload => Some("certificates are not modelled, and settings are read at once"),
@@ -46,12 +46,12 @@ pub fn of_step(step: Step) -> String {
     format!("step: {step}")
 }
 pub fn of_change(reason: EpochReason) -> String {
-    // As it is recorded.
+    // The counter uses the reason's serialised name, as in the record.
     let name = serde_json::to_value(reason).ok();
     format!("epoch: {}", name.as_ref().and_then(|name| name.as_str()).unwrap_or("?"))
 }
 
-/// Everything that must have happened.
+/// The names of all counters that must be above zero after a long series of seeds.
 pub fn required() -> Vec<String> {
     let faults = FaultKind::ALL.iter().map(|kind| of_fault(*kind));
     let steps = Step::ALL.iter().filter(|step| never_simulated(**step).is_none()).map(|step| of_step(*step));
@@ -59,12 +59,12 @@ pub fn required() -> Vec<String> {
     faults.chain(steps).chain(changes).collect()
 }
 
-/// What many courses came to.
+/// The totals of a series of simulation runs.
 #[derive(Default)]
 pub struct Tally {
     pub counts: BTreeMap<String, u64>,
     pub seeds: u64,
-    /// Seeds in which another member led at some time than at first.
+    /// The number of seeds in which the leader changed to another member.
     pub changed_leader: u64,
     pub rows: u64,
     pub epochs: u64,
@@ -81,7 +81,7 @@ impl Tally {
         self.epochs += course.epochs;
     }
 
-    /// What is wrong with the run as a whole: things that never happened, too few changes of leader.
+    /// The gaps in the coverage of a series of seeds: events that never occurred, or too few changes of leader.
     pub fn complaints(&self) -> Vec<String> {
         let mut complaints = Vec::new();
         if self.seeds < SEEDS_THAT_SHOW_ALL {

@@ -1,8 +1,9 @@
-//! A write-ahead log: records with their end positions and timelines. Two logs agree exactly as far as their records do.
+//! The simulated WAL: a list of records with their end positions and timelines. Two members' WAL is the same as far as their records are
+//! equal.
 
 use pgstead_types::{Lsn, Position, Timeline};
 
-/// One record. The first begins where the one before ended.
+/// One WAL record. It begins where the previous record ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogRecord {
     pub end: u64,
@@ -12,13 +13,13 @@ pub struct LogRecord {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum What {
-    /// What `initdb` writes.
+    /// The WAL that `initdb` writes.
     Made,
-    /// A client's numbered row, committed.
+    /// The commit of a client's numbered row.
     Row(u64),
-    /// Much, by a transaction that is never committed.
+    /// A large amount of WAL from a transaction that never commits.
     Bulk,
-    /// So many sessions have a place at the primary from here on.
+    /// The primary's `max_connections` from this record on.
     Places(u64),
     EndOfRecovery,
     Checkpoint,
@@ -47,7 +48,7 @@ impl Wal {
     pub fn records(&self) -> &[LogRecord] {
         &self.records
     }
-    /// The end of the first `count` records.
+    /// The LSN at which the first `count` records end.
     pub fn lsn(&self, count: usize) -> Lsn {
         Lsn(count.checked_sub(1).and_then(|n| self.records.get(n)).map_or(BEGIN, |record| record.end))
     }
@@ -57,7 +58,7 @@ impl Wal {
     pub fn position(&self, count: usize) -> Position {
         Position { timeline: Timeline(self.timeline(count)), lsn: self.lsn(count) }
     }
-    /// Adds a record and gives its end.
+    /// Appends a record, and returns the LSN of its end.
     pub fn write(&mut self, timeline: u32, what: What) -> Lsn {
         let bytes = if what == What::Bulk { BULK_BYTES } else { BYTES };
         let end = self.lsn(self.len()).0 + bytes;
@@ -73,12 +74,12 @@ impl Wal {
     pub fn first(&self, count: usize) -> Self {
         Self { records: self.records[..count.min(self.len())].to_vec() }
     }
-    /// Whether the first `count` records are this log's too.
+    /// Whether this WAL begins with the first `count` records of `other`.
     pub fn begins_with(&self, other: &Wal, count: usize) -> bool {
         count <= self.len() && self.records[..count] == other.records[..count]
     }
-    /// What Postgres itself checks when a standby asks to stream: its timeline is in this log's history and it is not
-    /// past the point where that timeline was left. It does not compare contents.
+    /// Postgres' own check of a connecting standby: its timeline is in this WAL's history, and it is not past the fork point.
+    /// Like Postgres, this does not compare the contents of the records.
     pub fn admits(&self, at: Position) -> bool {
         let last = self.records.iter().rposition(|record| record.timeline == at.timeline.0);
         let is_current = self.timeline(self.len()) == at.timeline.0;
@@ -90,7 +91,7 @@ impl Wal {
             _ => None,
         })
     }
-    /// Every timeline in it, oldest first.
+    /// The timelines in this WAL, oldest first.
     pub fn timelines(&self) -> Vec<u32> {
         let mut all: Vec<u32> = self.records.iter().map(|record| record.timeline).collect();
         all.dedup();

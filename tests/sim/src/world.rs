@@ -1,5 +1,5 @@
-//! The world: machines, a network that delays and is cut, one queue of events on virtual time, and the real consensus
-//! beside it. Everything that happens is an event; what is not on a queue does not happen.
+//! The simulated world: machines, a network with delays and cuts, the real Raft, and one queue of events on virtual time.
+//! All activity is an event in that queue.
 
 use crate::clients::Client;
 use crate::faults::{FaultKind, Traps};
@@ -24,9 +24,9 @@ use std::time::Duration;
 pub const DEPLOYMENT: DeploymentId = DeploymentId::from_u128(9);
 pub const CLUSTER: ClusterId = ClusterId::from_u128(0xc1);
 
-/// What can happen, and where.
+/// An event in the simulation's queue, with the node at which it happens.
 pub enum Event {
-    /// A node's daemon looks at its member.
+    /// A node's daemon checks its member.
     Probe {
         node: usize,
         session: u64,
@@ -35,7 +35,7 @@ pub enum Event {
         node: usize,
         session: u64,
     },
-    /// The next part of an action.
+    /// A daemon runs the next part of its current action.
     Act {
         node: usize,
         session: u64,
@@ -55,7 +55,7 @@ pub enum Event {
         node: usize,
         session: u64,
     },
-    /// Between two Postgres, in order per connection.
+    /// A replication message between two Postgres instances. Messages of one connection stay in order.
     Wire {
         from: usize,
         to: usize,
@@ -76,13 +76,13 @@ pub enum Event {
         to: usize,
         row: u64,
     },
-    /// Between two daemons, about leases.
+    /// A message between two daemons about a lease or a refusal of elections.
     Lease {
         from: usize,
         to: usize,
         message: crate::lease::Message,
     },
-    /// A quorum round, for a controller that was frozen when it ended.
+    /// The result of a quorum round, delivered late because the controller was frozen when the round ended.
     Confirmed {
         ticket: u64,
         confirmed: bool,
@@ -96,7 +96,7 @@ pub enum Event {
     Fault(crate::faults::Fault),
 }
 
-/// What happens inside one Postgres.
+/// An event inside one simulated Postgres.
 pub enum Inner {
     Consistent,
     Recovered,
@@ -113,12 +113,12 @@ pub enum Inner {
     PromotionEnds,
     StopTick,
     Fenced,
-    /// The guard's timer.
+    /// The guard's lease timer fires.
     LeaseOver,
 }
 
 impl Event {
-    /// The machine that must run for it to happen.
+    /// The machine on which the event happens. The event is deferred while that machine is frozen.
     fn place(&self) -> Option<usize> {
         match self {
             Event::Probe { node, .. }
@@ -138,46 +138,46 @@ impl Event {
 
 pub struct World {
     pub now: Tick,
-    /// The start of the course; the founding of the deployment lies before it.
+    /// The virtual time at which the run began, after the Raft group was formed.
     pub began: Tick,
     queue: BTreeMap<(Tick, u64), Event>,
     next: u64,
     pub rng: Rng,
-    /// For draws that came later: those of `rng` stay what they were, and with them the courses of older seeds.
+    /// A second random generator, for faults that were added later. They leave the draws of `rng` unchanged, so old seeds keep their runs.
     pub later: Rng,
     pub raft: Raft,
     pub machines: Vec<Machine>,
-    /// The machines before this one may have a member.
+    /// Only machines with an index below this can have a member.
     pub members: usize,
     pub clients: Vec<Client>,
     pub policy: Policy,
-    /// Directed pairs that carry nothing.
+    /// The pairs of machines (from, to) between which the network is cut.
     pub cut: BTreeSet<(usize, usize)>,
-    /// Pairs whose replication alone is cut; their daemons still talk.
+    /// The pairs of machines between which only replication is cut. Their daemons can still communicate.
     pub cut_postgres: BTreeSet<(usize, usize)>,
-    /// Packets of Postgres connections that wait for a cut to end.
+    /// The replication messages that wait for a network cut to end.
     pub stalled: Vec<(usize, usize, u64, Message)>,
-    /// When the last message of a connection and direction arrives: the next one is not before it.
+    /// The arrival time of the last message for each connection and direction. The next message must not arrive earlier.
     pub arrivals: BTreeMap<(u64, usize), Tick>,
-    /// Extra time of a way between two members' Postgres, where one standby is farther away than the other.
+    /// Extra latency of replication between two machines, in milliseconds, so that one standby can be farther away than another.
     pub far_ms: BTreeMap<(usize, usize), u64>,
-    /// Percent of reports lost, doubled; and how late they may be, in milliseconds.
+    /// The percentage of reports that are lost, and of those that are duplicated. `report_late_ms` is their maximum delay.
     pub report_loss: u64,
     pub report_late_ms: u64,
-    /// Records that were the newest before, for nodes that are shown an older one again.
+    /// The last few versions of the record, for faults that show a node an older one.
     pub past: VecDeque<Arc<Record>>,
-    /// What a node's agent is shown instead of the record that it has applied.
+    /// The older record that a fault shows to a node's agent, instead of the one that the node has applied.
     pub shown: BTreeMap<usize, Arc<Record>>,
     pub tickets: BTreeMap<u64, (usize, u64)>,
     pub serial: u64,
     pub row: u64,
-    /// Rows that were left behind by changes of leader that say so.
+    /// The rows that may be lost without a violation, such as those lost by a failover that recorded a possible loss.
     pub given_up: BTreeSet<u64>,
-    /// The cluster begins as an asynchronous one, and may become one again.
+    /// The cluster began as an asynchronous one, and faults may make it asynchronous again.
     pub asynchronous: bool,
-    /// Another cluster was to take its place, and is to be deleted before the end.
+    /// A rollback was started. Its replacement cluster must be deleted before the run ends.
     pub rolled_back: bool,
-    /// Machines that do not come back with the end of all faults.
+    /// The machines that stay down when all other faults end.
     pub lost_hosts: BTreeSet<usize>,
     pub operation: u128,
     pub checks: Checks,
@@ -187,11 +187,11 @@ pub struct World {
     /// The newest record that any node has applied.
     pub record: Arc<Record>,
     seen_events: u64,
-    /// Every finding of the present controller, for the transcript and for "why not".
+    /// The controller's current findings, for scenarios' expectations and for failure messages.
     pub findings: BTreeSet<String>,
 }
 
-/// So far back may a restarted node's record be.
+/// The number of changes by which a restarted node's record may be out of date.
 const PAST_MAX: usize = 12;
 
 pub fn member_id(n: usize) -> MemberId {
@@ -202,20 +202,20 @@ pub fn node_id(n: usize) -> NodeId {
 }
 
 impl World {
-    /// Nodes that have agreed to be a deployment, and a cluster of `members` that is asked for now.
+    /// Creates a deployment of `nodes` nodes, and requests a cluster of `members` members.
     pub fn new(seed: u64, members: usize, needed: Option<u8>, nodes: usize) -> Self {
         let spec = ClusterSpec { members: members as u8, sync_replicas: needed, ..ClusterSpec::named("app") };
         Self::of(seed, spec, nodes)
     }
 
-    /// The same for a spec named `app`.
+    /// Creates a deployment of `nodes` nodes, and requests a cluster with this spec, which must be named `app`.
     pub fn of(seed: u64, spec: ClusterSpec, nodes: usize) -> Self {
         let places: Vec<Place> =
             (0..nodes).map(|n| Place { region: "r".into(), zone: crate::cascade::zone(n) }).collect();
         Self::spread_over(seed, spec, &places)
     }
 
-    /// With a node at each of these places.
+    /// Creates a deployment with one node in each of these regions and zones, and requests a cluster with this spec.
     pub fn spread_over(seed: u64, spec: ClusterSpec, places: &[Place]) -> Self {
         let nodes = places.len();
         let members = usize::from(spec.members);
@@ -286,7 +286,7 @@ impl World {
         self.next += 1;
         self.queue.insert((time, self.next), event);
     }
-    /// Faults that were drawn and have not come yet do not come any more.
+    /// Removes the faults that are scheduled but have not happened yet.
     pub fn forget_faults(&mut self) {
         self.queue.retain(|_, event| !matches!(event, Event::Fault(_)));
     }
@@ -302,11 +302,11 @@ impl World {
     pub fn count_fault(&mut self, kind: FaultKind) {
         self.count(crate::tally::of_fault(kind));
     }
-    /// What the clock of a node shows now.
+    /// The current reading of a node's own clock.
     pub fn own(&self, node: usize) -> Tick {
         self.machines[node].clock.shows(self.now)
     }
-    /// After a time by the node's own clock.
+    /// Schedules an event after a delay that is measured on the node's own clock.
     pub fn after_own(&mut self, node: usize, delay: Duration, event: Event) {
         self.after(self.machines[node].clock.lasts(delay), event);
     }
@@ -315,13 +315,13 @@ impl World {
         self.transcript.push(format!("{:>4}.{:03} {}", time / 1_000_000, time / 1000 % 1000, text.as_ref()));
     }
 
-    /// Lets time pass; stops early when an invariant is broken.
+    /// Advances virtual time by `time`. Fails as soon as an invariant is violated.
     pub fn run_for(&mut self, time: Duration) -> Result<(), String> {
         let end = self.now + time;
         self.run_until(end, |_| false).map(|_| ())
     }
 
-    /// Lets time pass until `done` or `end`; says whether it was `done`.
+    /// Advances virtual time until `done` is true or `end` is reached. Returns whether `done` became true.
     pub fn run_until(&mut self, end: Tick, done: impl Fn(&World) -> bool) -> Result<bool, String> {
         loop {
             if done(self) {
@@ -385,7 +385,7 @@ impl World {
         self.machines[node].daemon.as_ref().map(|daemon| daemon.session)
     }
 
-    /// Some node has applied something or sees another leader of the consensus.
+    /// Handles a change in Raft: some node has applied an entry, or sees another Raft leader.
     fn on_consensus(&mut self) {
         for n in 0..self.machines.len() {
             let record = self.raft.record(n);
@@ -413,7 +413,7 @@ impl World {
         }
     }
 
-    /// Why epochs begin is counted, and whether another member came to lead.
+    /// Counts the reason for each new epoch, and notes whether the leader has changed.
     fn note_epoch(&mut self) {
         let Some(cluster) = self.cluster() else { return };
         let (epoch, leadership) = (cluster.epoch, cluster.leadership.clone());
@@ -432,7 +432,7 @@ impl World {
         }
     }
 
-    /// Events of the record go into the transcript.
+    /// Writes the record's new events to the transcript.
     fn tell_events(&mut self) {
         let new: Vec<(String, String)> = self
             .record
@@ -461,7 +461,7 @@ impl World {
         for event in std::mem::take(&mut self.machines[n].deferred) {
             self.at(self.now, event);
         }
-        // Its own clockwork stalled: what it takes for silence of others was its own.
+        // A controller that was frozen discards its evidence of silent nodes, because it was the one that stalled.
         let now = self.own(n);
         if let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) {
             controller.observed.since = now;
@@ -471,7 +471,7 @@ impl World {
     }
 }
 
-/// The member that is made on a machine.
+/// The record entry for a new member on machine `n`.
 pub(crate) fn member_record(n: usize) -> MemberRecord {
     MemberRecord {
         id: member_id(n),

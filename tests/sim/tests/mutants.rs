@@ -1,4 +1,4 @@
-//! A mutation is an edit of our own sources: it must still fit them.
+//! Checks that the edits of every mutant still apply to the current sources.
 
 use pgstead_sim::mutant::Mutant;
 use std::path::Path;
@@ -10,7 +10,7 @@ fn every_mutant_still_fits_the_sources() {
     assert!(mutants.len() > 10, "the mutants are in tests/sim/mutants");
     let mut faults = Vec::new();
     for mutant in &mutants {
-        // Applied one after the other, as two edits may be of one file.
+        // The edits are applied in order, because two of them may change the same file.
         let mut texts = std::collections::BTreeMap::new();
         for edit in &mutant.edits {
             let read = || std::fs::read_to_string(root.join(&edit.file)).unwrap_or_default();

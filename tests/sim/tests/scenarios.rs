@@ -1,5 +1,5 @@
-//! Every script in `tests/scenarios`: its expectations must hold, and its transcript must be the one in the file.
-//! `PGSTEAD_BLESS=1` rewrites transcripts; it cannot change what is expected.
+//! Runs every script in `tests/scenarios`. Its expectations must hold, and its transcript must match the one in the file.
+//! `PGSTEAD_BLESS=1` rewrites the transcripts, but never the expectations.
 
 use pgstead_sim::scenario::{parse, play};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Seeds that run with every `cargo test`: a fixed range, and each one that has ever shown a bug.
+//! The simulation seeds that every `cargo test` runs: fixed ranges, and each seed that has ever shown a bug.
 
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::overrides::run_overrides_seed;
@@ -14,7 +14,7 @@ fn hold(kind: &str, run: fn(u64) -> Course, seeds: impl Iterator<Item = u64>) {
     assert!(failed.is_empty(), "{failed:#?}\nlook with: {look}");
 }
 
-/// In parts, so that the cores share them.
+/// Runs default seeds. The range is split over several tests, so that they run in parallel.
 fn run(seeds: impl Iterator<Item = u64>) {
     hold("", run_seed, seeds);
 }
@@ -54,7 +54,7 @@ fn the_same_seed_gives_the_same_transcript() {
     }
 }
 
-/// As many standbys as a commit needs are lost for good, one after the other.
+/// Some or all standbys are lost for good, one after another.
 #[test]
 fn clusters_replace_whoever_is_lost_for_good() {
     hold("--lost", run_lost_seed, 1..=40);
@@ -71,7 +71,7 @@ fn clusters_write_on_without_a_zone_or_a_region() {
     hold("--regions", run_region_seed, 1..=30);
 }
 
-/// Settings that standbys share with their leader are raised and lowered all the while.
+/// `max_connections`, which standbys must match, is raised and lowered throughout the run.
 #[test]
 fn clusters_whose_settings_change_hold() {
     hold("--settings", run_settings_seed, 1..=40);
@@ -83,17 +83,17 @@ fn overridden_sync_sets_are_repaired_and_lose_no_row_once_recorded() {
     hold("--overrides", run_overrides_seed, 1..=40);
 }
 
-/// The number of members changes all the while.
+/// The number of members changes throughout the run.
 #[test]
 fn clusters_whose_members_change_hold() {
     let kept = [
-        102, // An older record was shown to the node of one that had left.
-        40060, 70355, // Only a person ends the lead of corrupted pages in an asynchronous cluster.
+        102, // The node of a departed member saw an older record.
+        40060, 70355, // Only the operator replaces the corrupt leader of an asynchronous cluster.
     ];
     hold("--moving", run_moving_seed, (1..=40).chain(kept));
 }
 
-/// The effect of the mutant `override_only_undone`, without a second build.
+/// Reproduces the effect of the mutant `override_only_undone`, without a second build.
 #[test]
 fn an_override_that_is_recorded_as_harmless_breaks_the_invariant() {
     use pgstead_sim::faults::Fault;

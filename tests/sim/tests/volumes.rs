@@ -1,4 +1,5 @@
-//! The simulated pool keeps the promises of the real ones. Here what is in its volumes is in folders, as the test bodies expect it.
+//! Runs the volume drivers' contract tests against the simulated pool. The volumes' contents are in real directories here, as those tests
+//! expect.
 
 #![expect(clippy::unwrap_used, reason = "a test may end here; clippy only knows that of functions marked as tests")]
 
@@ -126,7 +127,7 @@ impl Bench for Simulated {
     fn driver(&self) -> &dyn VolumeDriver {
         self
     }
-    /// All that it has is what storage has.
+    /// A restart changes nothing, because the simulated pool has no state outside its storage.
     async fn restart(&mut self) {}
     fn room(&self, volume: &Volume) -> u64 {
         self.pool.lock().unwrap().volume(volume.id).unwrap().size.unwrap().0

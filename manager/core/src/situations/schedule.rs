@@ -26,7 +26,7 @@ pub(crate) fn plan(
         return Plan::wait(Finding::info("switchover_scheduled", text).on_cluster(cluster.id)).until(until);
     }
     if observed.wall >= scheduled.not_after {
-        return Plan::default(); // It is missed.
+        return Plan::default(); // The latest start has passed; `missed` records that.
     }
     let check = check_switchover(cluster, observed, policy, scheduled.to);
     match check.to {

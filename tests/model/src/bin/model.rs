@@ -1,4 +1,4 @@
-//! Searches the larger clusters, one after another, and prints how many states each has.
+//! Runs the exhaustive check on larger clusters than the tests do, and prints the number of states of each.
 
 use pgstead_model::search::search;
 use pgstead_model::state::Bounds;

@@ -1,10 +1,10 @@
-//! The size of the cluster that is searched, and the ids in it.
+//! The limits of one exhaustive search, and the ids of its cluster and nodes.
 
 use pgstead_types::{ClusterId, NodeId};
 
 pub(super) const CLUSTER: ClusterId = ClusterId::from_u128(1);
 
-/// How far the search goes.
+/// The size of the cluster, and how many events of each kind one path may have.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     pub members: usize,
@@ -12,9 +12,9 @@ pub struct Bounds {
     pub epochs: u64,
     pub rows: u8,
     pub crashes: u8,
-    /// Members whose data is lost.
+    /// How many times a member may lose its data.
     pub losses: u8,
-    /// A crash takes the last record, though it was said to be flushed. The check must find what that breaks.
+    /// A crash loses the last WAL record although it was reported as flushed. This proves that the check can find a lost commit.
     pub disks_lie: bool,
 }
 

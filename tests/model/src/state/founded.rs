@@ -1,4 +1,4 @@
-//! Where every search begins.
+//! Builds the record from which every exhaustive search starts.
 
 use super::Bounds;
 use super::bounds::{CLUSTER, node_id};

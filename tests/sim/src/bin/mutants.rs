@@ -1,5 +1,5 @@
-//! Removes one rule after another from a copy of the tree, runs the simulation on it until a seed fails, and prints what
-//! noticed. Takes hours for all; a name as an argument runs those with that in their names.
+//! Mutation testing: removes one safety rule at a time from a copy of the tree, runs the simulation until a seed fails, and prints the
+//! failure. All mutants take hours. An argument selects the mutants whose names contain it.
 
 use pgstead_sim::mutant::Mutant;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether the simulation noticed all of them.
+/// Returns whether the simulation detected every mutant.
 fn run() -> Result<bool, String> {
     let (mut root, mut seeds, mut parts) = (None, 10_000, Vec::new());
     let mut arguments = std::env::args().skip(1);
@@ -40,7 +40,7 @@ fn run() -> Result<bool, String> {
     let mut all = true;
     for mutant in &mutants {
         let verdict = apply_and_run(mutant, &copy, &place.join("target"), seeds);
-        // The copy is whole again before anything else is done with it.
+        // Restore the edited files before the next mutant is applied.
         for edit in &mutant.edits {
             std::fs::copy(root.join(&edit.file), copy.join(&edit.file))
                 .map_err(|why| format!("{}: {why}", edit.file))?;
@@ -67,7 +67,7 @@ fn program(name: &str) -> Command {
     Command::new(name)
 }
 
-/// What git knows or could be told of; files that are the same stay as they are, so that little is built again.
+/// Copies the tracked and the unignored files. Unchanged files are not rewritten, so that cargo rebuilds little.
 fn copy_tree(root: &Path, copy: &Path) -> Result<(), String> {
     let output = program("git")
         .current_dir(root)
@@ -76,7 +76,7 @@ fn copy_tree(root: &Path, copy: &Path) -> Result<(), String> {
         .map_err(|why| format!("git: {why}"))?;
     for name in String::from_utf8_lossy(&output.stdout).split('\0').filter(|name| !name.is_empty()) {
         let (from, to) = (root.join(name), copy.join(name));
-        let Ok(now) = std::fs::read(&from) else { continue }; // Removed, and not told to git yet.
+        let Ok(now) = std::fs::read(&from) else { continue }; // The file is deleted, but git still lists it.
         if std::fs::read(&to).ok().as_ref() == Some(&now) {
             continue;
         }
@@ -87,20 +87,20 @@ fn copy_tree(root: &Path, copy: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// A file that was put back must look new, or cargo goes by the older time and keeps what it built of the other text.
+/// Updates a restored file's modification time. Otherwise cargo would keep the build of the mutated text.
 fn touch(path: &Path) -> Result<(), String> {
     let text = std::fs::read(path).map_err(|why| format!("{}: {why}", path.display()))?;
     std::fs::write(path, text).map_err(|why| format!("{}: {why}", path.display()))
 }
 
-/// The first failing seed, with what failed.
+/// Applies the mutant, builds and runs the simulation, and returns the first failing seed with its failure.
 fn apply_and_run(mutant: &Mutant, copy: &Path, target: &Path, seeds: u64) -> Result<Option<(u64, String)>, String> {
     for edit in &mutant.edits {
         let path = copy.join(&edit.file);
         let text = std::fs::read_to_string(&path).map_err(|why| format!("{}: {why}", edit.file))?;
         std::fs::write(&path, edit.applied(&text)?).map_err(|why| format!("{}: {why}", edit.file))?;
     }
-    // Fast enough to run, and built again quickly.
+    // An incremental release build runs fast enough, and rebuilds quickly for the next mutant.
     let built = program("cargo")
         .current_dir(copy)
         .args(["build", "--quiet", "--release", "-p", "pgstead-sim", "--bin", "sim", "--target-dir"])
@@ -120,7 +120,7 @@ fn apply_and_run(mutant: &Mutant, copy: &Path, target: &Path, seeds: u64) -> Res
         .output()
         .map_err(|why| format!("sim: {why}"))?;
     let text = String::from_utf8_lossy(&ran.stdout);
-    // `seed 12 (3 members): what`
+    // The simulation prints a failure as `seed 12 (3 members): reason`.
     let failed = text.lines().find_map(|line| {
         let (seed, what) = line.strip_prefix("seed ")?.split_once(" (")?;
         Some((seed.parse().ok()?, what.split_once("): ")?.1.replace('|', "/")))

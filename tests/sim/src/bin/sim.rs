@@ -1,4 +1,4 @@
-//! Runs many seeds on all cores, counts what happened in them, and says what never did.
+//! Runs many seeds of the simulation on all cores, counts the faults and steps in them, and reports those that never occurred.
 
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::overrides::run_overrides_seed;
@@ -17,19 +17,19 @@ struct Wanted {
     start: u64,
     threads: u64,
     verbose: bool,
-    /// End with the first seed that fails.
+    /// Stop at the first seed that fails.
     until_failed: bool,
-    /// The courses in which the number of members changes.
+    /// Selects the runs in which the number of members changes.
     moving: bool,
-    /// The courses in which hosts are lost for good.
+    /// Selects the runs in which hosts are lost for good.
     lost: bool,
-    /// The courses in which operations are started while hosts are lost.
+    /// Selects the runs in which operations are started while hosts are lost.
     pending: bool,
-    /// The courses in which settings change that standbys share with their leader.
+    /// Selects the runs that change `max_connections`, which standbys must match.
     settings: bool,
-    /// The courses in which zones and regions are lost.
+    /// Selects the runs in which zones and regions are lost.
     regions: bool,
-    /// The courses in which `ALTER SYSTEM` empties the sync set.
+    /// Selects the runs in which `ALTER SYSTEM` empties the sync set.
     overrides: bool,
 }
 
@@ -110,7 +110,7 @@ fn main() -> ExitCode {
             });
         }
         drop(courses);
-        // Told in the order of the seeds, whichever core was quicker.
+        // Results are printed in the order of the seeds, whichever thread finishes first.
         let mut early: BTreeMap<u64, Course> = BTreeMap::new();
         let mut told = wanted.start;
         for course in arriving {

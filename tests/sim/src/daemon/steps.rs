@@ -1,4 +1,4 @@
-//! What a daemon's steps do to its Postgres and its disk, part by part.
+//! Simulates the effect of each of the agent's actions on Postgres and the disk, one part at a time.
 
 use super::{Part, STOP_LIMIT};
 use crate::faults::FaultKind;
@@ -140,7 +140,7 @@ impl World {
                 if let Some(run) = self.machines[n].run.as_mut() {
                     run.read_only = read_only;
                 }
-                // Those that write are ended, and so are those that wait for an acknowledgement.
+                // Writing sessions are terminated, including those that wait for a standby's acknowledgement.
                 if read_only {
                     self.break_waits(n);
                 }
@@ -205,7 +205,7 @@ impl World {
                 Part::Next(quick)
             }
             1 => {
-                run.upstream = None; // Reloaded; the receiver does not care, and no more do the senders.
+                run.upstream = None; // The reload stops neither the WAL receiver nor the WAL senders.
                 if run.relaying.take().is_some() {
                     run.admitted.clear();
                 }
@@ -217,7 +217,7 @@ impl World {
                 Part::Next(quick)
             }
             _ if run.receiver.is_some() => {
-                // It flushes what it has before it ends.
+                // A WAL receiver flushes before it exits, which can time out on a slow disk.
                 if slow && self.rng.chance(20) {
                     self.count_fault(FaultKind::StepCutShort);
                     return Part::Failed("the receiver does not end".into());
@@ -263,7 +263,7 @@ impl World {
         set: &SyncSet,
         admitted: &BTreeSet<Incarnation>,
     ) -> Part {
-        // Each WAL sender reads the names by itself, and some are slow to.
+        // Each WAL sender reloads `synchronous_standby_names` on its own, and some take seconds.
         let loading = if self.rng.chance(10) { self.rng.ms(300, 3000) } else { self.rng.ms(1, 60) };
         let Some(run) = self.machines[n].run.as_mut().filter(|run| run.is_primary() && run.serving == Some(epoch))
         else {
@@ -271,7 +271,7 @@ impl World {
         };
         if step > 0 {
             run.sync_before.clear();
-            self.release(n); // Whoever waited may have enough by the new names.
+            self.release(n); // The new sync set may already satisfy waiting commits.
             return Part::Done;
         }
         let names =
@@ -299,7 +299,7 @@ impl World {
     }
 }
 
-/// Whether a step talks to the running Postgres. Signals and files do not.
+/// Whether an action needs an answer from the running Postgres. Actions that only use signals and files do not.
 fn needs_answers(action: &Action) -> bool {
     match action {
         Action::CutUpstream

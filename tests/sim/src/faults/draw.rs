@@ -1,4 +1,4 @@
-//! The course of faults of one round, drawn from the seed.
+//! Draws the random faults of one round from the seed.
 
 use super::{Fault, Phase};
 use crate::world::{Event, World};
@@ -6,7 +6,7 @@ use pgstead_types::spec::{Cascade, Durability};
 use pgstead_types::{Step, Tick};
 use std::time::Duration;
 
-/// What a round can bring: a fault with its end, or a few together. The number is how often, relative to the others.
+/// The faults, or combinations of faults, that a round can draw. `WEIGHTS` gives their relative frequencies.
 #[derive(Clone, Copy)]
 enum Draw {
     Daemon,
@@ -26,21 +26,21 @@ enum Draw {
     Clocks,
     Reports,
     Raft,
-    /// For as long as a lease lasts, or a few.
+    /// Raft loses its quorum for up to a few times the length of a lease.
     Quorum,
     Data,
-    /// A page of one member turns bad.
+    /// A page of one member becomes corrupt.
     Corruption,
-    /// A standby is away, and the log that it lacks goes.
+    /// A standby is down, and the leader removes the WAL that it lacks.
     Log,
     ControllerInPhase,
-    /// The leader and a standby at the same instant: what they alone had acknowledged must be waited for.
+    /// The leader and a standby die at the same instant. The election must wait, since only they may have some commits.
     LeaderAndStandby,
-    /// The next leader dies on its way, too.
+    /// The leader dies, and so does its successor during the failover.
     LeaderThenNext,
-    /// As before, and a standby is away: the next leader's set is small.
+    /// Two leaders die in a row while one standby cannot replicate, so the successor has few standbys.
     LeaderThenNextWhileOneIsAway,
-    /// A standby's log is written and not synced when it promises, and then its power goes.
+    /// A standby promises while it has WAL that is written but not synced, and then loses power.
     PromiseThenPower,
     Switchover,
     Restart,
@@ -79,7 +79,7 @@ const WEIGHTS: &[(u64, Draw)] = &[
     (12, Draw::Spec),
 ];
 
-/// When it begins and ends.
+/// The start and the end of a fault.
 #[derive(Clone, Copy)]
 struct Span {
     at: Tick,
@@ -87,17 +87,17 @@ struct Span {
 }
 
 impl World {
-    /// One to three draws within a few seconds, each with its end.
+    /// Schedules one to three faults that start within a few seconds, and the end of each.
     pub fn draw_faults(&mut self, settled: bool) {
         let count = if self.rng.chance(40) { 1 } else { 2 + self.rng.below(2) };
-        // A settled cluster may have a corrupted leader, where only a person has another one lead.
+        // Even a settled cluster may have a corrupt leader, if only the operator can replace it. No more data is destroyed then.
         let mut data = settled && self.members > 1 && !self.has_corrupted();
         let mut log = false;
         for _ in 0..count {
             let draw = self.draw();
             match draw {
-                // More than k copies are never taken away: one, and only where everyone has everything.
-                // Nor is the log beside it, where the next one would have to be copied from corrupted data.
+                // At most one copy is destroyed, and only in a settled cluster, so never more than `k`.
+                // Corruption is not combined with removed WAL, which would require a rebuild from corrupt data.
                 Draw::Corruption if log => self.draw_fault(Draw::Postmaster),
                 Draw::Log if self.has_corrupted() => self.draw_fault(Draw::Postmaster),
                 Draw::Data | Draw::Corruption if !data => self.draw_fault(Draw::Postmaster),
@@ -106,7 +106,7 @@ impl World {
                     let whose = self.rng.below(self.members as u64) as usize;
                     self.inflict(Fault::LoseData(whose));
                 }
-                // It counts as one taken away: it is never copied from.
+                // A corrupt member counts as a destroyed copy, because no member is ever copied from it.
                 Draw::Corruption => {
                     data = false;
                     let whose = self.rng.below(self.members as u64) as usize;
@@ -139,7 +139,7 @@ impl World {
         self.machines.iter().any(|machine| machine.data().is_some_and(|data| data.corrupted))
     }
 
-    /// One standby alone gets what the leader writes last; then the leader goes, and that standby's disk is full.
+    /// Only one standby receives the leader's last WAL. Then the leader dies, and that standby's disk fills up.
     fn draw_unfit_holder(&mut self) {
         let leader = self.leader().unwrap_or(0);
         let holder = (leader + 1 + self.later.below(2) as usize) % 3;
@@ -155,7 +155,7 @@ impl World {
         self.both(gone, Fault::KillNode { node: leader, heard: true }, Fault::StartNode(leader));
         let full = Span { at, until: at + self.later.ms(3000, 20_000) };
         self.both(full, Fault::FillDisk(holder), Fault::FreeDisk(holder));
-        // And the one that gives, or the one that takes, dies on the way.
+        // Sometimes the daemon that sends or fetches the missing WAL dies during the fetch.
         if self.later.chance(30) {
             let node = if self.later.chance(50) { holder } else { behind };
             let (soon, back) = (self.later.ms(50, 1500), self.later.ms(100, 3000));
@@ -164,8 +164,8 @@ impl World {
         }
     }
 
-    /// The leader dies with much log that nobody else has, another one leads and has it acknowledged what clients write,
-    /// and dies as the first comes back: of those that are left then, the older log is the longer one.
+    /// The leader dies with much WAL that no standby has. Its successor acknowledges commits, and dies as the first leader returns.
+    /// Among the remaining members, the older timeline then has the higher LSN.
     fn draw_long_old_log(&mut self) {
         let first = self.leader().unwrap_or(0);
         let at = self.now + self.later.ms(500, 3000);
@@ -181,7 +181,7 @@ impl World {
         self.at(next, Event::Fault(Fault::KillWhoLeads));
     }
 
-    /// One leader after another ends before its epoch is confirmed: a standby is away for replication, so that none is soon.
+    /// Several leaders in a row die before their epochs are confirmed. One standby cannot replicate, which delays the confirmations.
     fn draw_leaders_in_a_row(&mut self) {
         let first = self.leader().unwrap_or(0);
         let away = self.later.below(self.members as u64) as usize;
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// Pools fill one after the other, some to the brim; the last ones may leave nobody to lead with room.
+    /// Storage pools fill up one after another, some to the brim. In the end no member may have a pool with free space.
     fn draw_full_pools(&mut self) {
         let all = self.members as u64;
         let (first, count) = (self.later.below(all), 1 + self.later.below(all));
@@ -216,7 +216,7 @@ impl World {
         }
     }
 
-    /// With luck the leader's daemon comes back with a record from before, once another cluster has the place.
+    /// Starts a rollback. In some runs the leader's daemon then restarts with an older record, after the cluster has been replaced.
     fn draw_rollback(&mut self) {
         let (at, kept) = (self.now + self.later.ms(0, 3000), self.later.ms(0, 12_000));
         self.both(Span { at, until: at + kept }, Fault::RollBack, Fault::KeepAsItIs);
@@ -254,7 +254,7 @@ impl World {
         let nodes = self.machines.len() as u64;
         let any = self.rng.below(nodes) as usize;
         let leader = self.leader().unwrap_or(0);
-        // The leader is where it hurts.
+        // More than half of the faults hit the leader, where they matter most.
         let node = if self.rng.chance(55) { leader } else { any };
         let other = (node + 1 + self.rng.below(nodes - 1) as usize) % self.machines.len();
         let standby = (leader + 1 + self.rng.below(self.members.max(2) as u64 - 1) as usize) % self.members;
@@ -275,7 +275,7 @@ impl World {
                 let step = Step::ALL[self.rng.below(Step::ALL.len() as u64) as usize];
                 let power = self.rng.chance(30);
                 self.at(self.now, Event::Fault(Fault::KillInStep { step, power }));
-                // Something that makes for steps.
+                // Another fault makes the agents take steps, so that the chosen step may occur.
                 match self.rng.below(4) {
                     0 => self.at(span.at, Event::Fault(Fault::KillPostmaster(member))),
                     1 => self.at(span.at, Event::Fault(Fault::Switchover(standby))),
@@ -297,7 +297,7 @@ impl World {
             }
             Draw::Guard => self.at(span.at, Event::Fault(Fault::KillGuard(member))),
             Draw::Hang => {
-                // The longer ones outlast the controller's patience with it.
+                // Long hangs are extended, so that they outlast the controller's `hung_patience`.
                 let more = if span.until.since(span.at) > Duration::from_secs(3) {
                     Duration::from_secs(12)
                 } else {
@@ -322,7 +322,7 @@ impl World {
                 }
             }
             Draw::Replication => {
-                // The leader mostly, and for longer than it is left alone with that.
+                // The cut usually isolates the leader, and usually lasts longer than the controller's `cut_patience`.
                 let from = if self.rng.chance(85) { leader } else { node };
                 let until = if self.rng.chance(80) { span.at + self.rng.ms(7000, 16_000) } else { span.until };
                 for other in (0..self.members).filter(|other| *other != from) {
@@ -332,7 +332,7 @@ impl World {
             }
             Draw::SlowDisk => {
                 self.both(span, Fault::SlowDisk(node), Fault::NormalDisk(node));
-                // A standby that lags when its leader goes.
+                // In half of these cases, a standby lags on a slow disk when the leader dies.
                 if self.rng.chance(50) && self.members > 1 {
                     self.both(span, Fault::SlowDisk(standby), Fault::NormalDisk(standby));
                     let within = self.rng.below(lasts.as_millis() as u64);
@@ -356,7 +356,7 @@ impl World {
             Draw::Quorum => {
                 let until = span.at + self.rng.ms(3000, 40_000);
                 self.both(Span { until, ..span }, Fault::LoseQuorum, Fault::RegainQuorum);
-                // And what that finds.
+                // Sometimes the leader crashes just as Raft regains its quorum.
                 if self.rng.chance(30) {
                     self.at(span.until, Event::Fault(Fault::KillPostmaster(leader)));
                 }
@@ -384,7 +384,7 @@ impl World {
                 let phase = Phase::ALL[1 + self.rng.below(3) as usize];
                 self.both(span, Fault::KillNode { node: leader, heard: true }, Fault::StartNode(leader));
                 self.at(span.at, Event::Fault(Fault::KillLeaderIn(phase)));
-                // Away for replication only: it promises, and has not what the next leader has.
+                // Only the standby's replication is cut. It can promise, but receives no WAL from the next leader.
                 if self.members > 1 {
                     for other in (0..self.members).filter(|other| *other != standby) {
                         let early = self.rng.below(400);
@@ -409,11 +409,11 @@ impl World {
                 self.at(span.at, Event::Fault(Fault::Switchover(to)));
             }
             Draw::Spec if self.members > 1 => {
-                // Some follow each other faster than a change is carried out.
+                // Some changes of the spec follow each other faster than the sync set can change.
                 let mut at = span.at;
                 for _ in 0..if self.rng.chance(50) { 1 } else { 2 + self.rng.below(3) } {
                     let needed = 1 + self.rng.below(self.members as u64 - 1) as u8;
-                    // Where a course may become asynchronous, its clocks are held to what a lease allows for.
+                    // Only runs that began asynchronous may become so again, because only their clocks stay within the margin of a lease.
                     let durability = match self.rng.below(10) {
                         0..=2 if self.asynchronous => Durability::Asynchronous,
                         0..=4 => Durability::Strict,
@@ -422,7 +422,7 @@ impl World {
                     self.at(at, Event::Fault(Fault::ChangeSpec { needed, durability }));
                     at = at + self.rng.ms(1, 400);
                 }
-                // Only where the course is about that: others stay as they were.
+                // Cascading is toggled only in runs that use it, so that other seeds keep their random draws.
                 if self.cluster().is_some_and(|cluster| cluster.spec.cascade == Cascade::Zone) {
                     let again = self.rng.ms(10, 5000);
                     self.at(at, Event::Fault(Fault::ChangeCascade(Cascade::None)));
@@ -433,7 +433,7 @@ impl World {
                     1 => self.both(span, Fault::BadReports, Fault::GoodReports),
                     _ => {}
                 }
-                // Whoever carries it out may die on the way.
+                // The daemon that applies the change may die meanwhile, and may return with an older record.
                 if self.rng.chance(50) {
                     let (soon, back) = (self.rng.ms(1, 300), self.rng.ms(100, 5000));
                     let node = if self.rng.chance(50) { leader } else { self.rng.below(self.members as u64) as usize };

@@ -1,5 +1,5 @@
-//! What goes wrong, and the ends of it. `draw` makes a course of faults from the seed; `traps` are those that wait for
-//! their moment; `calm` ends all of them.
+//! The simulation's faults and their effects. `draw` picks faults from the seed, `traps` holds those that wait for an event, and
+//! `calm` ends all of them.
 
 mod draw;
 mod traps;
@@ -15,7 +15,7 @@ use pgstead_types::spec::{Cascade, Durability};
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)+) => {
-        /// Faults as they are counted. Each of them must happen in a run of some length.
+        /// The kinds of fault that the simulation counts. Each must occur at least once in a long enough series of seeds.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum FaultKind {
             $($(#[$doc])* $name,)+
@@ -33,12 +33,12 @@ macro_rules! kinds {
 
 kinds! {
     DaemonKilled = "daemon killed",
-    /// The daemon dies while a step is under way, wherever it is.
+    /// The daemon dies, or the step fails, partway through a step.
     StepCutShort = "step cut short",
     DaemonKilledInStep = "daemon killed inside a chosen step",
     NodeKilled = "node killed",
     NodeWithoutPower = "node without power",
-    /// Log that was written and not synced went with the power.
+    /// A power cut lost WAL that was written but not synced.
     UnsyncedLogLost = "unsynced log lost",
     PowerLostAtPromise = "power lost right after a promise was answered",
     PostmasterKilled = "postmaster killed",
@@ -67,7 +67,7 @@ kinds! {
     SwitchoverRequested = "switchover asked for",
     RestartRequested = "restart asked for",
     SpecChanged = "spec changed",
-    /// Its leader's log is long then, and nobody was told of anything in it.
+    /// The leader writes much WAL that contains no acknowledged commit.
     BulkWritten = "much written by one transaction that does not commit",
     CascadeChanged = "standbys are to be fed by others, or no longer",
     RolledBack = "cluster to go back to a snapshot",
@@ -77,41 +77,41 @@ kinds! {
 pub enum Fault {
     KillDaemon(usize),
     StartDaemon(usize),
-    /// Every process of the node ends; its disk stays. `heard`: connections close, as those of killed processes do.
+    /// All processes of the node die, and its disk stays. With `closes_connections` peers notice at once. Without, it is a power cut.
     KillNode {
         node: usize,
         heard: bool,
     },
     StartNode(usize),
     KillPostmaster(usize),
-    /// A transaction writes much at the primary there, and does not commit.
+    /// A transaction on this node's primary writes much WAL and never commits.
     WriteBulk(usize),
-    /// The node of whoever leads now is killed, and comes back.
+    /// The node of the current leader is killed, and restarts later.
     KillWhoLeads,
-    /// Its Postgres dies with it, by the signal of the parent's death.
+    /// The guard is killed. Its Postgres dies with it, by the parent-death signal.
     KillGuard(usize),
-    /// Its processes are there, take connections, and do nothing.
+    /// Postgres keeps running and accepts connections, but answers nothing.
     HangPostgres(usize),
     ResumePostgres(usize),
     Freeze(usize),
     Thaw(usize),
-    /// One direction.
+    /// Cuts the network from the first node to the second, in that direction only.
     Cut(usize, usize),
     Join(usize, usize),
-    /// Every direction to and from a node.
+    /// Cuts all network links to and from a node.
     CutOff(usize),
     JoinNode(usize),
-    /// Cut both ways and joined again, so many times more.
+    /// Cuts the link between two nodes in both directions and restores it, then repeats that `more` times.
     Flap {
         between: (usize, usize),
         more: u8,
     },
-    /// Replication between two is cut both ways, and their daemons still talk.
+    /// Cuts replication between two members in both directions. Their daemons can still communicate.
     CutPostgres(usize, usize),
     JoinPostgres(usize, usize),
-    /// The node's agent is shown a record that was true a while ago, as after a restart that replays the log.
+    /// The node's agent sees a record from an older epoch, as it may while a restarted daemon replays the Raft log.
     OldRecord(usize),
-    /// One that is so many changes old, mostly of the same epoch.
+    /// The node's agent sees a record that is `back` changes old, usually from the same epoch.
     RecentRecord {
         node: usize,
         back: usize,
@@ -120,51 +120,51 @@ pub enum Fault {
     SlowDisk(usize),
     SlowVolume(usize),
     NormalDisk(usize),
-    /// Nothing more can be written to the volume; Postgres ends where it must write.
+    /// The volume is full. Postgres exits as soon as it has to write.
     FillDisk(usize),
     FreeDisk(usize),
-    /// The pool below the volume has little room left, or hardly any.
+    /// The storage pool under the volume has little free space, or with `brimming` almost none.
     FillPool {
         node: usize,
         brimming: bool,
     },
     FreePool(usize),
-    /// The node's own clock goes on by so many thousandths of the time.
+    /// The node's clock runs at `per_mille` thousandths of the true rate.
     DriftClock {
         node: usize,
         per_mille: u32,
     },
     TrueClock(usize),
     LoseData(usize),
-    /// The member removes all of its log that nobody streams from it just now.
+    /// The member removes all WAL that it has flushed. Only standbys that are already streaming can continue.
     RemoveLog(usize),
-    /// A page of the member's data turns bad.
+    /// A page of the member's data becomes corrupt.
     Corrupt(usize),
     BadReports,
     GoodReports,
     BadRaft,
     GoodRaft,
-    /// The consensus hears nothing, and everything else does.
+    /// Drops all Raft messages. Reports and replication still work.
     LoseQuorum,
     RegainQuorum,
-    /// The daemon that next takes this step dies inside it; `power`: its node's power goes.
+    /// The next daemon that takes this step dies during it. With `power`, its whole node loses power.
     KillInStep {
         step: Step,
         power: bool,
     },
-    /// The next standby that answers a promise loses its power as soon as the answer can have been heard.
+    /// The next standby that answers a promise loses power just after its report could have reached the controller.
     LosePowerAtPromise,
-    /// The controller's daemon dies as soon as the record says that phase.
+    /// The controller's daemon dies as soon as the record reaches this phase of a failover.
     KillControllerIn(Phase),
-    /// The node of the chosen leader dies as soon as the record says that phase.
+    /// The chosen leader's node dies as soon as the record reaches this phase of a failover.
     KillLeaderIn(Phase),
     Switchover(usize),
     Restart,
-    /// Another cluster is to take this one's place.
+    /// Starts a rollback, in which another cluster replaces this one.
     RollBack,
-    /// It is not, or no longer.
+    /// Ends the rollback by deleting the replacement cluster.
     KeepAsItIs,
-    /// Another `k`, and what happens when so many are not there.
+    /// Turns cascading replication on or off in the spec.
     ChangeCascade(Cascade),
     ChangeSpec {
         needed: u8,
@@ -193,7 +193,7 @@ impl Phase {
 }
 
 impl Fault {
-    /// What it counts as when it begins; nothing for the end of another one, and for one that waits for its moment.
+    /// The kind under which this fault is counted. `None` for the end of a fault, and for one that waits for an event.
     fn kind(self) -> Option<FaultKind> {
         Some(match self {
             Fault::KillDaemon(_) => FaultKind::DaemonKilled,
@@ -248,7 +248,7 @@ impl Fault {
         })
     }
 
-    /// As the transcript tells it.
+    /// The fault's line in the transcript.
     fn told(self) -> String {
         let name = |n: usize| format!("n{}", n + 1);
         let what = match self {
@@ -442,7 +442,7 @@ impl World {
                 self.touch(n);
             }
             Fault::DriftClock { node, per_mille } => {
-                // Where time is what keeps two leaders apart, clocks are as wrong as the margins allow.
+                // An asynchronous cluster relies on leases, so its clocks drift only as far as the lease's margin allows.
                 let per_mille = if self.asynchronous { 950 + per_mille % 100 } else { per_mille };
                 let now = self.now;
                 self.machines[node].clock.set_rate(now, per_mille);
@@ -483,7 +483,7 @@ impl World {
                 self.resend_stalled();
             }
             Fault::OldRecord(n) => {
-                // The newest one of an older epoch is the one that tempts most.
+                // The newest record of an older epoch is the one that an agent is most likely to obey by mistake.
                 let epoch = |record: &pgstead_types::record::Record| {
                     record.clusters.get(&crate::world::CLUSTER).map(|cluster| cluster.epoch)
                 };
@@ -547,11 +547,11 @@ impl World {
         }
     }
 
-    /// What a cut has held up arrives after all, as TCP repeats it.
+    /// Delivers the replication messages that a network cut has held back, as TCP retransmission would.
     pub(crate) fn resend_stalled(&mut self) {
         for (from, to, connection, message) in std::mem::take(&mut self.stalled) {
             if self.reaches(from, to) && !self.cut_postgres.contains(&(from, to)) {
-                // Before anything of that connection that is on its way still.
+                // The message is delivered now, so that it arrives before later messages of the same connection.
                 self.at(self.now, Event::Wire { from, to, connection, message });
             } else {
                 self.stalled.push((from, to, connection, message));
@@ -559,7 +559,7 @@ impl World {
         }
     }
 
-    /// Every fault ends.
+    /// Ends all faults and restarts every node and daemon.
     pub fn calm(&mut self) {
         self.say("calm      every fault ends");
         self.traps = Traps::default();

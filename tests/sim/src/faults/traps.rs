@@ -1,4 +1,4 @@
-//! Faults that wait for their moment: a phase of the record, a step of a daemon, the answer to a promise.
+//! Faults that wait for an event: a phase of a failover, a daemon's step, or the answer to a promise.
 
 use super::{Fault, FaultKind, Phase};
 use crate::world::{Event, World};
@@ -6,20 +6,20 @@ use pgstead_types::{Epoch, Step};
 
 #[derive(Default)]
 pub struct Traps {
-    /// The controller is killed when the record next says this.
+    /// The controller is killed when the record next reaches this phase.
     pub controller: Option<Phase>,
-    /// The leader's node is killed when the record says this in a later epoch than that.
+    /// The leader's node is killed when the record reaches this phase in an epoch after the given one.
     pub leader: Option<(Phase, Option<Epoch>)>,
-    /// Who next takes this step dies inside it; its node's power goes with `true`.
+    /// The next daemon that takes this step dies during it. With `true`, its node loses power.
     pub step: Option<(Step, bool)>,
-    /// Who next answers a promise loses its power.
+    /// The next node that answers a promise loses power.
     pub promise: bool,
-    /// One was spared already.
+    /// The promise trap has already skipped one member that had no unsynced WAL.
     pub let_off: bool,
 }
 
 impl World {
-    /// The record has changed.
+    /// Triggers the faults that wait for a phase of a failover. It is called after each change of the record.
     pub fn spring_traps(&mut self) {
         if let (Some((wanted, after)), Some(cluster)) = (self.traps.leader, self.cluster())
             && Phase::of(&cluster.leadership) == wanted
@@ -44,7 +44,7 @@ impl World {
         }
     }
 
-    /// A part of `step` has been done at `n`; whether its daemon died by that.
+    /// Kills the daemon of node `n` if a fault waits for `step`, of which it has just run one part. Returns whether it died.
     pub(crate) fn spring_step_trap(&mut self, n: usize, step: Step) -> bool {
         let Some((_, power)) = self.traps.step.filter(|(wanted, _)| *wanted == step) else { return false };
         self.traps.step = None;
@@ -60,8 +60,8 @@ impl World {
         true
     }
 
-    /// `n` has answered a promise. The power goes after the report that says so, and comes back before anyone gives it up.
-    /// One that has nothing to lose by it is let off, once.
+    /// Cuts the power of node `n` just after it has reported its promise, and restores it before the controller gives the node up.
+    /// The first member without unsynced WAL is skipped, because it would lose nothing.
     pub(crate) fn spring_promise_trap(&mut self, n: usize) {
         let has_unsynced = self.machines[n].data().is_some_and(|data| data.flushed < data.wal.len());
         if self.traps.promise && !has_unsynced && !std::mem::replace(&mut self.traps.let_off, true) {

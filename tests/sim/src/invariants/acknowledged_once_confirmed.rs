@@ -1,6 +1,8 @@
-//! Nothing is acknowledged in an unconfirmed epoch, and once an epoch acknowledges, no older one does. Only the late word
-//! of a commit that was decided in time may still come: a primary that was frozen between the last acknowledgement that
-//! it needed and its answer. The newer leader has that row. Nor is anything acknowledged once another cluster has the place.
+//! Invariant: an unconfirmed epoch acknowledges no commit, and once an epoch acknowledges, no older one does. A cluster that a
+//! rollback has replaced acknowledges nothing either.
+//!
+//! A late answer is allowed if the newer leader has the row. A primary may freeze between the last standby's acknowledgement and its
+//! answer.
 
 use super::Checks;
 use crate::world::CLUSTER;
@@ -8,7 +10,7 @@ use pgstead_types::Epoch;
 use pgstead_types::record::Record;
 
 impl Checks {
-    /// A backend of `member` tells its client that `row` is committed.
+    /// Checks the invariant when a backend of `member` tells its client that `row` is committed.
     pub fn acknowledging(
         &mut self,
         member: usize,
@@ -22,7 +24,7 @@ impl Checks {
         };
         let forced = record.clusters.get(&CLUSTER).map(|cluster| cluster.forced.as_slice()).unwrap_or_default();
         if forced.iter().any(|one| one.epoch > epoch && !one.retired.is_empty()) {
-            // Whoever was left behind by force may go on; what it acknowledges was given up with it.
+            // A leader that a forced failover has abandoned may keep committing. The operator has accepted the loss of those rows.
             if !newer_leader_has_it {
                 self.forgiven.insert(row);
             }

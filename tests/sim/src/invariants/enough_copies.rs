@@ -1,11 +1,11 @@
-//! Every acknowledged row is on `k + 1` disks, in a folder that is complete or was set aside: no step of ours makes fewer of
-//! them. Where nothing was destroyed or given up, and nobody has asked for another spec.
+//! Invariant: every acknowledged row is on `k + 1` disks, in a complete data directory or one that was set aside.
+//! It applies while no data was destroyed or given up, and the spec is strict and unchanged.
 
 use crate::world::World;
 use pgstead_types::record::Lifecycle;
 use pgstead_types::spec::Durability;
 
-/// The record has changed.
+/// Turns this invariant off if the spec has changed or data was given up. It is called after each change of the record.
 pub fn note(world: &mut World) {
     let Some(cluster) = world.cluster() else { return };
     let asked = (cluster.spec.members, cluster.spec.needed(), cluster.spec.durability);

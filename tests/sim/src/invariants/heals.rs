@@ -1,4 +1,4 @@
-//! Faults off: every cluster returns to its spec in bounded time, and deciding again changes nothing.
+//! Invariant: after all faults end, the cluster returns to its spec in bounded time, and deciding again changes nothing.
 
 use super::lost_rows;
 use crate::machine::SyncNames;
@@ -6,7 +6,7 @@ use crate::world::{World, member_id};
 use pgstead_types::record::Leadership;
 use pgstead_types::report::ClientAccess;
 
-/// Why the cluster is not what its spec says; `None` when it is.
+/// Describes how the cluster differs from its spec. `None` if it matches.
 pub fn unsettled(world: &World) -> Option<String> {
     let Some(cluster) = world.cluster() else { return Some("the cluster is not recorded".into()) };
     let Leadership::Confirmed { .. } = cluster.leadership else {
@@ -60,7 +60,7 @@ pub fn unsettled(world: &World) -> Option<String> {
         }
         let source = relay.and_then(|relay| (0..world.members).find(|n| member_id(*n) == relay)).unwrap_or(leader);
         let Some(run) = world.machines[source].run.as_ref() else { return Some("a relay is down".into()) };
-        // By both ends: a sender whose other end lost its power goes on until its timeout.
+        // Both ends are checked, because a WAL sender outlives a standby that lost power until its timeout.
         let receiver = world.machines[n].run.as_ref().and_then(|run| run.receiver.as_ref());
         let sender = receiver.and_then(|receiver| run.senders.get(&receiver.connection));
         let streams = sender.is_some_and(|sender| sender.incarnation == member.current() && sender.streaming);
@@ -71,8 +71,8 @@ pub fn unsettled(world: &World) -> Option<String> {
     crate::cascade::unsettled(world, leader)
 }
 
-/// After the last fault: everything acknowledged is on every member, nobody holds what the leader does not, and there is
-/// nothing left to decide.
+/// Checks the healed cluster: every member has all acknowledged rows and no WAL that the leader lacks, and the controller has nothing to
+/// do.
 pub fn final_state(world: &mut World) -> Result<(), String> {
     if let Some(why) = unsettled(world) {
         return Err(format!("it did not heal: {why}; findings: {:?}", world.findings));

@@ -1,6 +1,5 @@
-//! The recorded history is that of the leader's log, and no abandoned log leads: every timeline that it went through is noted, also those of
-//! promotions whose leader ended before anybody knew, and what it has beside the last confirmed leader's log is on newer
-//! timelines only.
+//! Invariant: the recorded history has every timeline of the leader's WAL, including promotions whose leader died before reporting them.
+//! No abandoned timeline leads: where the leader's WAL differs from the last confirmed leader's, it is on newer timelines.
 
 use crate::world::World;
 use pgstead_types::record::Leadership;
@@ -11,11 +10,11 @@ pub fn check(world: &mut World) -> Result<(), String> {
     if !matches!(cluster.leadership, Leadership::Confirmed { .. }) {
         return Ok(());
     }
-    // Only a person has one lead whose log had left the history: such a timeline may be forgotten.
+    // Only a forced failover can choose a member on an abandoned timeline, which the history may not have.
     let forced = !cluster.forced.is_empty();
     let noted = |timeline: &u32| cluster.history.iter().any(|entry| entry.timeline.0 == *timeline);
     let Some(data) = world.leader().and_then(|n| world.machines[n].data()) else { return Ok(()) };
-    // The log of `initdb` is on 1, which nobody was promoted to.
+    // `initdb` writes timeline 1, which no promotion creates and the history does not list.
     let unknown = data.wal.timelines().into_iter().filter(|timeline| *timeline > 1).find(|timeline| !noted(timeline));
     if let (Some(timeline), false) = (unknown, forced) {
         return Err(format!("the leader's log went through timeline {timeline}, and the history lacks it"));

@@ -1,5 +1,5 @@
-//! An asynchronous leader is not replaced before its lease has ended or its guard has said that it is down: when the next
-//! one is chosen, no Postgres is left that could acknowledge in its epoch.
+//! Invariant: an asynchronous leader is replaced only after its lease has expired or its guard has reported it down.
+//! When the next leader is chosen, no Postgres can still commit in the old epoch.
 
 use crate::world::{World, member_id};
 use pgstead_types::report::ClientAccess;

@@ -1,11 +1,11 @@
-//! In a confirmed epoch every life that counts is its member's present one: data that is made anew was in no set.
+//! Invariant: the sync set of a confirmed epoch names only current incarnations. A member leaves the set before it is rebuilt.
 
 use crate::world::World;
 use pgstead_types::Incarnation;
 use pgstead_types::record::{Leadership, Lifecycle};
 
 pub fn check(world: &World) -> Result<(), String> {
-    // One that is being deleted is wanted by nobody.
+    // The sync set of a deleted cluster no longer matters.
     for cluster in world.record.clusters.values().filter(|cluster| cluster.lifecycle == Lifecycle::Active) {
         let (Leadership::Confirmed { .. }, Some(config)) = (&cluster.leadership, cluster.config()) else { continue };
         let is_forgotten = |life: &&Incarnation| {

@@ -1,4 +1,4 @@
-//! What must hold after every event, one file each. `Checks` keeps what must be remembered to tell.
+//! The invariants that the simulation checks after each event, one per file. `Checks` holds the state that they need.
 
 mod acknowledged_once_confirmed;
 mod enough_copies;
@@ -31,27 +31,26 @@ pub struct Checks {
     broken: Option<String>,
     leaders: BTreeMap<Epoch, MemberId>,
     last_epoch: Epoch,
-    /// Which member made which timeline.
+    /// The machine whose promotion created each timeline.
     timelines: BTreeMap<u32, usize>,
     confirmed: Epoch,
     acknowledged_in: Epoch,
-    /// A disk's content was destroyed or given up, or another spec asked for, so that nobody can tell on how many disks a row
-    /// should be.
+    /// Data was destroyed or given up, or the spec has changed, so the expected number of copies of a row is unknown.
     pub copies_vary: bool,
-    /// The log of the last leader as its epoch was confirmed.
+    /// The last confirmed epoch, and its leader's WAL at the confirmation.
     confirmed_log: Option<(Epoch, Wal)>,
-    /// Members, `k` and durability as first asked for.
+    /// The number of members, `k` and the durability in the cluster's first spec.
     asked: Option<(u8, u8, Durability)>,
-    /// Rows whose loss a person has accepted.
+    /// The rows whose loss the operator has accepted by forcing a failover.
     pub forgiven: BTreeSet<u64>,
-    /// Epochs whose leader had its sync set overridden before the record could know.
+    /// The epochs whose leader's sync set was overridden, while the record does not know of it yet.
     pub windows: BTreeMap<Epoch, Window>,
     revision: u64,
     events: u64,
-    /// The last epoch whose reason was counted.
+    /// The last epoch whose reason was counted in the statistics.
     pub noted_epoch: Epoch,
     pub first_leader: Option<MemberId>,
-    /// Another member than the first has led a confirmed epoch.
+    /// A member other than the first leader has led a confirmed epoch.
     pub changed_leader: bool,
 }
 

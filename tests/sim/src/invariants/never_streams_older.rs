@@ -1,4 +1,4 @@
-//! A member that has answered a promise has no receiver of an older epoch, whatever its node remembers of that.
+//! Invariant: a member that has answered a promise has no WAL receiver of an older epoch, even if its node has forgotten the promise.
 
 use crate::world::World;
 

@@ -1,6 +1,5 @@
-//! No acknowledged row is ever lost: when an epoch is confirmed, its leader has every row acknowledged before. But for what a
-//! person has given up by a forced epoch, and what the choice after an asynchronous leader leaves behind and says so: loss
-//! without one of them is a failure.
+//! Invariant: the leader of a confirmed epoch has every row that was acknowledged before. The only exceptions are rows that a forced
+//! failover gave up, and rows lost by a failover of an asynchronous cluster that recorded a possible loss.
 
 use crate::world::World;
 use pgstead_types::Epoch;
@@ -13,7 +12,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
         return Ok(());
     }
     let before = std::mem::replace(&mut world.checks.confirmed, epoch);
-    // Only where a person has forced an epoch since and its election gave data up.
+    // Lost rows are forgiven only if a forced failover since the last confirmed epoch has retired some member's data.
     let forced = cluster_forced(world, before, epoch);
     let Some(leader) = world.leader() else { return Ok(()) };
     if forced {
@@ -40,7 +39,7 @@ fn cluster_forced(world: &World, before: Epoch, epoch: Epoch) -> bool {
     forced.iter().any(|one| one.epoch > before && one.epoch <= epoch && !one.retired.is_empty())
 }
 
-/// What the new leader lacks is gone by a loss that is recorded, whether its client has heard of it yet or not.
+/// Marks all rows that the new leader lacks as lost under a recorded possible loss, even if their acknowledgement is still in transit.
 fn give_up(world: &mut World, leader: usize) {
     let has = rows_of(world, leader);
     let lost = (0..=world.row).filter(|row| !has[*row as usize]);
@@ -60,7 +59,7 @@ fn rows_of(world: &World, member: usize) -> Vec<bool> {
     has
 }
 
-/// Acknowledged rows that a member does not have on its disk.
+/// The acknowledged rows that a member does not have on disk.
 pub fn lost_rows(world: &World, member: usize) -> Vec<u64> {
     let has = rows_of(world, member);
     let forgiven = &world.checks.forgiven;

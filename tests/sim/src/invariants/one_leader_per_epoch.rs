@@ -1,4 +1,4 @@
-//! At most one member per epoch is ever told to lead; epochs only grow; no timeline number is given or made twice.
+//! Invariant: each epoch has at most one leader, epochs only grow, and no timeline number is assigned or created twice.
 
 use super::Checks;
 use crate::world::World;
@@ -25,7 +25,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
 }
 
 impl Checks {
-    /// A Postgres has left recovery on `timeline`.
+    /// Notes that a Postgres was promoted to `timeline`, and fails if that timeline was created before.
     pub fn promoted(&mut self, member: usize, timeline: u32) {
         if let Some(other) = self.timelines.insert(timeline, member) {
             self.break_rule(format!(

@@ -1,6 +1,5 @@
-//! A standby feeds others only in the epoch in which it streams itself, and never by a chain: nobody is fed by one that is fed.
-//! A primary feeds nobody in an older epoch than its own, so that no promotion carries a receiver along that has not been
-//! told to follow.
+//! Invariant: a relay sends WAL only in the epoch in which it streams itself, and a cascaded standby is never a relay.
+//! A primary has no WAL sender of an older epoch, so no standby follows a promotion without being told to.
 
 use crate::machine::Mode;
 use crate::world::World;
@@ -17,7 +16,7 @@ pub fn check(world: &World) -> Result<(), String> {
                 Mode::Standby if run.upstream.is_some_and(|upstream| upstream.relay.is_some()) => {
                     return Err(format!("{name} is fed by another standby and feeds {to}"));
                 }
-                // What its promise ends it ends before it answers.
+                // A relay must terminate its WAL senders before it answers a promise.
                 Mode::Standby if machine.disk.notes.answer.is_some_and(|answer| answer.epoch > sender.epoch) => {
                     return Err(format!("{name} has answered a promise and feeds {to} in epoch {}", sender.epoch));
                 }

@@ -1,14 +1,13 @@
-//! There is always a complete data directory with every acknowledged row, in place or kept aside. Not where a leader acknowledges
-//! alone.
+//! Invariant: some complete data directory, in use or set aside, has every acknowledged row. Asynchronous clusters are exempt.
 
 use crate::world::World;
 
 pub fn check(world: &mut World) -> Result<(), String> {
     if world.cluster().is_none_or(|cluster| cluster.lifecycle.is_deleting()) {
-        return Ok(()); // Nobody wants it any more.
+        return Ok(()); // A deleted cluster needs no copy of its data.
     }
     if world.asynchronous {
-        return Ok(()); // What a leader acknowledges alone is on one disk, and its loss is the spec's choice.
+        return Ok(()); // An asynchronous commit may be on one disk only, and the spec accepts its loss.
     }
     let mut wanted = vec![false; world.row as usize + 1];
     let mut count = 0;

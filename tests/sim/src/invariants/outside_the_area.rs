@@ -1,10 +1,10 @@
-//! A cluster that survives the loss of a zone or a region acknowledges a row only when it is on a disk outside of the leader's.
-//! That holds from the end of the operation that asks for it.
+//! Invariant: a cluster that must survive the loss of a zone or region acknowledges a row only when a disk outside the leader's has it.
+//! It applies from the end of the operation that sets `survive`.
 
 use crate::world::World;
 use pgstead_types::spec::Durability;
 
-/// Machine `leader` tells its client that `row` is committed.
+/// Checks the invariant when machine `leader` tells its client that `row` is committed.
 pub fn acknowledging_outside(world: &mut World, leader: usize, row: u64) {
     let Some(cluster) = world.cluster().filter(|cluster| !cluster.spec.survive.is_host()) else { return };
     let (spec, area) = (&cluster.spec, world.lost_with(leader, cluster.spec.survive));

@@ -1,19 +1,19 @@
-//! Once the record knows that a leader's sync set was overridden, it claims RPO 0 again only when every acknowledged row is on
-//! `k + 1` disks. Rows from before the record knew may be lost, but only if a successor was chosen before it knew.
+//! Invariant: once the record knows that a leader's sync set was overridden, it claims RPO 0 again only when every acknowledged row is on
+//! `k + 1` disks. Earlier rows may be lost only if a successor was chosen before the override was recorded.
 
 use super::enough_copies;
 use crate::world::{World, member_id};
 use pgstead_types::Epoch;
 
-/// The time between `ALTER SYSTEM` on a leader and the entry in the record.
+/// The time from `ALTER SYSTEM` on a leader until the record knows of the override.
 #[derive(Default)]
 pub struct Window {
     pub leader: usize,
-    /// The rows that were acknowledged in it. They count as given up until the window closes.
+    /// The rows that were acknowledged in this window. They count as given up until the override is recorded.
     pub rows: Vec<u64>,
 }
 
-/// True if `row` is acknowledged in an open window, where no other invariant covers it.
+/// Returns true if `row` is acknowledged under an override that is not recorded yet. No other invariant covers such a row.
 pub fn acknowledging_unnoticed(world: &mut World, epoch: Option<Epoch>, row: u64) -> bool {
     let Some(window) = epoch.and_then(|epoch| world.checks.windows.get_mut(&epoch)) else { return false };
     window.rows.push(row);
@@ -21,7 +21,7 @@ pub fn acknowledging_unnoticed(world: &mut World, epoch: Option<Epoch>, row: u64
     true
 }
 
-/// The record has changed.
+/// Closes the window if the override was recorded in time, and checks the number of copies. It is called after each change of the record.
 pub fn check(world: &mut World) -> Result<(), String> {
     let Some(cluster) = world.cluster().filter(|cluster| !cluster.overrides.is_empty()) else { return Ok(()) };
     let is_known = |window: &Window| {

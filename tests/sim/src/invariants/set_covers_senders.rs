@@ -1,5 +1,5 @@
-//! An election by the recorded set meets whoever acknowledges: with `q` promises of the recorded set `S_r`, and `k_p`
-//! acknowledgements of the members `S_p` that any WAL sender of the present leader may count, `q + k_p > |S_r ∪ S_p|`.
+//! Invariant: the members that can elect always overlap the members that can acknowledge. With `q` promises of the recorded set `S_r`, and
+//! `k_p` acknowledgements of the members `S_p` that any of the leader's WAL senders may count, `q + k_p > |S_r ∪ S_p|`.
 
 use crate::machine::SyncNames;
 use crate::world::{World, member_id};
@@ -11,7 +11,7 @@ pub fn check(world: &World) -> Result<(), String> {
         let config = cluster.configs.iter().find(|config| Some(config.epoch) == run.serving);
         let Some(config) = config.filter(|config| config.leader.member == member_id(n)) else { continue };
         if world.checks.windows.contains_key(&config.epoch) {
-            continue; // The record cannot know yet; see `rpo_zero_is_true`.
+            continue; // The override is not recorded yet; see `rpo_zero_is_true`.
         }
         let covered = match run.may_go_by() {
             SyncNames::Nobody => true,

@@ -1,4 +1,4 @@
-//! How a standby becomes a primary, and how either ends.
+//! Simulates the promotion of a standby, and the clean shutdown of a primary or a standby.
 
 use crate::machine::{Mode, SyncNames};
 use crate::wal::What;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl World {
-    /// Everything that must be in place before `pg_promote` is called.
+    /// Prepares a standby for `pg_promote`: sets the sync set, holds clients, admits standbys and blocks skipped timeline numbers.
     pub(crate) fn prepare_promotion(
         &mut self,
         n: usize,
@@ -44,7 +44,7 @@ impl World {
         }
     }
 
-    /// Postgres takes the first number after its own that has no history file, and writes that file.
+    /// Starts the promotion. Postgres takes the first timeline after its own that has no history file, and writes that file.
     pub(super) fn begin_promotion(&mut self, n: usize) {
         let Some((run, data)) = self.machines[n].live() else { return };
         if !run.postmaster || run.mode != Mode::Standby {
@@ -115,7 +115,7 @@ impl World {
         self.inner(delay, n, Inner::StopTick);
     }
 
-    /// A primary ends when all senders have everything on the other side.
+    /// Continues a clean shutdown. A primary exits only when every connected standby has flushed all its WAL.
     pub(super) fn go_on_stopping(&mut self, n: usize) {
         let Some((run, data)) = self.machines[n].live() else { return };
         let end = data.flushed_lsn();
@@ -124,13 +124,13 @@ impl World {
             return;
         }
         let timeline = Timeline(data.wal.timeline(data.flushed));
-        // For a primary: where its shutdown checkpoint begins.
+        // The last flushed record of a primary is its shutdown checkpoint. The clean stop reports where that record begins.
         data.wal.truncate(data.flushed);
         data.clean = Some(CleanStop { timeline, checkpoint: data.wal.lsn(data.flushed.saturating_sub(1)) });
         self.end_processes(n);
     }
 
-    /// `pg_hba` is closed and the sessions that came through it are ended.
+    /// Closes `pg_hba.conf` to clients, and terminates their sessions.
     pub(crate) fn hold_clients(&mut self, n: usize) {
         if let Some(run) = self.machines[n].run.as_mut() {
             run.access = ClientAccess::Holding;
