@@ -65,7 +65,7 @@ fn is_as_wanted(path: &Path, bytes: &[u8], owner: RunAs) -> io::Result<bool> {
 
 /// Gives each of `paths`, which must not exist and lie in one folder, the same content: names of one file, so that a thousand
 /// cost no more syncs than one. It survives a power cut.
-pub fn place_alike(paths: &[PathBuf], bytes: &[u8], owner: RunAs) -> io::Result<()> {
+pub fn create_identical(paths: &[PathBuf], bytes: &[u8], owner: RunAs) -> io::Result<()> {
     let Some(first) = paths.first() else { return Ok(()) };
     let model = first.with_extension("model");
     replace(&model, bytes, owner, Survives::PowerLoss)?;
@@ -113,7 +113,7 @@ pub fn remove(path: &Path) -> io::Result<bool> {
 }
 
 /// A folder with all that is in it; nothing happens when there is none.
-pub fn remove_folder(path: &Path) -> io::Result<()> {
+pub fn remove_directory(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -121,14 +121,14 @@ pub fn remove_folder(path: &Path) -> io::Result<()> {
 }
 
 /// Makes a folder that only its owner can enter, or gives an existing one to it.
-pub fn ensure_folder(path: &Path, owner: RunAs) -> io::Result<()> {
+pub fn ensure_directory(path: &Path, owner: RunAs) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    let folder = fs::open_dir(path)?;
-    give_to(&folder, owner)?;
-    folder.set_permissions(fs::Permissions::from_mode(0o700))
+    let directory = fs::open_dir(path)?;
+    give_to(&directory, owner)?;
+    directory.set_permissions(fs::Permissions::from_mode(0o700))
 }
 
 pub fn sync_parent(path: &Path) -> io::Result<()> {
@@ -148,7 +148,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn only_what_is_a_plain_file_is_read() {
+    fn only_regular_files_are_read() {
         let dir = tempfile::tempdir().unwrap();
         let (plain, link) = (dir.path().join("plain"), dir.path().join("link"));
         fs::write(&plain, "7").unwrap();

@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 
 /// Of what a program says, this much of the end is kept: enough for any error, and bounded.
-const SAID_BYTES_MAX: usize = 16 * 1024;
+const STDERR_BYTES_MAX: usize = 16 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
@@ -95,29 +95,29 @@ impl<'a> Run<'a> {
         let mut stdin = child.stdin.take().expect("asked for above");
         let mut stdout = child.stdout.take().expect("asked for above");
         let mut stderr = BufReader::new(child.stderr.take().expect("asked for above"));
-        let mut said = String::new();
+        let mut stderr_tail = String::new();
         let work = async {
-            let feed = async {
+            let write_stdin = async {
                 // A program that ends without reading everything is judged by its exit status.
                 let _ = stdin.write_all(&self.stdin).await;
                 drop(stdin);
             };
-            let hear = async {
+            let read_stdout = async {
                 let mut out = Vec::new();
                 stdout.read_to_end(&mut out).await.map(|_| String::from_utf8_lossy(&out).into_owned())
             };
-            let listen = async {
+            let read_stderr = async {
                 let mut line = Vec::new();
                 while matches!(stderr.read_until(b'\n', &mut line).await, Ok(count) if count > 0) {
                     let text = String::from_utf8_lossy(&line);
                     if let Some(on_line) = self.on_line {
                         on_line(text.trim_end());
                     }
-                    keep_end(&mut said, &text);
+                    keep_end(&mut stderr_tail, &text);
                     line.clear();
                 }
             };
-            let ((), stdout, ()) = tokio::join!(feed, hear, listen);
+            let ((), stdout, ()) = tokio::join!(write_stdin, read_stdout, read_stderr);
             let status = child.wait().await;
             Ok::<_, io::Error>((stdout?, status?))
         };
@@ -128,12 +128,12 @@ impl<'a> Run<'a> {
             Ok(Ok((stdout, status))) => {
                 group.disarm();
                 if status.success() {
-                    return Ok(Output { stderr: said, stdout });
+                    return Ok(Output { stderr: stderr_tail, stdout });
                 }
-                Err(RunError::Failed { program, args, status, stderr: said.trim().to_string(), elapsed })
+                Err(RunError::Failed { program, args, status, stderr: stderr_tail.trim().to_string(), elapsed })
             }
             Ok(Err(error)) => Err(RunError::Spawn { program, args, error }),
-            Err(_) => Err(RunError::TooSlow { program, args, stderr: said.trim().to_string(), elapsed }),
+            Err(_) => Err(RunError::TooSlow { program, args, stderr: stderr_tail.trim().to_string(), elapsed }),
         }
     }
 }
@@ -187,14 +187,14 @@ fn plain_environment() -> [(&'static str, &'static str); 3] {
     [("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"), ("LC_ALL", "C"), ("TZ", "UTC")]
 }
 
-fn keep_end(said: &mut String, more: &str) {
-    said.push_str(more);
-    if said.len() > SAID_BYTES_MAX {
-        let mut cut = said.len() - SAID_BYTES_MAX / 2;
-        while !said.is_char_boundary(cut) {
+fn keep_end(stderr_tail: &mut String, more: &str) {
+    stderr_tail.push_str(more);
+    if stderr_tail.len() > STDERR_BYTES_MAX {
+        let mut cut = stderr_tail.len() - STDERR_BYTES_MAX / 2;
+        while !stderr_tail.is_char_boundary(cut) {
             cut += 1;
         }
-        said.drain(..cut);
+        stderr_tail.drain(..cut);
     }
 }
 
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_holds_what_was_run_and_what_it_said() {
+    async fn an_error_holds_the_command_and_its_stderr() {
         let error = shell("echo oh no >&2; exit 3").output().await.unwrap_err();
         let text = error.to_string();
         assert!(text.contains("oh no") && text.contains("/bin/sh") && text.contains('3'), "{text}");

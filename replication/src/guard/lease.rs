@@ -22,11 +22,11 @@ pub struct LeaseTimer {
     end: OwnedFd,
     /// Readable once the wall clock was set.
     wall: OwnedFd,
-    counted: Option<Counted>,
+    lease: Option<Lease>,
 }
 
 #[derive(Clone, Copy)]
-struct Counted {
+struct Lease {
     end: Tick,
     /// Ended by a jump of the wall clock, too.
     strict: bool,
@@ -39,26 +39,26 @@ impl LeaseTimer {
         Ok(Self {
             end: timerfd_create(TimerfdClockId::Boottime, flags)?,
             wall: timerfd_create(TimerfdClockId::Realtime, flags)?,
-            counted: None,
+            lease: None,
         })
     }
 
     /// Counts a lease until `end`, instead of the one before. Not where that one is over: another may lead since, so the
     /// processes are to end, however late this one, which may not have been scheduled, comes to see it. Says whether it does.
-    pub fn try_count(&mut self, end: Tick, strict: bool, now: Tick) -> io::Result<bool> {
+    pub fn try_set(&mut self, end: Tick, strict: bool, now: Tick) -> io::Result<bool> {
         if self.over(now)?.is_some() {
             return Ok(false);
         }
         timerfd_settime(&self.end, TimerfdTimerFlags::ABSTIME, &at(end.as_nanos()))?;
-        let counted = Counted { end, strict, wall_ahead: Tick::wall_ahead() };
-        self.counted = Some(counted);
+        let lease = Lease { end, strict, wall_ahead: Tick::wall_ahead() };
+        self.lease = Some(lease);
         self.watch_wall()?;
         Ok(true)
     }
 
     /// Counts none any more.
     pub fn forget(&mut self) -> io::Result<()> {
-        if self.counted.take().is_some() {
+        if self.lease.take().is_some() {
             timerfd_settime(&self.end, TimerfdTimerFlags::empty(), &at(0))?;
             timerfd_settime(&self.wall, TimerfdTimerFlags::empty(), &at(0))?;
         }
@@ -66,22 +66,22 @@ impl LeaseTimer {
     }
 
     pub fn end(&self) -> Option<Tick> {
-        self.counted.map(|counted| counted.end)
+        self.lease.map(|lease| lease.end)
     }
 
     /// Why Postgres must end now, if it must.
     pub fn over(&mut self, now: Tick) -> io::Result<Option<&'static str>> {
-        let Some(counted) = self.counted else { return Ok(None) };
-        if now >= counted.end {
+        let Some(lease) = self.lease else { return Ok(None) };
+        if now >= lease.end {
             return Ok(Some("its lease is over"));
         }
-        if Tick::wall_ahead() > counted.wall_ahead + WALL_JUMP_MAX && counted.strict {
+        if Tick::wall_ahead() > lease.wall_ahead + WALL_JUMP_MAX && lease.strict {
             return Ok(Some("the wall clock jumped forward, as if this host had been paused without noticing"));
         }
         let mut set = [0u8; 8];
         if rustix::io::read(&self.wall, &mut set) == Err(Errno::CANCELED) {
             // Set by less, or back: from here on that is how it is.
-            self.counted = Some(Counted { wall_ahead: Tick::wall_ahead(), ..counted });
+            self.lease = Some(Lease { wall_ahead: Tick::wall_ahead(), ..lease });
             self.watch_wall()?;
         }
         Ok(None)
@@ -116,7 +116,7 @@ mod tests {
         let mut timer = LeaseTimer::new().unwrap();
         assert_eq!(timer.over(Tick::now()).unwrap(), None);
         let end = Tick::now() + Duration::from_millis(30);
-        assert!(timer.try_count(end, true, Tick::now()).unwrap());
+        assert!(timer.try_set(end, true, Tick::now()).unwrap());
         assert_eq!(timer.over(end_before(end)).unwrap(), None);
         let mut fds = [PollFd::from_borrowed_fd(timer.fds()[0], PollFlags::IN)];
         let patience = Timespec { tv_sec: 60, tv_nsec: 0 };
@@ -131,14 +131,14 @@ mod tests {
         let mut timer = LeaseTimer::new().unwrap();
         let end = Tick::now() + Duration::from_secs(3600);
         let later = end + Duration::from_secs(3600);
-        assert!(timer.try_count(end, true, end_before(end)).unwrap());
+        assert!(timer.try_set(end, true, end_before(end)).unwrap());
         // The request for a later one was there before this process was scheduled again.
-        assert!(!timer.try_count(later, true, end).unwrap());
+        assert!(!timer.try_set(later, true, end).unwrap());
         assert_eq!((timer.end(), timer.over(end).unwrap()), (Some(end), Some("its lease is over")));
         // Nor one that a wall clock has ended, which a new count would begin to measure anew.
-        let counted = timer.counted.as_mut().unwrap();
-        counted.wall_ahead = counted.wall_ahead.saturating_sub(Duration::from_secs(5));
-        assert!(!timer.try_count(later, true, end_before(end)).unwrap());
+        let lease = timer.lease.as_mut().unwrap();
+        lease.wall_ahead = lease.wall_ahead.saturating_sub(Duration::from_secs(5));
+        assert!(!timer.try_set(later, true, end_before(end)).unwrap());
     }
 
     fn end_before(end: Tick) -> Tick {
@@ -146,14 +146,14 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_clock_that_gained_ends_only_who_acknowledges_alone() {
+    fn a_wall_clock_jump_ends_only_a_strict_lease() {
         let mut timer = LeaseTimer::new().unwrap();
         let end = Tick::now() + Duration::from_secs(3600);
         for strict in [true, false] {
-            assert!(timer.try_count(end, strict, Tick::now()).unwrap());
-            let counted = timer.counted.as_mut().unwrap();
+            assert!(timer.try_set(end, strict, Tick::now()).unwrap());
+            let lease = timer.lease.as_mut().unwrap();
             // As if the wall clock had stood further back when the lease began.
-            counted.wall_ahead = counted.wall_ahead.saturating_sub(Duration::from_secs(5));
+            lease.wall_ahead = lease.wall_ahead.saturating_sub(Duration::from_secs(5));
             assert_eq!(timer.over(Tick::now()).unwrap().is_some(), strict);
             timer.forget().unwrap();
         }

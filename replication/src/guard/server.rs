@@ -142,7 +142,7 @@ impl Guard {
 
     fn run(&mut self) -> Result<(), GuardFailure> {
         loop {
-            self.look_after_processes().map_err(cannot("supervise the processes"))?;
+            self.supervise_processes().map_err(cannot("supervise the processes"))?;
             self.clients.iter_mut().for_each(Client::send);
             self.clients.retain(|client| !client.gone);
             if self.quit && self.clients.iter().all(|client| client.unsent.is_empty()) {
@@ -163,15 +163,15 @@ impl Guard {
     }
 
     /// Reaps, tells of ends, and goes on killing where that was asked for.
-    fn look_after_processes(&mut self) -> io::Result<()> {
+    fn supervise_processes(&mut self) -> io::Result<()> {
         if let Some(exit) = self.tree.reap()? {
-            self.tell_exit(exit);
+            self.publish_exit(exit);
         }
-        self.look_after_lease()?;
+        self.enforce_lease()?;
         if self.killing && !self.tree.is_empty() {
             self.tree.kill_all()?;
             if let Some(exit) = self.tree.reap()? {
-                self.tell_exit(exit);
+                self.publish_exit(exit);
             }
         }
         if self.killing && self.tree.is_empty() {
@@ -190,7 +190,7 @@ impl Guard {
     }
 
     /// Nobody is asked: the daemon may be frozen or dead.
-    fn look_after_lease(&mut self) -> io::Result<()> {
+    fn enforce_lease(&mut self) -> io::Result<()> {
         if self.tree.is_empty() {
             return self.lease.forget();
         }
@@ -204,7 +204,7 @@ impl Guard {
         Ok(())
     }
 
-    fn tell_exit(&mut self, exit: ExitSeen) {
+    fn publish_exit(&mut self, exit: ExitSeen) {
         let tree_empty = self.tree.is_empty();
         // Backends without a postmaster serve nobody and can still acknowledge commits: end them without being asked.
         self.killing |= !tree_empty;
@@ -271,7 +271,7 @@ impl Guard {
                 Some(_) if self.tree.postmaster().is_none() => refused("no postmaster runs".to_string()),
                 end => {
                     let done = match end {
-                        Some(end) => self.lease.try_count(end, *strict, Tick::now()),
+                        Some(end) => self.lease.try_set(end, *strict, Tick::now()),
                         None => self.lease.forget().map(|()| true),
                     };
                     match done {

@@ -2,7 +2,7 @@
 
 use super::disk::blocking_io::on_disk;
 use super::disk::control_data::ControlData;
-use super::handle::processes::end_strays;
+use super::handle::processes::kill_leftover_programs;
 use super::{Instance, InstanceConfig, InstanceError};
 use crate::files::{self, Survives};
 use pgstead_nofollow as fs;
@@ -75,7 +75,7 @@ impl Instance {
     pub async fn check_self_contained(&self) -> Result<(), InstanceError> {
         self.present_data().await?;
         let config = self.config();
-        match on_disk("look into", &config.data_dir.clone(), move || config.elsewhere()).await? {
+        match on_disk("look into", &config.data_dir.clone(), move || config.link_out_of_volume()).await? {
             None => Ok(()),
             Some(link) => Err(InstanceError::Elsewhere { link }),
         }
@@ -103,7 +103,7 @@ impl Instance {
             return Ok(false);
         }
         self.must_be_down().await?;
-        end_strays(&self.config()).await?;
+        kill_leftover_programs(&self.config()).await?;
         on_disk("discard", &config.data_dir.clone(), move || {
             // First: no restore may go on in a folder that is half removed.
             if files::remove(&config.restore_note())? {
@@ -113,7 +113,7 @@ impl Instance {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
-            config.clear_logs()?;
+            config.remove_unused_wal()?;
             files::remove(&config.identity_file())?;
             files::sync_parent(&config.data_dir)?;
             // Last: a removal that is cut short is still a partial folder.
@@ -186,7 +186,7 @@ pub(crate) async fn mark_complete(config: &InstanceConfig) -> Result<DataIdentit
 }
 
 /// An empty data directory for a program to fill, belonging to the user that it runs as.
-pub(crate) async fn empty_data_folder(config: &InstanceConfig) -> Result<(), InstanceError> {
+pub(crate) async fn create_data_directory(config: &InstanceConfig) -> Result<(), InstanceError> {
     let config = config.clone();
-    on_disk("make", &config.data_dir.clone(), move || files::ensure_folder(&config.data_dir, config.owner())).await
+    on_disk("make", &config.data_dir.clone(), move || files::ensure_directory(&config.data_dir, config.owner())).await
 }

@@ -30,7 +30,7 @@ impl Instance {
             "SELECT coalesce(shobj_description(oid, 'pg_authid'), '') FROM pg_authid WHERE rolname = '{role}'; \
              SELECT greatest(2, current_setting('max_wal_senders')::int - {SENDERS_LEFT})"
         );
-        let mut answer = self.ask_soon(doing, &state).await?;
+        let mut answer = self.query_briefly(doing, &state).await?;
         let limit = answer.pop().flatten().unwrap_or_else(|| "2".to_string());
         let held = answer.into_iter().next().flatten();
         let statement = match (consumer, held.as_deref()) {

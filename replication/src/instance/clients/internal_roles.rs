@@ -11,9 +11,9 @@ impl Instance {
     pub async fn ensure_internal_roles(&self) -> Result<(), InstanceError> {
         let doing = "maintain the members' roles";
         let major = self.config().major;
-        let lacking = [lacking(major), reserved_connections::lacking(major)].join("; ");
-        for statement in self.ask_soon(doing, &lacking).await?.into_iter().flatten() {
-            self.ask_soon(doing, &statement).await?;
+        let repair_query = [repair_query(major), reserved_connections::repair_query(major)].join("; ");
+        for statement in self.query_briefly(doing, &repair_query).await?.into_iter().flatten() {
+            self.query_briefly(doing, &statement).await?;
         }
         Ok(())
     }
@@ -36,7 +36,7 @@ const SETTINGS: &[(u16, &str, &str)] = &[
 ];
 
 /// Asks for the statements that are still to be run.
-fn lacking(major: u16) -> String {
+fn repair_query(major: u16) -> String {
     let known = SETTINGS.iter().filter(|(since, ..)| major >= *since);
     let settings: Vec<String> = known.map(|(_, name, value)| format!("('{name}', '{value}')")).collect();
     let (settings, reads) = (settings.join(", "), READS.map(|function| format!("('{function}')")).join(", "));

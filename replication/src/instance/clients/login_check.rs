@@ -3,7 +3,7 @@
 
 use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, Sql, dial};
 use crate::instance::connection::role_names;
-use crate::instance::connection::session_options::{self, Who};
+use crate::instance::connection::session_options::{self, LoginRole};
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Secret;
 use pgstead_types::settings::Settings;
@@ -133,7 +133,7 @@ impl Instance {
             return None;
         }
         // pgstead's own options come first, so that a present value which breaks logins does not block its correction.
-        let own = session_options::options(config.major, Who::Superuser);
+        let own = session_options::options(config.major, LoginRole::Superuser);
         let LoginResult::Fails(why) = self.log_in_locally(database, &format!("{own} {}", tried.join(" "))).await else {
             return None;
         };

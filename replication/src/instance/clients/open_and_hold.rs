@@ -1,7 +1,7 @@
 //! Admits clients, holds them back, or makes their transactions read-only, on a running Postgres.
 
 use super::terminate::end_writers;
-use crate::instance::handle::applied_config::Shape;
+use crate::instance::handle::applied_config::DynamicConfig;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::report::ClientAccess;
 
@@ -12,8 +12,8 @@ impl Instance {
         let wait = {
             let _changing = self.changing.lock().await;
             let wait = self.hold_consumers().await?;
-            let shape = Shape { access: ClientAccess::Open, ..self.wanted() };
-            let (sql, generation) = self.load_shape(shape).await?;
+            let dynamic = DynamicConfig { access: ClientAccess::Open, ..self.wanted() };
+            let (sql, generation) = self.load_config(dynamic).await?;
             self.keep(sql).await;
             self.note_access_seen(generation)?;
             wait
@@ -28,8 +28,8 @@ impl Instance {
     /// Keeps new clients out and ends the ones that are in.
     pub async fn hold_clients(&self) -> Result<(), InstanceError> {
         let _changing = self.changing.lock().await;
-        let shape = Shape { access: ClientAccess::Holding, ..self.wanted() };
-        let (sql, generation) = self.load_shape(shape).await?;
+        let dynamic = DynamicConfig { access: ClientAccess::Holding, ..self.wanted() };
+        let (sql, generation) = self.load_config(dynamic).await?;
         self.end_clients(&sql).await?;
         self.note_access_seen(generation)
     }
@@ -38,8 +38,8 @@ impl Instance {
     /// says that it writes is let, until its next write meets [`Instance::hold_clients`].
     pub async fn limit_writes(&self, read_only: bool) -> Result<(), InstanceError> {
         let _changing = self.changing.lock().await;
-        let shape = Shape { read_only, ..self.wanted() };
-        let (sql, generation) = self.load_shape(shape).await?;
+        let dynamic = DynamicConfig { read_only, ..self.wanted() };
+        let (sql, generation) = self.load_config(dynamic).await?;
         if read_only {
             end_writers(&sql).await?;
         }

@@ -68,8 +68,8 @@ impl Instance {
 
 fn is_critical(title: &str) -> bool {
     !process_titles::is_client(title)
-        && process_titles::doing(title)
-            .is_some_and(|doing| CRITICAL.iter().any(|name| doing.trim_start().starts_with(name)))
+        && process_titles::activity(title)
+            .is_some_and(|activity| CRITICAL.iter().any(|name| activity.trim_start().starts_with(name)))
 }
 
 /// The soft limit of a process in bytes, `u64::MAX` if it has none. `None` if the process is gone.

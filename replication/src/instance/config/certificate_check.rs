@@ -35,7 +35,7 @@ fn shown_by(host: &str, port: u16) -> io::Result<CertificateDer<'static>> {
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(OnlyLooks(provider)))
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
         .with_no_client_auth();
     let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
     let mut tls = ClientConnection::new(Arc::new(tls), name).map_err(io::Error::other)?;
@@ -48,9 +48,9 @@ fn shown_by(host: &str, port: u16) -> io::Result<CertificateDer<'static>> {
 
 /// Takes any certificate: it is compared afterwards, and nothing is said over the connection.
 #[derive(Debug)]
-struct OnlyLooks(Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for OnlyLooks {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

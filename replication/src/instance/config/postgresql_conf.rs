@@ -24,7 +24,7 @@ pub fn slots_max(config: &InstanceConfig) -> usize {
 
 /// How pgstead's own settings are and why. Those of the spec come after them and were checked not to repeat them.
 pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String {
-    let shape = &applied.wanted;
+    let dynamic = &applied.wanted;
     let mut text =
         "# Written whole by pgstead; changes are overwritten. Settings of the cluster's spec come last.\n".to_string();
     let mut set = |name: &str, value: &str| text.push_str(&format!("{name} = {}\n", quoted(value)));
@@ -50,7 +50,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     set("fsync", "on");
     set("full_page_writes", "on");
     set("synchronous_commit", "on");
-    set("synchronous_standby_names", &sync_standby_names::render(&shape.sync_names));
+    set("synchronous_standby_names", &sync_standby_names::render(&dynamic.sync_names));
     // A crash ends the postmaster: after a restart in place, commits that nobody acknowledged would be readable.
     set("restart_after_crash", "off");
 
@@ -62,16 +62,16 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     set("max_wal_senders", &applied.floors.get("max_wal_senders").unwrap_or(&MAX_WAL_SENDERS).to_string());
     set("max_replication_slots", &MAX_SLOTS.to_string());
     set("hot_standby", "on");
-    let follow = shape.upstream.as_ref();
-    let fed = follow.is_some_and(|follow| follow.of.relay.is_some());
+    let follow = dynamic.upstream.as_ref();
+    let cascaded = follow.is_some_and(|follow| follow.of.relay.is_some());
     // A standby's copies of logical slots, Postgres' or ours, need rows that the leader might remove otherwise. Those of one that
     // another standby feeds go on from nowhere, and would hold rows for nobody.
-    set("hot_standby_feedback", if applied.logical && !fed { "on" } else { "off" });
-    let copies_slots = keeps_slots && follow.is_some() && !fed;
+    set("hot_standby_feedback", if applied.logical && !cascaded { "on" } else { "off" });
+    let copies_slots = keeps_slots && follow.is_some() && !cascaded;
     if keeps_slots {
         // Without an upstream nothing may be copied: a promotion waits for the worker that does. From a standby nothing can be.
         set("sync_replication_slots", if copies_slots { "on" } else { "off" });
-        set("synchronized_standby_slots", &sync_standby_names::slots(&shape.sync_names));
+        set("synchronized_standby_slots", &sync_standby_names::slots(&dynamic.sync_names));
     }
     set("recovery_target_timeline", "latest");
     set("restore_command", "");
@@ -110,7 +110,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     for (name, value) in &config.settings {
         set(name, value);
     }
-    if shape.read_only {
+    if dynamic.read_only {
         set("default_transaction_read_only", "on");
     }
     // They hold up or refuse every login, and no session can bring another value along.

@@ -9,7 +9,7 @@ use crate::instance::connection::local_sql::{NoConnection, Sql};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::promotion_file::was_promoted;
 use crate::instance::disk::slot_copies_file::may_have_copies;
-use crate::instance::handle::applied_config::{Applied, Presented, Shape};
+use crate::instance::handle::applied_config::{Applied, DynamicConfig, SettingsAndTls};
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Tick;
 use rustix::process::Signal;
@@ -45,7 +45,11 @@ impl Instance {
     }
 
     /// Takes note of a shape and writes it. Nobody has been told yet.
-    pub(crate) async fn write_shape(&self, wanted: Shape, forget_seen: bool) -> Result<Applied, InstanceError> {
+    pub(crate) async fn write_config(
+        &self,
+        wanted: DynamicConfig,
+        forget_seen: bool,
+    ) -> Result<Applied, InstanceError> {
         let config = self.config();
         // Writing the files empties `postgresql.auto.conf`, which must not happen unnoticed.
         self.remove_overrides(if forget_seen { Server::Stopped } else { Server::Running }).await?;
@@ -60,7 +64,7 @@ impl Instance {
                 applied.seen = None;
                 applied.set_overridden = false;
             }
-            if applied.presented.as_ref() != Some(&Presented::of(&config)) {
+            if applied.presented.as_ref() != Some(&SettingsAndTls::of(&config)) {
                 applied.presented = None;
             }
             applied.clone()
@@ -133,7 +137,7 @@ impl Instance {
                 // Any backend reads the files themselves for this.
                 let mistakes = "SELECT string_agg(error, '; ') FROM (SELECT error FROM pg_hba_file_rules \
                                 UNION ALL SELECT error FROM pg_ident_file_mappings) AS rules WHERE error IS NOT NULL";
-                let found = self.ask_kept("check the access rules for errors", mistakes).await.map_err(gone)?;
+                let found = self.query_kept("check the access rules for errors", mistakes).await.map_err(gone)?;
                 return match found.into_iter().next().flatten() {
                     None => Ok(sql),
                     Some(what) => Err(failed(what)),
@@ -148,8 +152,8 @@ impl Instance {
 
     /// Changes the shape of a running, accepting Postgres and returns once it is seen in effect on new backends. What is
     /// left for the caller, such as WAL senders and clients of the old shape, comes before [`Instance::note_seen`].
-    pub(crate) async fn load_shape(&self, wanted: Shape) -> Result<(Sql, u64), InstanceError> {
-        let applied = self.write_shape(wanted, false).await?;
+    pub(crate) async fn load_config(&self, wanted: DynamicConfig) -> Result<(Sql, u64), InstanceError> {
+        let applied = self.write_config(wanted, false).await?;
         self.signal_reload().await?;
         let sql = self.wait_in_effect(applied.generation).await?;
         Ok((sql, applied.generation))
@@ -157,10 +161,10 @@ impl Instance {
 
     /// Notes that the files of this generation were loaded, certificates and settings with them. That is for who has seen it: a step that
     /// only changes the shape leaves it to [`Instance::reload`].
-    pub(crate) fn note_presented(&self, generation: u64) -> Result<(), InstanceError> {
+    pub(crate) fn note_loaded(&self, generation: u64) -> Result<(), InstanceError> {
         let config = self.config();
         let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
-        let loaded = Some(Presented::of(&config));
+        let loaded = Some(SettingsAndTls::of(&config));
         if applied.generation == generation && applied.presented != loaded {
             applied.presented = loaded;
             applied.save(&config).map_err(InstanceError::file("write", &config.run_file("applied.json")))?;
@@ -171,7 +175,7 @@ impl Instance {
     /// Whether a running Postgres is known to have the settings and certificates of the [`InstanceConfig`]. Survives the
     /// daemon: one that was killed between taking a change and loading it finds it not loaded.
     pub fn has_loaded_config(&self) -> bool {
-        self.applied().presented.as_ref() == Some(&Presented::of(&self.config()))
+        self.applied().presented.as_ref() == Some(&SettingsAndTls::of(&self.config()))
     }
 
     /// Grows each time the files are written.
@@ -195,9 +199,9 @@ impl Instance {
         // Keeps what was left unfinished unfinished: only a step that saw its own change says so.
         let applied = self.applied();
         let settled = !applied.senders_pending && applied.seen.as_ref() == Some(&applied.wanted);
-        let (_, generation) = self.load_shape(self.wanted()).await?;
+        let (_, generation) = self.load_config(self.wanted()).await?;
         check_shown_certificate(&self.config()).await?;
-        self.note_presented(generation)?;
+        self.note_loaded(generation)?;
         if settled { self.note_seen(generation) } else { Ok(()) }
     }
 }

@@ -11,14 +11,14 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 
 /// A rewind takes two, standbys that read the leader's slots one each for a moment.
-const MEMBERS_PLACES: u64 = 4;
+const MEMBER_CONNECTIONS: u64 = 4;
 /// And for the superuser.
-const SUPERUSERS_PLACES: u64 = 3;
+const SUPERUSER_CONNECTIONS: u64 = 3;
 /// Of few connections members get this part, rounded down.
-const PART: u64 = 5;
+const SHARE_DIVISOR: u64 = 5;
 
 /// The first version that reserves places for roles.
-const RESERVES: u16 = 16;
+const RESERVED_CONNECTIONS_SINCE: u16 = 16;
 
 /// What the configuration says of it, after the spec and the `floors` below which a standby does not start. What cannot be read is left to
 /// Postgres, which says so.
@@ -29,16 +29,16 @@ pub fn settings(config: &InstanceConfig, floors: &BTreeMap<String, u64>) -> Vec<
     };
     let max = asked("max_connections", CONNECTIONS_DEFAULT)
         .map(|max| max.max(floors.get("max_connections").copied().unwrap_or(0)));
-    let (Some(max), Some(superusers)) = (max, asked("superuser_reserved_connections", SUPERUSERS_PLACES)) else {
+    let (Some(max), Some(superusers)) = (max, asked("superuser_reserved_connections", SUPERUSER_CONNECTIONS)) else {
         return Vec::new();
     };
     // pgstead is the superuser too.
-    let superusers = superusers.max(SUPERUSERS_PLACES.min(max / PART));
+    let superusers = superusers.max(SUPERUSER_CONNECTIONS.min(max / SHARE_DIVISOR));
     let mut settings = vec![("superuser_reserved_connections", superusers)];
-    if let Some(others) = asked("reserved_connections", 0).filter(|_| config.major >= RESERVES) {
+    if let Some(others) = asked("reserved_connections", 0).filter(|_| config.major >= RESERVED_CONNECTIONS_SINCE) {
         // Postgres does not start where none is left for anybody else.
         let room = max.saturating_sub(superusers + others + 1);
-        settings.push(("reserved_connections", others + MEMBERS_PLACES.min(max / PART).min(room)));
+        settings.push(("reserved_connections", others + MEMBER_CONNECTIONS.min(max / SHARE_DIVISOR).min(room)));
     }
     settings
 }
@@ -53,8 +53,8 @@ pub struct ClientConnections {
 /// For clients, by what is in effect.
 fn most(major: u16) -> String {
     let reserved = match major {
-        RESERVES.. => "current_setting('reserved_connections')::int".to_string(),
-        _ => format!("least({MEMBERS_PLACES}, current_setting('max_connections')::int / {PART})"),
+        RESERVED_CONNECTIONS_SINCE.. => "current_setting('reserved_connections')::int".to_string(),
+        _ => format!("least({MEMBER_CONNECTIONS}, current_setting('max_connections')::int / {SHARE_DIVISOR})"),
     };
     format!(
         "(current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int - {reserved})"
@@ -62,9 +62,9 @@ fn most(major: u16) -> String {
 }
 
 /// Asks for the statements that keep places for members and are still to be run on a primary.
-pub(crate) fn lacking(major: u16) -> String {
+pub(crate) fn repair_query(major: u16) -> String {
     let (replication, rewind) = (role_names::REPLICATION_ROLE, role_names::REWIND_ROLE);
-    if major >= RESERVES {
+    if major >= RESERVED_CONNECTIONS_SINCE {
         return format!(
             "SELECT format('GRANT pg_use_reserved_connections TO %I', rolname) FROM pg_roles \
              WHERE rolname IN ('{replication}', '{rewind}') AND NOT pg_is_in_recovery() \
@@ -94,19 +94,22 @@ impl Instance {
                 .map(|role| format!("'{role}'"))
                 .join(", ");
         // Where Postgres reserves places it counts whoever is there; the limit of a database is for those who have to keep it.
-        let counts =
-            if self.config().major >= RESERVES { "true".to_string() } else { format!("usename NOT IN ({own})") };
+        let counts = if self.config().major >= RESERVED_CONNECTIONS_SINCE {
+            "true".to_string()
+        } else {
+            format!("usename NOT IN ({own})")
+        };
         let text = format!(
             "SELECT json_build_object('most', {}, 'taken', (SELECT count(*) FROM pg_stat_activity \
                WHERE backend_type = 'client backend' AND state IS DISTINCT FROM 'starting' AND {counts}))",
             most(self.config().major),
         );
-        let answer = self.ask_soon(doing, &text).await?.into_iter().next().flatten().unwrap_or_default();
+        let answer = self.query_briefly(doing, &text).await?.into_iter().next().flatten().unwrap_or_default();
         let seen: ClientConnections = serde_json::from_str(&answer)
             .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{answer}: {error}") })?;
         let config = self.config();
-        let logins =
-            process_titles::under_way(&config).map_err(InstanceError::file("look for logins in", &config.data_dir))?;
+        let logins = process_titles::running_logins(&config)
+            .map_err(InstanceError::file("look for logins in", &config.data_dir))?;
         Ok(ClientConnections { taken: seen.taken + u32::try_from(logins.len()).unwrap_or(u32::MAX), ..seen })
     }
 }
@@ -155,7 +158,7 @@ pub mod tests {
     }
 
     #[test]
-    fn what_a_spec_reserves_comes_before_and_somebody_always_gets_in() {
+    fn the_specs_reservations_come_first_and_one_connection_stays_for_clients() {
         assert_eq!(of(16, 100, &[("Reserved_Connections", "10")]), [3, 14]);
         assert_eq!(of(16, 100, &[("superuser_reserved_connections", "0")]), [3, 4]);
         assert_eq!(of(16, 10, &[("superuser_reserved_connections", "8")]), [8, 1]);

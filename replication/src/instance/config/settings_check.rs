@@ -55,28 +55,28 @@ impl SettingsTrial {
         control: Option<Vec<u8>>,
         tls: ServerTls,
     ) -> Result<SettingsChecked, SettingsRefused> {
-        let folder = scratch.join("settings-check");
-        let checked = self.check_in(settings, &folder, control, tls).await;
-        let remove = folder.clone();
-        on_disk("remove", &folder, move || files::remove_folder(&remove)).await?;
+        let directory = scratch.join("settings-check");
+        let checked = self.check_in(settings, &directory, control, tls).await;
+        let remove = directory.clone();
+        on_disk("remove", &directory, move || files::remove_directory(&remove)).await?;
         checked
     }
 
     async fn check_in(
         &self,
         settings: &Settings,
-        folder: &Path,
+        directory: &Path,
         control: Option<Vec<u8>>,
         tls: ServerTls,
     ) -> Result<SettingsChecked, SettingsRefused> {
         let owner = self.programs.user();
-        let made = folder.to_path_buf();
-        on_disk("make", folder, move || {
-            files::remove_folder(&made)?;
-            files::ensure_folder(&made, owner)
+        let made = directory.to_path_buf();
+        on_disk("make", directory, move || {
+            files::remove_directory(&made)?;
+            files::ensure_directory(&made, owner)
         })
         .await?;
-        let data_dir = folder.join("data");
+        let data_dir = directory.join("data");
         if control.is_none() {
             let data = data_dir.to_string_lossy().into_owned();
             let args = [
@@ -93,11 +93,11 @@ impl SettingsTrial {
         }
         let text = render(settings);
         let (data, major) = (data_dir.clone(), self.major);
-        on_disk("write", folder, move || {
+        on_disk("write", directory, move || {
             let write = |name: &str, bytes: &[u8]| files::ensure(&data.join(name), bytes, owner, Survives::Processes);
             if let Some(control) = control {
-                for folder in ["", "global", "pg_wal"] {
-                    files::ensure_folder(&data.join(folder), owner)?;
+                for directory in ["", "global", "pg_wal"] {
+                    files::ensure_directory(&data.join(directory), owner)?;
                 }
                 write("global/pg_control", &control)?;
                 write("PG_VERSION", format!("{major}\n").as_bytes())?;
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_postgres_says_of_the_mistake_is_told() {
+    fn only_the_text_of_the_error_is_extracted() {
         let log = "2026-12-20 10:07:50.253 GMT [15462] LOG:  invalid value for parameter \"search_path\": \"x, \"\"\n\
                    2026-12-20 10:07:50.253 GMT [15462] DETAIL:  List syntax is invalid.\n\
                    2026-12-20 10:07:50.253 GMT [15462] LOG:  unrecognized configuration parameter \"max_connection\" in file \"/x/postgresql.conf\" line 1\n\

@@ -6,14 +6,14 @@ use pgstead_types::record::SyncSet;
 use std::collections::BTreeSet;
 
 /// A name that no standby has, so that nothing is acknowledged.
-pub const NOBODY: &str = r#"ANY 1 ("pgstead_none")"#;
+pub const NO_STANDBY: &str = r#"ANY 1 ("pgstead_none")"#;
 
 pub fn render(names: &SyncNames) -> String {
     match names {
-        SyncNames::Nobody => NOBODY.to_string(),
+        SyncNames::Nobody => NO_STANDBY.to_string(),
         SyncNames::Set(set) if set.members.is_empty() => String::new(),
         // A set that asks for nobody would acknowledge alone: fail closed.
-        SyncNames::Set(set) if set.needed == 0 => NOBODY.to_string(),
+        SyncNames::Set(set) if set.needed == 0 => NO_STANDBY.to_string(),
         SyncNames::Set(set) => {
             let members: Vec<String> = set.members.iter().map(|member| format!("\"{member}\"")).collect();
             format!("ANY {} ({})", set.needed, members.join(", "))
@@ -61,13 +61,13 @@ mod tests {
 
     #[test]
     fn a_stranger_in_the_list_is_no_recorded_set() {
-        assert_eq!(parse(NOBODY), None);
+        assert_eq!(parse(NO_STANDBY), None);
         assert_eq!(parse("*"), None);
         assert_eq!(parse("FIRST 1 (a)"), None);
     }
 
     #[test]
-    fn a_set_that_asks_for_nobody_acknowledges_nothing() {
-        assert_eq!(render(&SyncNames::Set(set(&[1], 0))), NOBODY);
+    fn a_set_that_needs_no_standby_blocks_commits() {
+        assert_eq!(render(&SyncNames::Set(set(&[1], 0))), NO_STANDBY);
     }
 }

@@ -1,6 +1,6 @@
 //! Statements to the local Postgres as its superuser, through the Unix socket. Every wait has an end.
 
-use super::session_options::Who;
+use super::session_options::LoginRole;
 use super::{process_titles, role_names, session_options};
 use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_types::Tick;
@@ -74,7 +74,7 @@ impl Sql {
             let failed =
                 |error| NoConnection::Other(InstanceError::file("look for logins in", &config.data_dir)(error));
             match &before {
-                None => before = Some(process_titles::under_way(config).map_err(failed)?),
+                None => before = Some(process_titles::running_logins(config).map_err(failed)?),
                 Some(logins) if now.since(since) > LOGIN_TIME => {
                     let ended = process_titles::end_stalled(config, logins).map_err(failed)?;
                     tracing::warn!(member = %config.incarnation, ended, "no connection was free, not even for pgstead: terminated stalled logins");
@@ -100,7 +100,7 @@ impl Sql {
         let mut options = tokio_postgres::Config::new();
         options.user(role).dbname(database);
         options.application_name("pgstead").ssl_mode(tokio_postgres::config::SslMode::Disable);
-        options.options(session_options::options(config.major, Who::Superuser));
+        options.options(session_options::options(config.major, LoginRole::Superuser));
         let socket = config.socket();
         let connect = async {
             let stream = dial(&socket).await.map_err(|error| match error.kind() {
@@ -209,4 +209,4 @@ pub(crate) fn first_columns(messages: Vec<SimpleQueryMessage>) -> Vec<Option<Str
     messages.into_iter().filter_map(first).collect()
 }
 
-pub(crate) const LOOK_TIME_MAX: Duration = Duration::from_millis(500);
+pub(crate) const BRIEF_QUERY_TIME_MAX: Duration = Duration::from_millis(500);

@@ -8,26 +8,26 @@ use rustix::process::Signal;
 use std::io;
 
 /// What a title ends with, in the order of a login. The first two are seen for an instant.
-const DOING: [&str; 5] = ["[local]", ")", " initializing", " authentication", " startup"];
+const LOGIN_ACTIVITIES: [&str; 5] = ["[local]", ")", " initializing", " authentication", " startup"];
 
 /// What the process is at, in a title that begins with `postgres: <cluster_name>:`. `None`: it is called what the postmaster is.
-pub fn doing(title: &str) -> Option<&str> {
-    let (server, doing) = title.strip_prefix("postgres: ")?.split_once(':')?;
-    server.parse::<Incarnation>().is_ok().then_some(doing)
+pub fn activity(title: &str) -> Option<&str> {
+    let (server, activity) = title.strip_prefix("postgres: ")?.split_once(':')?;
+    server.parse::<Incarnation>().is_ok().then_some(activity)
 }
 
 /// `title` is that of a child of the postmaster which no view lists. Background workers without a database are in none either, such as the
 /// one of `pg_prewarm`, which must live: Postgres starts it once.
 pub fn is_login(title: &str) -> bool {
     // A client that has not said who it is has changed no title.
-    doing(title).is_none_or(|doing| DOING.iter().any(|known| doing.trim_end().ends_with(known)))
+    activity(title).is_none_or(|activity| LOGIN_ACTIVITIES.iter().any(|known| activity.trim_end().ends_with(known)))
 }
 
 /// Whether the title is that of a client's backend, `<role> <database> <host>(<port>) …`, or of a parallel worker.
 pub fn is_client(title: &str) -> bool {
-    let Some(doing) = doing(title).map(str::trim_start) else { return false };
-    let has_peer = doing.split(' ').any(|word| word == "[local]" || (word.ends_with(')') && word.contains('(')));
-    doing.starts_with("parallel worker ") || (has_peer && !doing.starts_with("walsender "))
+    let Some(activity) = activity(title).map(str::trim_start) else { return false };
+    let has_peer = activity.split(' ').any(|word| word == "[local]" || (word.ends_with(')') && word.contains('(')));
+    activity.starts_with("parallel worker ") || (has_peer && !activity.starts_with("walsender "))
 }
 
 pub fn title_of(pid: i32) -> String {
@@ -35,7 +35,7 @@ pub fn title_of(pid: i32) -> String {
 }
 
 /// Without a session, for when there is no place for one.
-pub fn under_way(config: &InstanceConfig) -> io::Result<Vec<ProcessId>> {
+pub fn running_logins(config: &InstanceConfig) -> io::Result<Vec<ProcessId>> {
     // If the directory is a link, the processes behind it may be another user's.
     pgstead_nofollow::metadata(&config.data_dir)?;
     let ours = proc::postgres_in(&config.data_dir)?;
@@ -46,7 +46,7 @@ pub fn under_way(config: &InstanceConfig) -> io::Result<Vec<ProcessId>> {
 
 /// Ends those of `before` that have got no further. How many there were.
 pub fn end_stalled(config: &InstanceConfig, before: &[ProcessId]) -> io::Result<usize> {
-    let stalled: Vec<ProcessId> = under_way(config)?.into_iter().filter(|login| before.contains(login)).collect();
+    let stalled: Vec<ProcessId> = running_logins(config)?.into_iter().filter(|login| before.contains(login)).collect();
     for login in &stalled {
         login.signal(Signal::TERM)?;
     }
@@ -58,9 +58,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_is_told_from_a_worker_that_no_view_has() {
-        let life = Incarnation { member: pgstead_types::MemberId::from_u128(7), number: 1 };
-        let is = |title: &str| is_login(&title.replace("LIFE", &life.to_string()));
+    fn a_login_is_distinguished_from_an_unlisted_worker() {
+        let incarnation = Incarnation { member: pgstead_types::MemberId::from_u128(7), number: 1 };
+        let is = |title: &str| is_login(&title.replace("LIFE", &incarnation.to_string()));
         for title in [
             "/usr/lib/postgresql/15/bin/postgres",
             "postgres: LIFE: app app 10.0.0.7(41022) authentication",

@@ -6,7 +6,7 @@
 
 /// Who logs in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Who {
+pub enum LoginRole {
     Superuser,
     /// One of pgstead's roles on the leader. It may not set all: `own_roles` has the rest.
     Member,
@@ -52,13 +52,13 @@ const SUPERUSERS: &[(u16, &str, &str)] = &[
 const NEWER: &[(u16, &str, &str)] = &[(17, "transaction_timeout", "0")];
 
 /// The `options` of a session with a Postgres of this major version.
-pub fn options(major: u16, who: Who) -> String {
+pub fn options(major: u16, who: LoginRole) -> String {
     settings(major, who).map(|(name, value)| option(name, value)).collect::<Vec<_>>().join(" ")
 }
 
 /// The same as names and values.
-pub fn settings(major: u16, who: Who) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let superusers = SUPERUSERS.iter().filter(move |_| who == Who::Superuser);
+pub fn settings(major: u16, who: LoginRole) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let superusers = SUPERUSERS.iter().filter(move |_| who == LoginRole::Superuser);
     let newer = superusers.chain(NEWER).filter(move |(since, ..)| major >= *since);
     ALWAYS.iter().copied().chain(newer.map(|(_, name, value)| (*name, *value)))
 }
@@ -82,13 +82,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_version_and_role_is_told_only_what_it_takes() {
-        assert!(options(15, Who::Superuser).contains("-c default_transaction_isolation=read\\ committed "));
-        assert!(options(15, Who::Superuser).contains("session_preload_libraries="));
-        for (major, who) in [(15, Who::Superuser), (16, Who::Superuser), (18, Who::Member)] {
+    fn each_version_and_role_gets_only_options_that_it_accepts() {
+        assert!(options(15, LoginRole::Superuser).contains("-c default_transaction_isolation=read\\ committed "));
+        assert!(options(15, LoginRole::Superuser).contains("session_preload_libraries="));
+        for (major, who) in [(15, LoginRole::Superuser), (16, LoginRole::Superuser), (18, LoginRole::Member)] {
             assert!(!options(major, who).contains("event_triggers"), "{major} {who:?}");
         }
-        assert!(!options(16, Who::Member).contains("transaction_timeout="));
-        assert!(options(17, Who::Member).contains("transaction_timeout=0"));
+        assert!(!options(16, LoginRole::Member).contains("transaction_timeout="));
+        assert!(options(17, LoginRole::Member).contains("transaction_timeout=0"));
     }
 }

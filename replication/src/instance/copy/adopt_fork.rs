@@ -6,7 +6,7 @@ use crate::instance::connection::local_sql::Sql;
 use crate::instance::connection::role_names;
 use crate::instance::data_directory::{mark_complete, mark_partial};
 use crate::instance::disk::blocking_io::on_disk;
-use crate::instance::handle::processes::end_strays;
+use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::report::{DataIdentity, DataSeen};
@@ -53,17 +53,17 @@ impl Instance {
             DataSeen::Partial => return self.present_data().await,
             _ => {}
         }
-        self.make_own(of, identifier).await
+        self.adopt(of, identifier).await
     }
 
-    async fn make_own(&self, of: MemberId, identifier: Option<u64>) -> Result<DataIdentity, InstanceError> {
+    async fn adopt(&self, of: MemberId, identifier: Option<u64>) -> Result<DataIdentity, InstanceError> {
         let config = self.config();
         if identifier.is_some() {
             // A recovery that an earlier daemon began: nobody else starts a Postgres on data that is not this member's yet.
             self.fence().await?;
         }
         self.must_be_down().await?;
-        end_strays(&self.config()).await?;
+        kill_leftover_programs(&self.config()).await?;
         let present = on_disk("make a fork's own", &config.data_dir.clone(), move || {
             let identity: Option<DataIdentity> = files::read_json(&config.beside_data("identity"))?;
             let present = match identity.map(|identity| identity.incarnation) {
@@ -74,18 +74,18 @@ impl Instance {
                 }
             };
             // Two that share a folder would destroy each other's data.
-            if let Some(link) = config.elsewhere()? {
+            if let Some(link) = config.link_out_of_volume()? {
                 let link = link.display();
                 return Err(io::Error::other(format!(
                     "part of it is outside of its volume, through {link}; expected no such link"
                 )));
             }
-            discard_what_is_the_sources(&config)?;
+            remove_source_files(&config)?;
             Ok(present)
         })
         .await?;
         if let Some(identifier) = identifier {
-            self.take_identifier(identifier, present).await?;
+            self.set_system_identifier(identifier, present).await?;
         }
         mark_complete(&self.config()).await
     }
@@ -110,7 +110,7 @@ impl Instance {
             // A copy that was cut short.
             return self.discard_partial().await.map(|_| Seeded::Discarded { why: None });
         }
-        match self.make_own(of, None).await {
+        match self.adopt(of, None).await {
             Ok(_) => Ok(Seeded::Adopted),
             Err(why) => {
                 self.discard_partial().await?;
@@ -121,7 +121,7 @@ impl Instance {
 
     /// Whether what this member has is that of a fork that was cut off from its source.
     pub async fn is_isolated(&self, fork: ClusterId) -> Result<bool, InstanceError> {
-        let answer = self.ask_kept("check whether a fork is isolated", &marked()).await?;
+        let answer = self.query_kept("check whether a fork is isolated", &marked()).await?;
         Ok(answer.into_iter().next().flatten().as_deref() == Some(&mark_of(fork)))
     }
 
@@ -194,7 +194,7 @@ fn marked() -> String {
     format!("SELECT coalesce(shobj_description(oid, 'pg_authid'), '') FROM pg_authid WHERE rolname = '{role}'")
 }
 
-fn discard_what_is_the_sources(config: &InstanceConfig) -> io::Result<()> {
+fn remove_source_files(config: &InstanceConfig) -> io::Result<()> {
     let slots = config.data_dir.join("pg_replslot");
     for slot in fs::read_dir(&slots)? {
         fs::remove_dir_all(slot?.path())?;
@@ -215,6 +215,6 @@ fn discard_what_is_the_sources(config: &InstanceConfig) -> io::Result<()> {
             false => fs::remove_file(entry.path())?,
         }
     }
-    config.clear_logs()?;
+    config.remove_unused_wal()?;
     files::sync_parent(&config.data_dir)
 }

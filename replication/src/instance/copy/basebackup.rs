@@ -1,12 +1,12 @@
 //! Copying the leader's data directory.
 
-use crate::instance::data_directory::{empty_data_folder, mark_complete, mark_partial};
+use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
 use crate::instance::disk::directory_copy::CloneProgress;
-use crate::instance::handle::processes::end_strays;
+use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::handle::upstream_source::{
     UpstreamSource, remove_upstream_certificates, write_upstream_certificates,
 };
-use crate::instance::wal::wal_directory::{place_for_log, settle_log};
+use crate::instance::wal::wal_directory::{finish_wal_link, prepare_waldir_option};
 use crate::instance::{Instance, InstanceError};
 use crate::postgres_programs::Program;
 use pgstead_types::report::{DataIdentity, DataSeen};
@@ -31,11 +31,11 @@ impl Instance {
             DataSeen::Partial | DataSeen::Lost { .. } | DataSeen::Foreign { .. } => return self.present_data().await,
         }
         self.must_be_down().await?;
-        end_strays(&self.config()).await?;
+        kill_leftover_programs(&self.config()).await?;
         // Before anything is made: a leader that does not let it in yet, or is not there, costs nothing.
         self.check_admission(source).await?;
         mark_partial(&self.config(), "copy").await?;
-        empty_data_folder(&self.config()).await?;
+        create_data_directory(&self.config()).await?;
         write_upstream_certificates(&self.config(), source)?;
         let args = [
             "--pgdata",
@@ -55,13 +55,13 @@ impl Instance {
                 progress(percent);
             }
         };
-        let args = args.into_iter().chain(place_for_log(&self.config()).await?);
+        let args = args.into_iter().chain(prepare_waldir_option(&self.config()).await?);
         let run = config.programs().command(Program::PgBasebackup, args);
         let copied = run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await;
         // Streaming gets its certificates when it begins, under whatever epoch is the right one then.
         remove_upstream_certificates(&self.config(), None)?;
         copied?;
-        settle_log(&self.config()).await?;
+        finish_wal_link(&self.config()).await?;
         mark_complete(&self.config()).await
     }
 }

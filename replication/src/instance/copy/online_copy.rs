@@ -7,7 +7,7 @@ use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_checksum;
 use crate::instance::disk::control_data::WRITE_TIME_MAX;
 use crate::instance::disk::directory_copy::{
-    CloneProgress, Copy, Left, NoRoom, plain_copy, share, shares_blocks, with_progress,
+    CloneProgress, DirectoryCopy, Exclude, NoRoom, plain_copy, share, shares_blocks, with_progress,
 };
 use crate::instance::wal::timelines;
 use crate::instance::{Instance, InstanceError};
@@ -62,7 +62,8 @@ impl Instance {
             move |stopped, percent| {
                 fs::create_dir(&to)?;
                 let shares = shares_blocks(&from.join("PG_VERSION"), &to)?;
-                let copy = Copy { stopped, percent, shares, ..Copy::of(&from, Left::OfRunning)? };
+                let copy =
+                    DirectoryCopy { stopped, percent, shares, ..DirectoryCopy::of(&from, Exclude::RuntimeFiles)? };
                 if let Some(no_room) = copy.no_room(&to, pool_free)? {
                     return Ok(Some(no_room));
                 }
@@ -86,12 +87,12 @@ impl Instance {
             let Some(begin) = begin_of(&ended.label) else {
                 return Err(io::Error::other("the label of the copy does not say where its WAL begins"));
             };
-            for folder in ["pg_wal", "pg_wal/archive_status"] {
-                match fs::create_dir(target.join(folder)) {
+            for directory in ["pg_wal", "pg_wal/archive_status"] {
+                match fs::create_dir(target.join(directory)) {
                     Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                     _ => {}
                 }
-                own(&target.join(folder), &from.join("pg_wal"))?;
+                own(&target.join(directory), &from.join("pg_wal"))?;
             }
             let needed = timelines::segment_numbers(begin, ended.upto, segment_bytes);
             let mut missing: BTreeSet<u64> = needed.clone().collect();
@@ -192,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_label_says_where_the_log_begins() {
+    fn the_label_gives_the_start_of_the_wal() {
         let label = "START WAL LOCATION: 1/2000028 (file 000000010000000100000002)\nCHECKPOINT LOCATION: 1/2000060\n";
         assert_eq!(begin_of(label), "1/2000028".parse().ok());
         assert_eq!(begin_of("CHECKPOINT LOCATION: 1/2000060\n"), None);

@@ -6,7 +6,7 @@ use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, Sql};
 use crate::instance::data_directory::{mark_complete, mark_partial};
 use crate::instance::disk::directory_copy::CloneProgress;
-use crate::instance::handle::processes::end_strays;
+use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::handle::upstream_source::{
     UpstreamSource, connect_to_source, remove_upstream_certificates, write_upstream_certificates,
 };
@@ -34,27 +34,27 @@ pub struct Divergence {
 
 /// How far a Postgres is to come by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Replayed {
+pub(crate) enum ReplayUntil {
     /// So far that it accepts connections.
-    Enough,
+    Consistent,
     /// All log that is there.
-    Everything,
+    EndOfWal,
 }
 
 /// Data that is run for a while as what it still is.
-struct AsItIs<'a> {
+struct RunAsOldIncarnation<'a> {
     instance: &'a Instance,
     wanted: Incarnation,
 }
 
-impl<'a> AsItIs<'a> {
+impl<'a> RunAsOldIncarnation<'a> {
     fn begin(instance: &'a Instance, present: Incarnation) -> Self {
         let wanted = instance.config().incarnation;
         instance.run_as(present);
         Self { instance, wanted }
     }
 }
-impl Drop for AsItIs<'_> {
+impl Drop for RunAsOldIncarnation<'_> {
     fn drop(&mut self) {
         self.instance.run_as(self.wanted);
     }
@@ -82,16 +82,16 @@ impl Instance {
             return Ok(identity);
         }
         self.must_be_down().await?;
-        end_strays(&self.config()).await?;
+        kill_leftover_programs(&self.config()).await?;
         self.shut_down_cleanly(identity.incarnation).await?;
         let leader = connect_to_source(&self.config(), source).await?;
         checkpoint_on(&leader, divergence.timeline).await?;
         let copied_from = flushed_on(&leader).await?;
         // A `pg_rewind` that is not let in has changed nothing, and looks like one that has: there is to be a place for it.
-        let place = connect_to_source(&self.config(), source).await?;
+        let reserved_connection = connect_to_source(&self.config(), source).await?;
         mark_partial(&self.config(), "rewind").await?;
         write_upstream_certificates(&self.config(), source)?;
-        drop(place);
+        drop(reserved_connection);
         let args = [
             "--target-pgdata",
             &config.data_dir.to_string_lossy(),
@@ -132,21 +132,21 @@ impl Instance {
         if state == "shut down" || state == "shut down in recovery" {
             return Ok(());
         }
-        self.replay_alone(present, Replayed::Enough, SOURCE_TIME_MAX).await
+        self.replay_without_upstream(present, ReplayUntil::Consistent, SOURCE_TIME_MAX).await
     }
 
     /// Starts Postgres on data that is still `present`'s as a standby without an upstream, and stops it once it has replayed so much.
-    pub(crate) async fn replay_alone(
+    pub(crate) async fn replay_without_upstream(
         &self,
         present: Incarnation,
-        so_much: Replayed,
+        until: ReplayUntil,
         time_max: Duration,
     ) -> Result<(), InstanceError> {
-        let _back = AsItIs::begin(self, present);
+        let _back = RunAsOldIncarnation::begin(self, present);
         let stopped = async {
             self.start_standby(StartAs { access: ClientAccess::Holding, alone: false }).await?;
             let begun = Tick::now();
-            while !self.has_replayed(so_much).await {
+            while !self.has_replayed(until).await {
                 if self.guard_status().await?.is_none_or(|now| now.postmaster.is_none()) {
                     return Err(ended_at_start(&self.config()));
                 }
@@ -164,10 +164,10 @@ impl Instance {
         stopped
     }
 
-    async fn has_replayed(&self, so_much: Replayed) -> bool {
-        match so_much {
-            Replayed::Enough => Sql::try_connect(&self.config()).await.is_ok(),
-            Replayed::Everything => matches!(self.position().await, Ok(Some(_))),
+    async fn has_replayed(&self, until: ReplayUntil) -> bool {
+        match until {
+            ReplayUntil::Consistent => Sql::try_connect(&self.config()).await.is_ok(),
+            ReplayUntil::EndOfWal => matches!(self.position().await, Ok(Some(_))),
         }
     }
 }

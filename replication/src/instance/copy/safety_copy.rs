@@ -1,9 +1,11 @@
 //! A copy of a data directory beside it, made before something rewrites the folder in place.
 
-use crate::files::{self, remove_folder};
+use crate::files::{self, remove_directory};
 use crate::instance::disk::blocking_io::on_disk;
-use crate::instance::disk::directory_copy::{CloneProgress, Copy, Left, NoRoom, shares_blocks, with_progress};
-use crate::instance::handle::processes::end_strays;
+use crate::instance::disk::directory_copy::{
+    CloneProgress, DirectoryCopy, Exclude, NoRoom, shares_blocks, with_progress,
+};
+use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::{Instance, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::Bytes;
@@ -41,7 +43,7 @@ impl Instance {
             return Ok(SafetyCopy::AlreadyThere);
         }
         self.must_be_down().await?;
-        end_strays(&self.config()).await?;
+        kill_leftover_programs(&self.config()).await?;
         let (from, to) = (config.data_dir.clone(), self.kept_data());
         // Whose copy it is, beside it, so that nothing in the copy is ours.
         let label = config.beside_data("previous-identity");
@@ -52,29 +54,29 @@ impl Instance {
         let error = InstanceError::file("make a safety copy of", &from);
         let copying = move |stopped: &AtomicBool, percent: &AtomicU8| {
             for old in [&unfinished, &to] {
-                remove_folder(old)?;
+                remove_directory(old)?;
             }
             files::remove(&label)?;
             fs::create_dir(&unfinished)?;
             let shares = shares_blocks(&from.join("global/pg_control"), &unfinished)?;
-            let mut copy = Copy { stopped, percent, shares, ..Copy::of(&from, Left::Nothing)? };
+            let mut copy = DirectoryCopy { stopped, percent, shares, ..DirectoryCopy::of(&from, Exclude::Nothing)? };
             // Where it lies apart, what rewrites the data rewrites it as well.
-            let log = config.log_behind(&from)?;
-            if let Some(log) = &log {
-                copy.bytes += Copy::of(log, Left::Nothing)?.bytes;
+            let wal = config.linked_wal_directory(&from)?;
+            if let Some(wal) = &wal {
+                copy.bytes += DirectoryCopy::of(wal, Exclude::Nothing)?.bytes;
             }
             if let Some(NoRoom { needed, free }) = copy.no_room(&from, pool_free)? {
-                remove_folder(&unfinished)?;
+                remove_directory(&unfinished)?;
                 return Ok(SafetyCopy::NoRoom { needed, free });
             }
             let made = copy.run(&from, &unfinished).and_then(|()| {
-                let Some(log) = &log else { return Ok(()) };
+                let Some(wal) = &wal else { return Ok(()) };
                 fs::remove_file(unfinished.join("pg_wal"))?;
-                copy.run(log, &unfinished.join("pg_wal"))
+                copy.run(wal, &unfinished.join("pg_wal"))
             });
             if let Err(error) = made {
                 // What is left of it would take the room that is missing.
-                remove_folder(&unfinished)?;
+                remove_directory(&unfinished)?;
                 return Err(error);
             }
             fs::rename(&unfinished, &to)?;
@@ -90,10 +92,10 @@ impl Instance {
         let config = self.config();
         let kept = self.kept_data();
         on_disk("remove", &kept.clone(), move || {
-            for folder in [kept, config.beside_data("previous-unfinished")] {
-                remove_folder(&folder)?;
+            for directory in [kept, config.beside_data("previous-unfinished")] {
+                remove_directory(&directory)?;
             }
-            config.clear_logs()?;
+            config.remove_unused_wal()?;
             files::remove(&config.beside_data("previous-identity")).map(drop)
         })
         .await

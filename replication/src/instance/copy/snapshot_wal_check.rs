@@ -35,7 +35,7 @@ impl Instance {
             DataSeen::Foreign { .. } | DataSeen::Lost { .. } => _ = self.present_data().await?,
         }
         let control = ControlData::read(&self.config()).await?;
-        Ok(Some(WalNeeded { redo: control.redo, history: history(&self.config(), &control).await? }))
+        Ok(Some(WalNeeded { redo: control.redo, history: read_history(&self.config(), &control).await? }))
     }
 
     /// Asked after the log was copied: what is there now was there then, for log is removed and never comes back.
@@ -47,7 +47,7 @@ impl Instance {
         let there = on_disk("look into", &config.pg_wal(), list).await?;
         // After the list: a checkpoint is in the control file before the first segment goes by it, so that none went beyond this one.
         let control = ControlData::read(&config).await?;
-        if history(&self.config(), &control).await? != needed.history {
+        if read_history(&self.config(), &control).await? != needed.history {
             return Ok(false);
         }
         let number = |name: &std::ffi::OsString| timelines::number_of_segment(name.to_str()?, control.segment_bytes);
@@ -61,7 +61,7 @@ fn has_all(there: &BTreeSet<u64>, from: Lsn, to: Lsn, segment_bytes: u64) -> boo
     (from.0 / segment_bytes..=to.0 / segment_bytes).all(|number| there.contains(&number))
 }
 
-async fn history(config: &InstanceConfig, control: &ControlData) -> Result<History, InstanceError> {
+async fn read_history(config: &InstanceConfig, control: &ControlData) -> Result<History, InstanceError> {
     let pg_wal = config.pg_wal();
     let looked_into = pg_wal.clone();
     let histories = on_disk("look into", &pg_wal, move || timelines::histories(&looked_into)).await?;

@@ -1,7 +1,7 @@
 //! Data that began as another cluster's gets a system identifier of its own, so that neither can take log or a backup of the other for its
 //! own: a clean stop, another number in the control file, and a log that begins anew.
 
-use super::rewind::Replayed;
+use super::rewind::ReplayUntil;
 use crate::files::{self, Survives};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_checksum;
@@ -20,7 +20,7 @@ const RESET_TIME_MAX: Duration = Duration::from_secs(300);
 impl Instance {
     /// Postgres is down, and nobody can connect meanwhile. `present`: whose the data still is. What was cut short goes on when it is
     /// repeated with the same number.
-    pub(crate) async fn take_identifier(&self, own: u64, present: Incarnation) -> Result<(), InstanceError> {
+    pub(crate) async fn set_system_identifier(&self, own: u64, present: Incarnation) -> Result<(), InstanceError> {
         let config = self.config();
         let found = ControlData::read(&config).await?;
         let has_it = found.system_identifier == own.to_string();
@@ -28,7 +28,7 @@ impl Instance {
             // Only a standby replays a copy of a running Postgres to its end however often it is begun, and follows the log to its last
             // timeline. It cannot once the log has begun anew.
             if !has_it {
-                self.replay_alone(present, Replayed::Everything, RECOVERY_TIME_MAX).await?;
+                self.replay_without_upstream(present, ReplayUntil::EndOfWal, RECOVERY_TIME_MAX).await?;
             }
             self.recover_as_primary(&found.floors).await?;
         }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 /// A copy looks at the room that is left whenever it has written so much.
-const LOOK_BYTES: u64 = 64 << 20;
+const SPACE_CHECK_BYTES: u64 = 64 << 20;
 /// Files of this size go to disk each by itself, so that others who write there wait for no more than one at a time.
 const SYNC_BYTES: u64 = 1 << 20;
 /// What must stay free on the file system beside a copy, since Postgres goes on writing meanwhile: so many hundredths of it, and
@@ -59,12 +59,12 @@ pub struct NoRoom {
 
 /// What a copy does without.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Left {
+pub enum Exclude {
     /// Whatever is there is copied.
     Nothing,
     /// What a running Postgres has there for itself, by the Postgres manual on low-level base backups; and its log and its control
     /// file, which come last. Files may go while they are copied.
-    OfRunning,
+    RuntimeFiles,
 }
 
 /// Folders whose content is of no use to another Postgres, or is copied apart.
@@ -73,16 +73,16 @@ const EMPTY: &[&str] =
 const LEFT_OUT: &[&str] =
     &["postmaster.pid", "postmaster.opts", "backup_label", "tablespace_map", "standby.signal", "global/pg_control"];
 
-impl Left {
-    fn leaves(self, within: &Path) -> bool {
-        let Left::OfRunning = self else { return false };
+impl Exclude {
+    fn excludes(self, within: &Path) -> bool {
+        let Exclude::RuntimeFiles = self else { return false };
         let name = within.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let temporary = name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init");
-        let in_emptied = within.parent().and_then(Path::to_str).is_some_and(|folder| EMPTY.contains(&folder));
+        let in_emptied = within.parent().and_then(Path::to_str).is_some_and(|directory| EMPTY.contains(&directory));
         temporary || in_emptied || within.to_str().is_some_and(|within| LEFT_OUT.contains(&within))
     }
-    fn forgives(self, error: &io::Error) -> bool {
-        self == Left::OfRunning && error.kind() == io::ErrorKind::NotFound
+    fn ignores(self, error: &io::Error) -> bool {
+        self == Exclude::RuntimeFiles && error.kind() == io::ErrorKind::NotFound
     }
 }
 
@@ -114,25 +114,25 @@ pub fn share(from: &Path, to: &Path) -> io::Result<bool> {
 }
 
 /// One copy of a folder.
-pub struct Copy<'a> {
+pub struct DirectoryCopy<'a> {
     pub stopped: &'a AtomicBool,
     pub percent: &'a AtomicU8,
     pub shares: bool,
     pub bytes: u64,
-    pub left: Left,
+    pub exclude: Exclude,
 }
 
-static NEVER: AtomicBool = AtomicBool::new(false);
-static NOBODY: AtomicU8 = AtomicU8::new(0);
+static NEVER_STOPPED: AtomicBool = AtomicBool::new(false);
+static UNUSED_PERCENT: AtomicU8 = AtomicU8::new(0);
 
-impl Copy<'_> {
-    pub fn of(from: &Path, left: Left) -> io::Result<Self> {
+impl DirectoryCopy<'_> {
+    pub fn of(from: &Path, exclude: Exclude) -> io::Result<Self> {
         let mut bytes = 0;
-        walk(from, left, &mut |_, metadata| {
+        walk(from, exclude, &mut |_, metadata| {
             bytes += if metadata.is_file() { metadata.blocks() * 512 } else { 0 };
             Ok(())
         })?;
-        Ok(Self { stopped: &NEVER, percent: &NOBODY, shares: false, bytes, left })
+        Ok(Self { stopped: &NEVER_STOPPED, percent: &UNUSED_PERCENT, shares: false, bytes, exclude })
     }
 
     /// `pool_free`: what the storage below can still take, which may be less than its file system says.
@@ -149,7 +149,7 @@ impl Copy<'_> {
     /// Everything is on disk when it returns. `to` is there.
     pub fn run(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut copied = 0;
-        walk(from, self.left, &mut |path, metadata| {
+        walk(from, self.exclude, &mut |path, metadata| {
             if self.stopped.load(Ordering::Relaxed) {
                 return Err(io::Error::new(io::ErrorKind::Interrupted, "nobody waits for it any more"));
             }
@@ -157,7 +157,7 @@ impl Copy<'_> {
             let target = to.join(within);
             if metadata.is_symlink() {
                 // Whoever leaves the log out puts it there himself, and not behind a link.
-                if self.left == Left::OfRunning && within == Path::new("pg_wal") {
+                if self.exclude == Exclude::RuntimeFiles && within == Path::new("pg_wal") {
                     return Ok(());
                 }
                 fs::symlink(fs::read_link(path)?, &target)?;
@@ -169,12 +169,12 @@ impl Copy<'_> {
                 }
             } else if metadata.is_file() {
                 match self.copy_file(path, &target) {
-                    Err(error) if self.left.forgives(&error) => return Ok(()),
+                    Err(error) if self.exclude.ignores(&error) => return Ok(()),
                     copied => copied?,
                 }
                 let before = copied;
                 copied += metadata.blocks() * 512;
-                if before / LOOK_BYTES != copied / LOOK_BYTES {
+                if before / SPACE_CHECK_BYTES != copied / SPACE_CHECK_BYTES {
                     self.check_room(to)?;
                 }
                 let percent = copied.saturating_mul(100) / self.bytes.max(1);
@@ -209,20 +209,24 @@ impl Copy<'_> {
 }
 
 /// A folder and all below it, each folder before what is in it; links are not followed.
-fn walk(folder: &Path, left: Left, visit: &mut impl FnMut(&Path, &Metadata) -> io::Result<()>) -> io::Result<()> {
-    let mut open = vec![folder.to_path_buf()];
+fn walk(
+    directory: &Path,
+    exclude: Exclude,
+    visit: &mut impl FnMut(&Path, &Metadata) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut open = vec![directory.to_path_buf()];
     while let Some(path) = open.pop() {
-        if left.leaves(path.strip_prefix(folder).map_err(io::Error::other)?) {
+        if exclude.excludes(path.strip_prefix(directory).map_err(io::Error::other)?) {
             continue;
         }
         let metadata = match fs::symlink_metadata(&path) {
-            Err(error) if left.forgives(&error) => continue,
+            Err(error) if exclude.ignores(&error) => continue,
             found => found?,
         };
         visit(&path, &metadata)?;
         if metadata.is_dir() {
             let entries = match fs::read_dir(&path) {
-                Err(error) if left.forgives(&error) => continue,
+                Err(error) if exclude.ignores(&error) => continue,
                 found => found?,
             };
             for entry in entries {
@@ -251,7 +255,7 @@ pub async fn copy_directory(
                 Some(file) => shares_blocks(&file, &into)?,
                 None => false,
             };
-            let copy = Copy { stopped, percent, shares, ..Copy::of(&from, Left::Nothing)? };
+            let copy = DirectoryCopy { stopped, percent, shares, ..DirectoryCopy::of(&from, Exclude::Nothing)? };
             if let Some(no_room) = copy.no_room(&into, pool_free)? {
                 return Ok(Some(no_room));
             }
@@ -265,8 +269,8 @@ pub async fn copy_directory(
     }
 }
 
-fn first_file(folder: &Path) -> io::Result<Option<std::path::PathBuf>> {
-    for entry in fs::read_dir(folder)? {
+fn first_file(directory: &Path) -> io::Result<Option<std::path::PathBuf>> {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if entry.file_type()?.is_file() {
             return Ok(Some(entry.path()));
@@ -283,8 +287,8 @@ mod tests {
 
     #[test]
     fn a_copy_has_every_file_link_and_mode() {
-        let place = tempfile::tempdir().unwrap();
-        let (from, to) = (place.path().join("data"), place.path().join("copy"));
+        let temp = tempfile::tempdir().unwrap();
+        let (from, to) = (temp.path().join("data"), temp.path().join("copy"));
         fs::create_dir_all(from.join("base/5")).unwrap();
         fs::write(from.join("base/5/16384"), vec![7; 20_000]).unwrap();
         fs::write(from.join("secret"), b"x").unwrap();
@@ -292,7 +296,7 @@ mod tests {
         fs::set_permissions(from.join("base"), fs::Permissions::from_mode(0o700)).unwrap();
         symlink("/elsewhere", from.join("pg_wal")).unwrap();
         fs::create_dir(&to).unwrap();
-        let copy = Copy::of(&from, Left::Nothing).unwrap();
+        let copy = DirectoryCopy::of(&from, Exclude::Nothing).unwrap();
         assert!(copy.bytes >= 20_000);
         copy.run(&from, &to).unwrap();
         assert_eq!(fs::read(to.join("base/5/16384")).unwrap(), vec![7; 20_000]);
@@ -302,11 +306,11 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_what_runs_leaves_out_what_is_its_own() {
-        let place = tempfile::tempdir().unwrap();
-        let (from, to) = (place.path().join("data"), place.path().join("copy"));
-        for folder in ["base/5", "base/pgsql_tmp", "global", "pg_wal/archive_status", "pg_replslot/other"] {
-            fs::create_dir_all(from.join(folder)).unwrap();
+    fn an_online_copy_excludes_runtime_files() {
+        let temp = tempfile::tempdir().unwrap();
+        let (from, to) = (temp.path().join("data"), temp.path().join("copy"));
+        for directory in ["base/5", "base/pgsql_tmp", "global", "pg_wal/archive_status", "pg_replslot/other"] {
+            fs::create_dir_all(from.join(directory)).unwrap();
         }
         let files =
             ["PG_VERSION", "postmaster.pid", "global/pg_control", "global/1262", "pg_wal/000000010000000000000001"];
@@ -314,19 +318,23 @@ mod tests {
             fs::write(from.join(file), b"x").unwrap();
         }
         fs::create_dir(&to).unwrap();
-        Copy::of(&from, Left::OfRunning).unwrap().run(&from, &to).unwrap();
+        DirectoryCopy::of(&from, Exclude::RuntimeFiles).unwrap().run(&from, &to).unwrap();
         let there = |name: &str| to.join(name).exists();
         assert!(["PG_VERSION", "global/1262", "base/5/1249", "pg_wal", "pg_replslot"].into_iter().all(there));
-        let left =
+        let exclude =
             ["postmaster.pid", "global/pg_control", "pg_wal/archive_status", "pg_replslot/other", "base/pgsql_tmp"];
-        assert!(!left.into_iter().any(there));
+        assert!(!exclude.into_iter().any(there));
         assert!(!there("base/5/pg_internal.init"));
     }
 
     #[test]
     fn a_copy_that_does_not_fit_is_not_begun() {
-        let place = tempfile::tempdir().unwrap();
-        let of = |bytes, shares| Copy { bytes, shares, ..Copy::of(place.path(), Left::Nothing).unwrap() };
+        let temp = tempfile::tempdir().unwrap();
+        let of = |bytes, shares| DirectoryCopy {
+            bytes,
+            shares,
+            ..DirectoryCopy::of(temp.path(), Exclude::Nothing).unwrap()
+        };
         let gib = 1 << 30;
         assert_eq!(of(2 * gib, false).no_room_in(12 * gib, 90 * gib), None);
         let refused = Some(NoRoom { needed: 9 * gib, free: 8 * gib });
@@ -337,19 +345,19 @@ mod tests {
             Some(NoRoom { needed: gib, free: gib - 8 * gib / 100 * 10 })
         );
         let huge = of(u64::MAX / 4, false);
-        assert!(matches!(huge.no_room(place.path(), Bytes(u64::MAX)).unwrap(), Some(NoRoom { .. })));
-        let small = of(1 << 20, false).no_room(place.path(), Bytes(1 << 20)).unwrap();
+        assert!(matches!(huge.no_room(temp.path(), Bytes(u64::MAX)).unwrap(), Some(NoRoom { .. })));
+        let small = of(1 << 20, false).no_room(temp.path(), Bytes(1 << 20)).unwrap();
         assert!(matches!(small, Some(NoRoom { .. })), "the pool has less than the file system says: {small:?}");
     }
 
     #[test]
-    fn a_copy_stops_when_nobody_waits() {
-        let place = tempfile::tempdir().unwrap();
-        let (from, to) = (place.path().join("data"), place.path().join("copy"));
+    fn a_copy_stops_when_it_is_cancelled() {
+        let temp = tempfile::tempdir().unwrap();
+        let (from, to) = (temp.path().join("data"), temp.path().join("copy"));
         fs::create_dir_all(&from).unwrap();
         fs::create_dir(&to).unwrap();
         let stopped = AtomicBool::new(true);
-        let copy = Copy { stopped: &stopped, ..Copy::of(&from, Left::Nothing).unwrap() };
+        let copy = DirectoryCopy { stopped: &stopped, ..DirectoryCopy::of(&from, Exclude::Nothing).unwrap() };
         assert_eq!(copy.run(&from, &to).unwrap_err().kind(), io::ErrorKind::Interrupted);
     }
 }

@@ -33,32 +33,37 @@ pub struct Promoted {
 
 /// [`Promotion`] in its file.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Note {
+pub(crate) struct StoredPromotion {
     pub epoch: Epoch,
     pub timeline: Timeline,
     pub postmaster: ProcessId,
     pub outcome: Option<Promoted>,
 }
 
-pub(crate) fn promotion_file(config: &InstanceConfig) -> PathBuf {
+pub(crate) fn promotion_path(config: &InstanceConfig) -> PathBuf {
     config.run_file("promotion.json")
 }
 
 pub(crate) fn save_promotion(config: &InstanceConfig, promotion: &Promotion) -> Result<(), InstanceError> {
     let Promotion { epoch, timeline, postmaster, outcome } = *promotion;
-    let path = promotion_file(config);
+    let path = promotion_path(config);
     // Worth nothing after a power cut: no postmaster survives that.
-    files::replace_json(&path, &Note { epoch, timeline, postmaster, outcome }, config.owner(), Survives::Processes)
-        .map_err(InstanceError::file("write", &path))
+    files::replace_json(
+        &path,
+        &StoredPromotion { epoch, timeline, postmaster, outcome },
+        config.owner(),
+        Survives::Processes,
+    )
+    .map_err(InstanceError::file("write", &path))
 }
 
 /// Whether the Postgres that runs was seen to have been promoted: every start forgets it.
 pub(crate) fn was_promoted(config: &InstanceConfig) -> bool {
-    let note = files::read_json::<Note>(&promotion_file(config));
+    let note = files::read_json::<StoredPromotion>(&promotion_path(config));
     note.is_ok_and(|note| note.is_some_and(|note| note.outcome.is_some()))
 }
 
 pub(crate) fn forget_promotion(config: &InstanceConfig) -> Result<(), InstanceError> {
-    let path = promotion_file(config);
+    let path = promotion_path(config);
     files::remove(&path).map(drop).map_err(InstanceError::file("remove", &path))
 }

@@ -5,11 +5,11 @@ use pgstead_nofollow as fs;
 use std::io;
 use std::path::PathBuf;
 
-pub(crate) fn copies_note(config: &InstanceConfig) -> PathBuf {
+pub(crate) fn slot_copies_path(config: &InstanceConfig) -> PathBuf {
     config.beside_data("slot-copies")
 }
 
 /// Whether there may be slots here that lack something: it has followed somebody, and not settled since.
 pub(crate) fn may_have_copies(config: &InstanceConfig) -> bool {
-    !fs::symlink_metadata(copies_note(config)).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    !fs::symlink_metadata(slot_copies_path(config)).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }

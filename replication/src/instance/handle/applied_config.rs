@@ -26,7 +26,7 @@ pub enum SyncNames {
 
 /// Everything in the configuration that changes in a member's life.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Shape {
+pub struct DynamicConfig {
     pub access: ClientAccess,
     pub sync_names: SyncNames,
     /// Who may replicate from here, and under which epoch. `None`: nobody, as on every standby that feeds no other.
@@ -54,7 +54,7 @@ pub struct Follow {
     pub receiver_timeout_ms: Option<u64>,
 }
 
-impl Shape {
+impl DynamicConfig {
     /// What Postgres is started with: nobody to follow, nobody admitted, nothing acknowledged.
     pub fn at_start(access: ClientAccess) -> Self {
         Self { access, sync_names: SyncNames::Nobody, admitted: None, upstream: None, read_only: false }
@@ -72,9 +72,9 @@ impl Shape {
 pub struct Applied {
     /// Written into the configuration, so that a backend can be asked which one it was born with.
     pub generation: u64,
-    pub wanted: Shape,
+    pub wanted: DynamicConfig,
     /// The shape last seen in effect; `None` when that is not known.
-    pub seen: Option<Shape>,
+    pub seen: Option<DynamicConfig>,
     /// The sync set or who is admitted was changed, and not every WAL sender was seen to go by it. Stays through whatever
     /// else is changed meanwhile, also where what is wanted becomes what was seen before.
     #[serde(default)]
@@ -88,7 +88,7 @@ pub struct Applied {
     pub logical: bool,
     /// What Postgres is known to have loaded; `None` while that is not known.
     #[serde(default)]
-    pub presented: Option<Presented>,
+    pub presented: Option<SettingsAndTls>,
     /// Slots of which nobody knows whether they miss something could not be dropped yet: consumers are kept out.
     #[serde(default)]
     pub consumers_wait: bool,
@@ -108,7 +108,7 @@ pub struct Applied {
 
 /// What is not the shape's and reaches Postgres by the same files. The key goes with its certificate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Presented {
+pub struct SettingsAndTls {
     ca_pem: String,
     cert_pem: String,
     settings: BTreeMap<String, String>,
@@ -116,7 +116,7 @@ pub struct Presented {
     logical_replication: bool,
 }
 
-impl Presented {
+impl SettingsAndTls {
     pub fn of(config: &InstanceConfig) -> Self {
         Self {
             ca_pem: config.tls.ca_pem.clone(),
@@ -133,7 +133,7 @@ impl Applied {
         let loaded = files::read_json(&config.run_file("applied.json")).ok().flatten();
         loaded.unwrap_or(Self {
             generation: 0,
-            wanted: Shape::at_start(ClientAccess::Open),
+            wanted: DynamicConfig::at_start(ClientAccess::Open),
             seen: None,
             senders_pending: true,
             floors: BTreeMap::new(),
@@ -148,7 +148,7 @@ impl Applied {
     }
     /// As it is before anything was written.
     #[cfg(test)]
-    fn fresh(wanted: &Shape, seen: Option<&Shape>) -> Self {
+    fn fresh(wanted: &DynamicConfig, seen: Option<&DynamicConfig>) -> Self {
         let (wanted, seen) = (wanted.clone(), seen.cloned());
         let floors = BTreeMap::new();
         Self {
@@ -190,8 +190,8 @@ impl Applied {
         self.seen.as_ref() == Some(&self.wanted)
     }
     /// Takes note of what is to be written.
-    pub fn want(&mut self, wanted: Shape) {
-        let for_senders = |shape: &Shape| (shape.sync_names.clone(), shape.admitted.clone());
+    pub fn want(&mut self, wanted: DynamicConfig) {
+        let for_senders = |dynamic: &DynamicConfig| (dynamic.sync_names.clone(), dynamic.admitted.clone());
         let before = for_senders(&self.wanted);
         self.senders_pending |= for_senders(&wanted) != before || self.seen.as_ref().map(for_senders) != Some(before);
         self.wanted = wanted;
@@ -207,7 +207,7 @@ impl Applied {
         let access = before.map_or(ClientAccess::Open, |seen| seen.access);
         let read_only = before.map_or(!self.wanted.read_only, |seen| seen.read_only);
         self.note_seen();
-        self.seen = Some(Shape { access, read_only, ..self.wanted.clone() });
+        self.seen = Some(DynamicConfig { access, read_only, ..self.wanted.clone() });
     }
     /// Who may connect was seen in effect. WAL senders were not asked.
     pub fn note_access_seen(&mut self) {
@@ -215,11 +215,13 @@ impl Applied {
         self.seen = Some(match (&self.seen, self.senders_pending) {
             // Nobody has looked whether its receiver is gone.
             (Some(seen), false) if self.wanted.upstream.is_none() => {
-                Shape { upstream: seen.upstream.clone(), ..self.wanted.clone() }
+                DynamicConfig { upstream: seen.upstream.clone(), ..self.wanted.clone() }
             }
             (_, false) => self.wanted.clone(),
-            (Some(seen), true) => Shape { access, read_only, ..seen.clone() },
-            (None, true) => Shape { read_only, upstream: self.wanted.upstream.clone(), ..Shape::at_start(access) },
+            (Some(seen), true) => DynamicConfig { access, read_only, ..seen.clone() },
+            (None, true) => {
+                DynamicConfig { read_only, upstream: self.wanted.upstream.clone(), ..DynamicConfig::at_start(access) }
+            }
         });
     }
     /// Holding only when that was seen.
@@ -260,11 +262,11 @@ impl Applied {
     }
     /// Whom a standby feeds or may still be feeding: nobody only when that was seen.
     pub fn relays_to(&self) -> BTreeSet<Incarnation> {
-        let shapes = [Some(&self.wanted), self.seen.as_ref()];
+        let configs = [Some(&self.wanted), self.seen.as_ref()];
         // Prepared for a promotion it follows nobody, and admits whoever is to follow it.
-        let relaying = shapes.into_iter().flatten().filter(|shape| shape.upstream.is_some());
+        let relaying = configs.into_iter().flatten().filter(|dynamic| dynamic.upstream.is_some());
         relaying
-            .filter_map(|shape| shape.admitted.as_ref())
+            .filter_map(|dynamic| dynamic.admitted.as_ref())
             .flat_map(|held| held.incarnations.iter().copied())
             .collect()
     }
@@ -275,7 +277,7 @@ impl Applied {
     /// What was begun and not seen to end.
     pub fn unfinished(&self) -> Option<Unfinished> {
         let seen = self.seen.as_ref();
-        let upstream = |shape: &Shape| shape.upstream.as_ref().map(|follow| follow.of);
+        let upstream = |dynamic: &DynamicConfig| dynamic.upstream.as_ref().map(|follow| follow.of);
         match (upstream(&self.wanted), seen.and_then(upstream)) {
             (wanted, Some(seen)) if wanted != Some(seen) => Some(Unfinished::Cut),
             (Some(_), None) => Some(Unfinished::Follow),
@@ -298,16 +300,16 @@ mod tests {
     use super::*;
     use pgstead_types::MemberId;
 
-    fn following() -> Shape {
+    fn following() -> DynamicConfig {
         let of = Upstream::of(MemberId::from_u128(1), Epoch(1));
         let upstream = Some(Follow { of, host: "a".to_string(), port: 1, receiver_timeout_ms: None });
-        Shape { upstream, ..Shape::at_start(ClientAccess::Holding) }
+        DynamicConfig { upstream, ..DynamicConfig::at_start(ClientAccess::Holding) }
     }
 
     #[test]
-    fn a_change_cut_short_is_reported_as_the_worse_of_the_two() {
-        let open = Shape::at_start(ClientAccess::Open);
-        let holding = Shape::at_start(ClientAccess::Holding);
+    fn an_interrupted_change_is_reported_as_the_less_safe_state() {
+        let open = DynamicConfig::at_start(ClientAccess::Open);
+        let holding = DynamicConfig::at_start(ClientAccess::Holding);
         for (wanted, seen) in [(&open, Some(&holding)), (&holding, Some(&open)), (&holding, None)] {
             let applied = Applied::fresh(wanted, seen);
             assert_eq!(applied.access(), ClientAccess::Open, "{wanted:?} {seen:?}");
@@ -321,8 +323,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_begun_and_not_seen_to_end_is_told() {
-        let nobody = Shape::at_start(ClientAccess::Holding);
+    fn an_unverified_change_is_reported_as_unfinished() {
+        let nobody = DynamicConfig::at_start(ClientAccess::Holding);
         let cut = Applied::fresh(&nobody, Some(&following()));
         assert_eq!((cut.unfinished(), cut.upstream().is_some()), (Some(Unfinished::Cut), true));
         for before in [None, Some(&nobody)] {
@@ -330,8 +332,11 @@ mod tests {
             assert_eq!((begun.unfinished(), begun.upstream().is_some()), (Some(Unfinished::Follow), true));
         }
         let admitted = |n| {
-            let life = Incarnation { member: MemberId::from_u128(n), number: 1 };
-            Shape { admitted: Some(Admitted { epoch: Epoch(1), incarnations: [life].into() }), ..following() }
+            let incarnation = Incarnation { member: MemberId::from_u128(n), number: 1 };
+            DynamicConfig {
+                admitted: Some(Admitted { epoch: Epoch(1), incarnations: [incarnation].into() }),
+                ..following()
+            }
         };
         for (wanted, seen) in [(&admitted(3), &following()), (&following(), &admitted(3)), (&admitted(3), &admitted(4))]
         {
@@ -351,24 +356,24 @@ mod tests {
     }
 
     #[test]
-    fn a_relay_feeds_whom_it_did_until_that_was_seen_to_end() {
-        let life = Incarnation { member: MemberId::from_u128(3), number: 1 };
-        let admitted = Some(Admitted { epoch: Epoch(1), incarnations: [life].into() });
-        let relaying = Shape { admitted: admitted.clone(), ..following() };
+    fn a_relay_reports_its_standbys_until_their_removal_is_verified() {
+        let incarnation = Incarnation { member: MemberId::from_u128(3), number: 1 };
+        let admitted = Some(Admitted { epoch: Epoch(1), incarnations: [incarnation].into() });
+        let relaying = DynamicConfig { admitted: admitted.clone(), ..following() };
         let mut applied = Applied::fresh(&relaying, Some(&relaying));
-        assert_eq!(applied.relays_to(), [life].into());
+        assert_eq!(applied.relays_to(), [incarnation].into());
         applied.want(applied.wanted.as_standby());
-        assert_eq!(applied.relays_to(), [life].into(), "its senders may be left");
+        assert_eq!(applied.relays_to(), [incarnation].into(), "its senders may be left");
         applied.note_seen();
         assert!(applied.relays_to().is_empty() && applied.upstream().is_none());
-        let prepared = Shape { admitted, ..Shape::at_start(ClientAccess::Holding) };
+        let prepared = DynamicConfig { admitted, ..DynamicConfig::at_start(ClientAccess::Holding) };
         assert!(Applied::fresh(&prepared, Some(&prepared)).relays_to().is_empty());
     }
 
     #[test]
-    fn slots_are_settled_only_where_none_can_be_a_copy_and_nobody_waits() {
-        let leads = Shape::at_start(ClientAccess::Open);
-        let settled = |wanted: &Shape, consumers_wait, may_have_copies| {
+    fn slots_are_settled_only_without_copies_and_waiting_consumers() {
+        let leads = DynamicConfig::at_start(ClientAccess::Open);
+        let settled = |wanted: &DynamicConfig, consumers_wait, may_have_copies| {
             let mut applied = Applied { logical: true, consumers_wait, ..Applied::fresh(wanted, None) };
             applied.note_slots(15, may_have_copies);
             (applied.slots_settled, applied.consumers_wait)
@@ -385,8 +390,9 @@ mod tests {
     #[test]
     fn a_sync_set_counts_only_once_it_was_seen() {
         let set = SyncSet { members: [Incarnation { member: MemberId::from_u128(2), number: 1 }].into(), needed: 1 };
-        let wanted = Shape { sync_names: SyncNames::Set(set.clone()), ..Shape::at_start(ClientAccess::Holding) };
-        let mut applied = Applied::fresh(&wanted, Some(&Shape::at_start(ClientAccess::Holding)));
+        let wanted =
+            DynamicConfig { sync_names: SyncNames::Set(set.clone()), ..DynamicConfig::at_start(ClientAccess::Holding) };
+        let mut applied = Applied::fresh(&wanted, Some(&DynamicConfig::at_start(ClientAccess::Holding)));
         assert_eq!(applied.sync_set(), None);
         applied.seen = Some(wanted);
         assert_eq!(applied.sync_set(), Some(&set));
@@ -394,19 +400,19 @@ mod tests {
 
     #[test]
     fn a_sync_set_that_was_seen_before_a_change_was_cut_short_must_be_seen_again() {
-        let life = |n| Incarnation { member: MemberId::from_u128(n), number: 1 };
-        let shape = |members: &[u128]| {
-            let set = SyncSet { members: members.iter().map(|n| life(*n)).collect(), needed: 1 };
-            Shape { sync_names: SyncNames::Set(set), ..Shape::at_start(ClientAccess::Open) }
+        let incarnation = |n| Incarnation { member: MemberId::from_u128(n), number: 1 };
+        let dynamic = |members: &[u128]| {
+            let set = SyncSet { members: members.iter().map(|n| incarnation(*n)).collect(), needed: 1 };
+            DynamicConfig { sync_names: SyncNames::Set(set), ..DynamicConfig::at_start(ClientAccess::Open) }
         };
-        let (both, one) = (shape(&[2, 3]), shape(&[2]));
+        let (both, one) = (dynamic(&[2, 3]), dynamic(&[2]));
         let mut applied = Applied::fresh(&one, Some(&one));
         assert!(applied.sync_set().is_some());
         applied.want(both);
         applied.want(one.clone());
         assert_eq!(applied.sync_set(), None, "some senders may go by both");
         // Holding clients in between says nothing of senders.
-        applied.want(Shape { access: ClientAccess::Holding, ..one.clone() });
+        applied.want(DynamicConfig { access: ClientAccess::Holding, ..one.clone() });
         applied.note_access_seen();
         assert_eq!((applied.sync_set(), applied.access()), (None, ClientAccess::Holding));
         applied.want(one);

@@ -4,7 +4,7 @@
 //! `init`, `clone`, `rewind`, `adopt` make data, and `live_copy` copies it; `start`, `stop` run it; `cut`, `position` answer promises; `promote`, `follow`,
 //! `relay`, `access` change what it does; `probe` looks. `config`, `hba`, `applied` are the files behind them.
 
-use super::applied_config::{Applied, Shape};
+use super::applied_config::{Applied, DynamicConfig};
 use super::background_work;
 use crate::guard::{GuardClient, GuardError, GuardEvent, GuardStatus};
 use crate::instance::connection::local_sql;
@@ -46,7 +46,7 @@ impl Instance {
             return Err(InstanceError::RunDirTooLong { run_dir: config.run_dir, length });
         }
         let owner = config.owner();
-        crate::files::ensure_folder(&config.run_dir, owner).map_err(InstanceError::file("make", &config.run_dir))?;
+        crate::files::ensure_directory(&config.run_dir, owner).map_err(InstanceError::file("make", &config.run_dir))?;
         match config.ensure_tls_directory() {
             // A running Postgres still needs its lease and its reports. `refused_links` names the link.
             Err(error) if pgstead_nofollow::is_refusal(&error) => {}
@@ -134,7 +134,7 @@ impl Instance {
     pub(crate) fn applied(&self) -> Applied {
         self.applied.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
-    pub(crate) fn wanted(&self) -> Shape {
+    pub(crate) fn wanted(&self) -> DynamicConfig {
         self.applied().wanted
     }
     /// Names of the users whose local connections are the superuser's: Postgres' own, and the daemon's.

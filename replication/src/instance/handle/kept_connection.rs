@@ -1,13 +1,17 @@
 //! Answers that come from the connection and the control data that an instance keeps.
 
-use crate::instance::connection::local_sql::{LOOK_TIME_MAX, NoConnection, Sql};
+use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, NoConnection, Sql};
 use crate::instance::{Instance, InstanceError};
 
 impl Instance {
     /// A new connection costs Postgres a process with cold caches, milliseconds that are nobody's during a failover. So one
     /// is kept: the probe's, and the youngest that a step has made. Where none is any good a new one takes its place, and the
     /// statement is run again: it must be one that may be.
-    pub(crate) async fn ask_kept(&self, doing: &'static str, text: &str) -> Result<Vec<Option<String>>, NoConnection> {
+    pub(crate) async fn query_kept(
+        &self,
+        doing: &'static str,
+        text: &str,
+    ) -> Result<Vec<Option<String>>, NoConnection> {
         // Taken out while in use: whoever is cut short drops the connection with it.
         let mut kept = self.kept.lock().await;
         if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())
@@ -24,7 +28,7 @@ impl Instance {
 
     /// Whether the running Postgres is a standby, by the kept connection.
     pub(crate) async fn is_in_recovery(&self) -> Result<bool, NoConnection> {
-        let answer = self.ask_kept("ask whether it is in recovery", "SELECT pg_is_in_recovery()").await?;
+        let answer = self.query_kept("ask whether it is in recovery", "SELECT pg_is_in_recovery()").await?;
         Ok(answer.first().is_some_and(|answer| answer.as_deref() == Some("t")))
     }
 
@@ -36,8 +40,12 @@ impl Instance {
         *self.kept.lock().await = None;
     }
 
-    pub(crate) async fn ask_soon(&self, doing: &'static str, text: &str) -> Result<Vec<Option<String>>, InstanceError> {
-        let asked = tokio::time::timeout(LOOK_TIME_MAX, self.ask_kept(doing, text)).await;
-        Ok(asked.map_err(|_| InstanceError::SqlTooSlow { doing, waited: LOOK_TIME_MAX })??)
+    pub(crate) async fn query_briefly(
+        &self,
+        doing: &'static str,
+        text: &str,
+    ) -> Result<Vec<Option<String>>, InstanceError> {
+        let asked = tokio::time::timeout(BRIEF_QUERY_TIME_MAX, self.query_kept(doing, text)).await;
+        Ok(asked.map_err(|_| InstanceError::SqlTooSlow { doing, waited: BRIEF_QUERY_TIME_MAX })??)
     }
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// For strays to end after SIGKILL.
-const STRAYS_TIME_MAX: Duration = Duration::from_secs(10);
+const KILL_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl Instance {
     /// No process of Postgres is left on this data: by the guard's word, or by looking where there is no guard.
@@ -20,7 +20,7 @@ impl Instance {
         {
             return Err(InstanceError::StillRunning);
         }
-        if processes_there(&self.config())?.is_empty() { Ok(()) } else { Err(InstanceError::StillRunning) }
+        if postgres_processes(&self.config())?.is_empty() { Ok(()) } else { Err(InstanceError::StillRunning) }
     }
 }
 
@@ -28,12 +28,12 @@ fn looking(data_dir: &Path) -> impl FnOnce(std::io::Error) -> InstanceError + us
     InstanceError::file("look for programs that are using", data_dir)
 }
 
-pub(crate) fn processes_there(config: &InstanceConfig) -> Result<Vec<proc::Stat>, InstanceError> {
+pub(crate) fn postgres_processes(config: &InstanceConfig) -> Result<Vec<proc::Stat>, InstanceError> {
     proc::postgres_in(&config.data_dir).map_err(InstanceError::file("look for processes in", &config.data_dir))
 }
 
 /// Kills copies, rewinds and the like that a dead daemon has left at work on the data directory.
-pub(crate) async fn end_strays(config: &InstanceConfig) -> Result<(), InstanceError> {
+pub(crate) async fn kill_leftover_programs(config: &InstanceConfig) -> Result<(), InstanceError> {
     let begun = Tick::now();
     loop {
         let found = proc::programs_on(&config.data_dir).map_err(looking(&config.data_dir))?;
@@ -44,7 +44,7 @@ pub(crate) async fn end_strays(config: &InstanceConfig) -> Result<(), InstanceEr
             stray.id().signal(Signal::KILL).map_err(looking(&config.data_dir))?;
         }
         let waited = Tick::now().since(begun);
-        if waited > STRAYS_TIME_MAX {
+        if waited > KILL_TIME_MAX {
             return Err(InstanceError::DidNotStop { waited });
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -22,7 +22,7 @@ impl Instance {
     }
 
     pub async fn running_version(&self) -> Result<String, InstanceError> {
-        let answer = self.ask_kept("read the version", "SHOW server_version").await?;
+        let answer = self.query_kept("read the version", "SHOW server_version").await?;
         Ok(number_in(&answer.into_iter().flatten().next().unwrap_or_default()))
     }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 impl InstanceConfig {
     /// Also called before certificates are written, so that removing a link is the whole repair.
     pub(crate) fn ensure_tls_directory(&self) -> io::Result<()> {
-        crate::files::ensure_folder(&self.run_file("tls"), self.owner())
+        crate::files::ensure_directory(&self.run_file("tls"), self.owner())
     }
 }
 

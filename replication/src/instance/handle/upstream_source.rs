@@ -3,7 +3,7 @@
 
 use super::applied_config::Follow;
 use crate::files::{self, Survives};
-use crate::instance::connection::session_options::{self, Who};
+use crate::instance::connection::session_options::{self, LoginRole};
 use crate::instance::connection::{local_sql, role_names};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
@@ -88,7 +88,7 @@ impl Follow {
         ]
     }
     fn as_role(&self, config: &InstanceConfig, role: &str, application_name: &str) -> String {
-        self.with_options(config, role, application_name, &session_options::options(config.major, Who::Member))
+        self.with_options(config, role, application_name, &session_options::options(config.major, LoginRole::Member))
     }
     fn with_options(&self, config: &InstanceConfig, role: &str, application_name: &str, options: &str) -> String {
         let mut words = self.address(config);
@@ -137,13 +137,13 @@ pub(crate) fn write_upstream_certificates(
 /// Removes the client certificates of every epoch but `keep`. From then on no new connection of an older epoch can be
 /// made from here, whoever still tries.
 pub(crate) fn remove_upstream_certificates(config: &InstanceConfig, keep: Option<Epoch>) -> Result<(), InstanceError> {
-    let folder = config.run_file("tls");
+    let directory = config.run_file("tls");
     let kept: Vec<PathBuf> =
         keep.iter().flat_map(|epoch| certificate_names(*epoch).map(|name| config.run_file(&name))).collect();
-    config.ensure_tls_directory().map_err(InstanceError::file("make", &folder))?;
-    let entries = fs::read_dir(&folder).map_err(InstanceError::file("read", &folder))?;
+    config.ensure_tls_directory().map_err(InstanceError::file("make", &directory))?;
+    let entries = fs::read_dir(&directory).map_err(InstanceError::file("read", &directory))?;
     for entry in entries {
-        let path = entry.map_err(InstanceError::file("read", &folder))?.path();
+        let path = entry.map_err(InstanceError::file("read", &directory))?.path();
         let ours = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("epoch"));
         if ours && !kept.contains(&path) {
             files::remove(&path).map_err(InstanceError::file("remove", &path))?;
@@ -195,7 +195,9 @@ pub(crate) async fn try_connect_to_source(
     let mut options = tokio_postgres::Config::new();
     options.host(&source.host).port(source.port).user(role_names::REWIND_ROLE).dbname("postgres");
     options.application_name("pgstead_rewind").ssl_mode(tokio_postgres::config::SslMode::Require);
-    options.options(session_options::options(config.major, Who::Member)).connect_timeout(local_sql::STATEMENT_TIME_MAX);
+    options
+        .options(session_options::options(config.major, LoginRole::Member))
+        .connect_timeout(local_sql::STATEMENT_TIME_MAX);
     let doing = "connect to the leader";
     let connecting = options.connect(tokio_postgres_rustls::MakeRustlsConnect::new(tls));
     let (client, connection) = tokio::time::timeout(local_sql::STATEMENT_TIME_MAX, connecting)

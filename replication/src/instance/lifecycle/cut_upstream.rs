@@ -3,7 +3,7 @@
 use crate::instance::clients::terminate::{Senders, end_senders};
 use crate::instance::connection::local_sql::NoConnection;
 use crate::instance::disk::blocking_io::on_disk;
-use crate::instance::handle::processes::processes_there;
+use crate::instance::handle::processes::postgres_processes;
 use crate::instance::handle::upstream_source::remove_upstream_certificates;
 use crate::instance::{Instance, InstanceError};
 use crate::proc::{self, ProcessId};
@@ -60,11 +60,11 @@ impl Instance {
         hook(CutStep::CertificatesRemoved).await;
 
         let relayed = self.applied().may_admit();
-        let shape = self.wanted().as_standby();
-        let applied = self.write_shape(shape, false).await?;
+        let dynamic = self.wanted().as_standby();
+        let applied = self.write_config(dynamic, false).await?;
         let running = match self.guard_status().await? {
             Some(status) => !status.tree_empty,
-            None => !processes_there(&self.config())?.is_empty(),
+            None => !postgres_processes(&self.config())?.is_empty(),
         };
         if !running {
             return self.note_seen(applied.generation);

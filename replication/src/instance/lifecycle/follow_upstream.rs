@@ -1,7 +1,7 @@
 //! Streaming from the leader of an epoch, or from the standby that passes its log on.
 
 use crate::instance::connection::local_sql::NoConnection;
-use crate::instance::handle::applied_config::Shape;
+use crate::instance::handle::applied_config::DynamicConfig;
 use crate::instance::handle::upstream_source::{
     UpstreamSource, remove_upstream_certificates, write_upstream_certificates,
 };
@@ -25,18 +25,18 @@ impl Instance {
         remove_upstream_certificates(&self.config(), Some(source.of.epoch))?;
         // Before any of its log arrives, and with it the removal of rows that a slot may need.
         self.note_follows(source.of).await?;
-        let shape = Shape { upstream: Some(follow), ..Shape::at_start(self.wanted().access) };
+        let dynamic = DynamicConfig { upstream: Some(follow), ..DynamicConfig::at_start(self.wanted().access) };
         match self.is_in_recovery().await {
             Ok(false) => Err(InstanceError::NotAStandby),
             Ok(true) => {
-                let (sql, generation) = self.load_shape(shape).await?;
+                let (sql, generation) = self.load_config(dynamic).await?;
                 // Slots of a time as a leader, or of a promotion that did not happen, would keep WAL for ever.
                 drop_slots(&sql, &BTreeSet::new()).await?;
                 self.keep(sql).await;
                 self.note_seen(generation)
             }
             Err(NoConnection::NotYet | NoConnection::Refused) => {
-                self.write_shape(shape, false).await?;
+                self.write_config(dynamic, false).await?;
                 self.signal_reload().await
             }
             Err(why @ NoConnection::Other(_)) => Err(why.into()),

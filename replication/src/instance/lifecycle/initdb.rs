@@ -5,10 +5,10 @@ use crate::files::{self, Survives};
 use crate::instance::clients::{internal_roles, scram_verifiers};
 use crate::instance::config::postgresql_conf::{self, DEFAULTS_FILE};
 use crate::instance::connection::role_names;
-use crate::instance::data_directory::{empty_data_folder, mark_complete, mark_partial};
+use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
 use crate::instance::disk::blocking_io::on_disk;
-use crate::instance::handle::processes::end_strays;
-use crate::instance::wal::wal_directory::{place_for_log, settle_log};
+use crate::instance::handle::processes::kill_leftover_programs;
+use crate::instance::wal::wal_directory::{finish_wal_link, prepare_waldir_option};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use pgstead_nofollow as fs;
@@ -50,9 +50,9 @@ impl Instance {
             DataSeen::Partial | DataSeen::Lost { .. } | DataSeen::Foreign { .. } => return self.present_data().await,
         }
         self.must_be_down().await?;
-        end_strays(&self.config()).await?;
+        kill_leftover_programs(&self.config()).await?;
         mark_partial(&self.config(), "init").await?;
-        empty_data_folder(&self.config()).await?;
+        create_data_directory(&self.config()).await?;
         let data_dir = config.data_dir.to_string_lossy().into_owned();
         let choice = LocaleChoice { locale: bootstrap.locale.as_deref(), encoding: bootstrap.encoding.as_deref() };
         let locale = format!("--locale={}", choice.locale());
@@ -72,11 +72,11 @@ impl Instance {
         let args = args
             .into_iter()
             .chain(choice.encoding().map(|encoding| format!("--encoding={encoding}")))
-            .chain(place_for_log(&self.config()).await?);
+            .chain(prepare_waldir_option(&self.config()).await?);
         let run = config.programs().command(Program::Initdb, args);
         run.deadline(INITDB_TIME_MAX).output().await?;
         keep_defaults(&self.config()).await?;
-        settle_log(&self.config()).await?;
+        finish_wal_link(&self.config()).await?;
         let mut args = vec!["--single".to_string(), "-D".to_string(), data_dir.clone()];
         // A failed statement fails the program, and what it was stays out of logs and errors.
         let strict = [("exit_on_error", "on"), ("log_min_error_statement", "panic")];

@@ -4,9 +4,9 @@
 use crate::files;
 use crate::instance::clients::terminate::{Senders, end_senders};
 use crate::instance::disk::blocking_io::on_disk;
-use crate::instance::disk::promotion_file::{Note, Promoted, Promotion, promotion_file, save_promotion};
-use crate::instance::handle::applied_config::{Admitted, Shape, SyncNames};
-use crate::instance::slots::member_slots::slots_text;
+use crate::instance::disk::promotion_file::{Promoted, Promotion, StoredPromotion, promotion_path, save_promotion};
+use crate::instance::handle::applied_config::{Admitted, DynamicConfig, SyncNames};
+use crate::instance::slots::member_slots::create_slots_sql;
 use crate::instance::wal::end_of_wal;
 use crate::instance::wal::timelines::{self, timeline_of_file};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
@@ -38,7 +38,7 @@ impl Instance {
         if let Some(upstream) = self.applied().upstream() {
             return Err(InstanceError::NotCut { epoch: upstream.epoch });
         }
-        let shape = Shape {
+        let dynamic = DynamicConfig {
             read_only: false,
             access: ClientAccess::Holding,
             sync_names: SyncNames::Set(sync_set.clone()),
@@ -47,20 +47,20 @@ impl Instance {
         };
         // Before anything names them: consumers wait for the slots of the set, and Postgres refuses names of slots that are not
         // there. Whom no slot can be made for does not stream, and others may.
-        let slots = slots_text(&self.config(), admitted);
+        let slots = create_slots_sql(&self.config(), admitted);
         if !slots.is_empty() {
-            let made = self.ask_kept("make the slots", &slots).await.map(drop).map_err(InstanceError::from);
+            let made = self.query_kept("make the slots", &slots).await.map(drop).map_err(InstanceError::from);
             made.or_else(InstanceError::without_slots)?;
         }
-        let (sql, generation) = self.load_shape(shape).await?;
+        let (sql, generation) = self.load_config(dynamic).await?;
         self.end_clients(&sql).await?;
         // Postgres goes on sending to whoever streams from it, across its own promotion. Only those follow who have been told
         // to in this epoch; the logins of all others have just been ended.
         end_senders(&sql, Senders::AllBut(&Admitted { epoch, incarnations: admitted.clone() })).await?;
         self.note_seen(generation)?;
-        let log = end_of_wal::observe_log(&sql).await?;
+        let wal = end_of_wal::observe_wal(&sql).await?;
         self.keep(sql).await;
-        let position = end_of_wal::position_of(&log, &config.pg_wal())
+        let position = end_of_wal::position_of(&wal, &config.pg_wal())
             .map_err(InstanceError::file("read", &config.pg_wal()))?
             .ok_or(InstanceError::StillReplaying)?;
         let own = position.timeline;
@@ -81,7 +81,7 @@ impl Instance {
             for (numbers, parent) in [(before, Timeline(1)), (beyond, own)] {
                 let paths: Vec<_> =
                     numbers.iter().map(|number| pg_wal.join(timelines::history_name(*number))).collect();
-                files::place_alike(&paths, timelines::burned_history(parent).as_bytes(), config.owner())?;
+                files::create_identical(&paths, timelines::burned_history(parent).as_bytes(), config.owner())?;
             }
             Ok(())
         })
@@ -104,7 +104,7 @@ impl Instance {
             }
             // Before it can happen: whoever finds this postmaster out of recovery then knows in which epoch that was.
             save_promotion(&self.config(), &Promotion { epoch, timeline, postmaster, outcome: None })?;
-            let asked = self.ask_kept("promote", "SELECT pg_promote(wait => false)").await;
+            let asked = self.query_kept("promote", "SELECT pg_promote(wait => false)").await;
             // One that was asked for before may have come to its end meanwhile.
             if asked.is_err() && self.is_in_recovery().await? {
                 asked?;
@@ -120,7 +120,7 @@ impl Instance {
         }
         let doing = "ask for the timeline after a promotion";
         let text = "SELECT pg_walfile_name(pg_current_wal_insert_lsn()); SELECT pg_current_wal_flush_lsn()";
-        let values = self.ask_kept(doing, text).await?;
+        let values = self.query_kept(doing, text).await?;
         let (Some(found), Some(flushed)) = (
             values.first().cloned().flatten().as_deref().and_then(timeline_of_file),
             values.get(1).cloned().flatten().and_then(|text| text.parse::<Lsn>().ok()),
@@ -152,12 +152,12 @@ pub(crate) fn promotion_of(
     timeline: Timeline,
     flushed: Lsn,
 ) -> Result<Option<Promotion>, InstanceError> {
-    let path = promotion_file(config);
-    let note: Option<Note> = files::read_json(&path).map_err(InstanceError::file("read", &path))?;
+    let path = promotion_path(config);
+    let note: Option<StoredPromotion> = files::read_json(&path).map_err(InstanceError::file("read", &path))?;
     let Some(note) = note.filter(|note| note.postmaster == postmaster && note.timeline == timeline) else {
         return Ok(None);
     };
-    let Note { epoch, timeline, postmaster, outcome } = note;
+    let StoredPromotion { epoch, timeline, postmaster, outcome } = note;
     let mut promotion = Promotion { epoch, timeline, postmaster, outcome };
     if outcome.is_none() {
         let pg_wal = config.pg_wal();

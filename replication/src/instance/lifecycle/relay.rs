@@ -2,7 +2,7 @@
 
 use crate::instance::clients::terminate::{Senders, end_senders};
 use crate::instance::connection::local_sql::Sql;
-use crate::instance::handle::applied_config::{Admitted, Shape};
+use crate::instance::handle::applied_config::{Admitted, DynamicConfig};
 use crate::instance::slots::member_slots::ensure_slots;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::{Epoch, Incarnation};
@@ -27,8 +27,8 @@ impl Instance {
         // Slots first: whoever is admitted finds its own.
         ensure_slots(&self.config(), &sql, incarnations).await.or_else(InstanceError::without_slots)?;
         let admitted = Admitted { epoch, incarnations: incarnations.clone() };
-        let shape = Shape { admitted: (!incarnations.is_empty()).then(|| admitted.clone()), ..wanted };
-        let (sql, generation) = self.load_shape(shape).await?;
+        let dynamic = DynamicConfig { admitted: (!incarnations.is_empty()).then(|| admitted.clone()), ..wanted };
+        let (sql, generation) = self.load_config(dynamic).await?;
         end_senders(&sql, Senders::AllBut(&admitted)).await?;
         self.note_seen(generation)?;
         ensure_slots(&self.config(), &sql, incarnations).await

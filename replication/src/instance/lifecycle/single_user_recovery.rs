@@ -3,7 +3,7 @@
 use crate::files;
 use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::disk::blocking_io::on_disk;
-use crate::instance::handle::applied_config::Shape;
+use crate::instance::handle::applied_config::DynamicConfig;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use pgstead_nofollow as fs;
@@ -25,10 +25,10 @@ impl Instance {
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
             applied.floors.clone_from(floors);
             // They need a place each, and a log that has begun anew does not know how many there were.
-            let places = applied.floors.entry("max_prepared_transactions".to_string()).or_default();
-            *places = (*places).max(prepared as u64);
+            let minimum = applied.floors.entry("max_prepared_transactions".to_string()).or_default();
+            *minimum = (*minimum).max(prepared as u64);
         }
-        self.write_shape(Shape::at_start(ClientAccess::Holding), true).await?;
+        self.write_config(DynamicConfig::at_start(ClientAccess::Holding), true).await?;
         remove_signals(&self.config()).await?;
         let conf = format!("config_file={}", conf_path(&self.config()).display());
         let args = ["--single", "-D", &config.data_dir.to_string_lossy(), "-c", &conf, "postgres"].map(str::to_string);

@@ -1,7 +1,7 @@
 //! Settings that a standby must not have lower than the last primary had: the control file says how high that was, and only the start of a
 //! primary lowers it. So a leader that was stopped cleanly and is to lead again is started once in between, alone and for a moment.
 
-use crate::instance::handle::processes::end_strays;
+use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::settings::shared_with_standbys;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ impl Instance {
 
     /// Whether a standby has paused its replay, on request or because of these settings.
     pub async fn is_replay_paused(&self) -> Result<bool, InstanceError> {
-        let answer = self.ask_kept("ask whether replay is paused", "SELECT pg_is_wal_replay_paused()").await?;
+        let answer = self.query_kept("ask whether replay is paused", "SELECT pg_is_wal_replay_paused()").await?;
         Ok(answer.into_iter().flatten().any(|value| value == "t"))
     }
 
@@ -35,7 +35,7 @@ impl Instance {
         let names = "'max_connections', 'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions', \
                      'max_locks_per_transaction'";
         let question = format!("SELECT name || ' ' || setting FROM pg_settings WHERE name IN ({names})");
-        let lines = self.ask_kept("read the settings it runs with", &question).await?;
+        let lines = self.query_kept("read the settings it runs with", &question).await?;
         let number = |line: String| {
             let (name, value) = line.split_once(' ')?;
             Some((name.to_string(), value.parse().ok()?))
@@ -47,7 +47,7 @@ impl Instance {
     pub async fn lower_settings(&self) -> Result<bool, InstanceError> {
         let _changing = self.changing.lock().await;
         self.must_be_down().await?;
-        end_strays(&self.config()).await?;
+        kill_leftover_programs(&self.config()).await?;
         let control = self.control_data().await?;
         let lower = lower(&self.config().settings, &control.floors);
         if control.clean_stop().is_none() || lower.is_empty() {
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_asked_for_lower_than_it_was_is_lowered() {
+    fn only_settings_below_the_control_file_are_lowered() {
         let floors = [("max_connections", 200), ("max_worker_processes", 8), ("max_wal_senders", 40)];
         let floors = floors.map(|(name, floor)| (name.to_string(), floor)).into();
         let of = |value: &str| [("MAX_connections".to_string(), value.to_string())].into();

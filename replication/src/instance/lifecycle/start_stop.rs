@@ -8,8 +8,8 @@ use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::connection::local_sql::{NoConnection, Sql};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::promotion_file::forget_promotion;
-use crate::instance::handle::applied_config::{Shape, SyncNames};
-use crate::instance::handle::processes::{end_strays, processes_there, takes_connections};
+use crate::instance::handle::applied_config::{DynamicConfig, SyncNames};
+use crate::instance::handle::processes::{kill_leftover_programs, postgres_processes, takes_connections};
 use crate::instance::handle::upstream_source::remove_upstream_certificates;
 use crate::instance::wal::timelines;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
@@ -62,7 +62,7 @@ impl Instance {
             return Err(InstanceError::OtherIncarnation { found, expected: config.incarnation });
         }
         self.must_be_down().await?;
-        end_strays(&self.config()).await?;
+        kill_leftover_programs(&self.config()).await?;
         forget_promotion(&self.config())?;
         remove_upstream_certificates(&self.config(), None)?;
         let settings = config.clone();
@@ -83,9 +83,9 @@ impl Instance {
         if !burned.is_empty() {
             tracing::info!(?burned, "removed the placeholder timelines of a promotion that did not happen");
         }
-        let mut shape = Shape::at_start(start.access);
+        let mut dynamic = DynamicConfig::at_start(start.access);
         if start.alone {
-            shape.sync_names = SyncNames::Set(SyncSet::default());
+            dynamic.sync_names = SyncNames::Set(SyncSet::default());
         }
         let control = self.control_data().await?;
         {
@@ -93,14 +93,14 @@ impl Instance {
             applied.floors = control.floors;
             applied.logical |= config.logical_replication || control.logical;
         }
-        let applied = self.write_shape(shape, true).await?;
+        let applied = self.write_config(dynamic, true).await?;
         let conf = format!("config_file={}", conf_path(&self.config()).display());
         let mut args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf].map(str::to_string).to_vec();
         args.extend(alter_system::pinned_arguments());
         let postmaster = config.programs().start_postmaster(&guard, args).await?;
         // Started from these very files.
         self.note_seen(applied.generation)?;
-        self.note_presented(applied.generation)?;
+        self.note_loaded(applied.generation)?;
         let begun = Tick::now();
         let mut ask_anyway = ASK_ANYWAY;
         loop {
@@ -172,7 +172,7 @@ impl Instance {
     /// SIGKILL to every process until none is left. Starts a guard to do it where there is none.
     pub async fn fence(&self) -> Result<(), InstanceError> {
         self.close_kept().await;
-        if self.guard_if_any().await.is_none() && processes_there(&self.config())?.is_empty() {
+        if self.guard_if_any().await.is_none() && postgres_processes(&self.config())?.is_empty() {
             return Ok(());
         }
         match self.ensure_guard().await?.fence(FENCE_TIME_MAX).await {

@@ -2,7 +2,7 @@
 
 use crate::instance::clients::terminate::{Senders, end_senders};
 use crate::instance::connection::local_sql::Sql;
-use crate::instance::handle::applied_config::{Admitted, Shape, SyncNames};
+use crate::instance::handle::applied_config::{Admitted, DynamicConfig, SyncNames};
 use crate::instance::handle::background_work::Purpose;
 use crate::instance::slots::member_slots::{drop_slots, ensure_slots, one_of};
 use crate::instance::{Instance, InstanceError};
@@ -48,21 +48,24 @@ impl Instance {
             return Err(InstanceError::NotAPrimary);
         }
         let admitted = Admitted { epoch, incarnations: admitted.clone() };
-        let shape =
-            Shape { sync_names: SyncNames::Set(sync_set.clone()), admitted: Some(admitted.clone()), ..self.wanted() };
+        let dynamic = DynamicConfig {
+            sync_names: SyncNames::Set(sync_set.clone()),
+            admitted: Some(admitted.clone()),
+            ..self.wanted()
+        };
         let overridden = self.begin_set_repair(&sql).await?;
         let applied = self.applied();
-        if applied.seen.as_ref() == Some(&shape) && applied.wanted == shape && !applied.senders_pending {
+        if applied.seen.as_ref() == Some(&dynamic) && applied.wanted == dynamic && !applied.senders_pending {
             // Only slots are not as they should be: nobody has to dial in again for that.
             return self.settle_slots(&sql, applied.generation, &admitted.incarnations).await;
         }
         let under_way = self.checkpoints_for(Purpose::Generation(applied.generation)).await;
-        let generation = if under_way && applied.wanted == shape && !overridden {
+        let generation = if under_way && applied.wanted == dynamic && !overridden {
             // All but the checkpoints is done, for this very file.
             applied.generation
         } else {
-            let (generation, waits_anew) = self.load_sync_set(&sql, sync_set, &admitted, shape).await?;
-            if !waits_anew {
+            let (generation, newly_synchronous) = self.load_sync_set(&sql, sync_set, &admitted, dynamic).await?;
+            if !newly_synchronous {
                 return self.settle_slots(&sql, generation, &admitted.incarnations).await;
             }
             generation
@@ -94,14 +97,14 @@ impl Instance {
         sql: &Sql,
         sync_set: &SyncSet,
         admitted: &Admitted,
-        shape: Shape,
+        dynamic: DynamicConfig,
     ) -> Result<(u64, bool), InstanceError> {
         // Slots first: whoever is admitted finds its own.
         ensure_slots(&self.config(), sql, &admitted.incarnations).await.or_else(InstanceError::without_slots)?;
         // Known only when the last change of it was seen through: one that was cut short may have reached some senders.
         let applied = self.applied();
         let before = applied.seen.map(|seen| seen.sync_names).filter(|_| !applied.senders_pending);
-        let (sql, generation) = self.load_shape(shape).await?;
+        let (sql, generation) = self.load_config(dynamic).await?;
         if !self.runs_wanted_set(&sql).await? {
             let what = "another configuration file overrides synchronous_standby_names; see pg_file_settings".into();
             return Err(InstanceError::NotInEffect { what, waited: Duration::ZERO });
@@ -121,7 +124,7 @@ impl Instance {
             Some(SyncNames::Set(before)) => before.members.difference(&sync_set.members).copied().collect(),
             Some(SyncNames::Nobody) | None => BTreeSet::new(),
         };
-        senders_know(&sql, sync_set, &left).await?;
+        wait_for_senders(&sql, sync_set, &left).await?;
         Ok((generation, sync_set.needed > 0 && before_needed.is_none_or(|before| before == 0)))
     }
 }
@@ -129,7 +132,7 @@ impl Instance {
 /// Waits until every WAL sender counts as synchronous exactly when the set names it. One whose standby has not said yet
 /// how far it is shows no priority, whatever it has loaded; if it is one of those who have `left` the set, that is
 /// waited for, a moment after it has connected.
-async fn senders_know(sql: &Sql, sync_set: &SyncSet, left: &BTreeSet<Incarnation>) -> Result<(), InstanceError> {
+async fn wait_for_senders(sql: &Sql, sync_set: &SyncSet, left: &BTreeSet<Incarnation>) -> Result<(), InstanceError> {
     let (listed, left) = (one_of("application_name", &sync_set.members), one_of("application_name", left));
     let text = format!(
         "SELECT count(*) FROM pg_stat_replication WHERE state IN ('startup', 'catchup', 'streaming', 'stopping') \

@@ -24,7 +24,7 @@ impl Instance {
         let doing = "compare the versions of collations";
         let defaults = "SELECT datname FROM pg_database \
                         WHERE datallowconn AND datcollversion <> pg_database_collation_actual_version(oid)";
-        if scan == CollationScan::Defaults && self.ask_soon(doing, defaults).await?.is_empty() {
+        if scan == CollationScan::Defaults && self.query_briefly(doing, defaults).await?.is_empty() {
             return Ok(Vec::new());
         }
         let config = self.config();

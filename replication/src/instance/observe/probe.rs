@@ -5,9 +5,9 @@ use crate::instance::connection::local_sql::{NoConnection, Sql};
 use crate::instance::connection::role_names;
 use crate::instance::disk::promotion_file::Promotion;
 use crate::instance::handle::applied_config::Applied;
-use crate::instance::handle::processes::processes_there;
+use crate::instance::handle::processes::postgres_processes;
 use crate::instance::lifecycle::promote::promotion_of;
-use crate::instance::wal::end_of_wal::{self, LogSeen};
+use crate::instance::wal::end_of_wal::{self, WalSeen};
 use crate::instance::wal::timelines::{self, timeline_of_file};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::proc::ProcessId;
@@ -81,7 +81,7 @@ impl Instance {
             Err(error) => return unresponsive(chain(&error)),
         };
         let Some(status) = status else {
-            return match processes_there(&self.config()) {
+            return match postgres_processes(&self.config()) {
                 Ok(left) if left.is_empty() => PostgresSeen::Down { clean: self.clean_stop().await },
                 Ok(left) => unresponsive(format!("the guard is gone and {} processes are left", left.len())),
                 Err(error) => unresponsive(chain(&error)),
@@ -94,14 +94,14 @@ impl Instance {
                 unresponsive("the postmaster has exited and some of its processes are left".to_string())
             };
         };
-        match tokio::time::timeout(PROBE_TIME_MAX, self.look(postmaster)).await {
+        match tokio::time::timeout(PROBE_TIME_MAX, self.observe_postgres(postmaster)).await {
             Ok(Ok(seen)) => seen,
             Ok(Err(error)) => unresponsive(chain(&error)),
             Err(_) => unresponsive(format!("no answer within {PROBE_TIME_MAX:?}")),
         }
     }
 
-    async fn look(&self, postmaster: ProcessId) -> Result<PostgresSeen, InstanceError> {
+    async fn observe_postgres(&self, postmaster: ProcessId) -> Result<PostgresSeen, InstanceError> {
         let mut kept = self.kept.lock().await;
         // Taken out while in use: a look that is given up drops the connection with it.
         if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())
@@ -134,14 +134,14 @@ impl Instance {
         if sql.is_in_recovery().await? {
             let doing = "query the status of a standby";
             let mut values = sql.values(doing, &format!("{STANDBY}; {}", end_of_wal::STATEMENTS)).await?;
-            let positions: Option<LogSeen> = values.pop().flatten().and_then(|text| serde_json::from_str(&text).ok());
+            let positions: Option<WalSeen> = values.pop().flatten().and_then(|text| serde_json::from_str(&text).ok());
             let wait = values.pop().flatten();
             let receiver: Option<ReceiverRow> =
                 values.pop().flatten().and_then(|text| serde_json::from_str(&text).ok());
-            let (Some(log), Some(receiver)) = (positions, receiver) else {
+            let (Some(wal), Some(receiver)) = (positions, receiver) else {
                 return Err(InstanceError::SqlAnswer { doing, answer: format!("{values:?}") });
             };
-            standby_seen(&config, &applied, LogSeen { startup_wait: wait, ..log }, receiver)
+            standby_seen(&config, &applied, WalSeen { startup_wait: wait, ..wal }, receiver)
         } else {
             let doing = "query the status of a primary";
             let text = sql.value(doing, PRIMARY).await?.unwrap_or_default();
@@ -216,24 +216,24 @@ impl Instance {
 fn standby_seen(
     config: &InstanceConfig,
     applied: &Applied,
-    log: LogSeen,
+    wal: WalSeen,
     receiver: ReceiverRow,
 ) -> Result<PostgresSeen, InstanceError> {
     let pg_wal = config.pg_wal();
     let reading = InstanceError::file("read", &pg_wal);
-    let logged = || -> std::io::Result<_> {
-        let position = end_of_wal::position_of(&log, &pg_wal)?;
+    let read_position = || -> std::io::Result<_> {
+        let position = end_of_wal::position_of(&wal, &pg_wal)?;
         let expects = position.map(|position| timelines::expected_after(&pg_wal, position.timeline)).transpose()?;
         Ok((position, expects.flatten()))
     };
-    let (position, expects) = logged().map_err(reading)?;
+    let (position, expects) = read_position().map_err(reading)?;
     Ok(PostgresSeen::Standby(StandbySeen {
         upstream: applied.upstream(),
         unfinished: applied.unfinished(),
         receiver: receiver
             .streaming
             .map(|streaming| ReceiverSeen { streaming, silent_ms: receiver.silent_ms.unwrap_or(0) }),
-        replayed: log.replayed.unwrap_or_default(),
+        replayed: wal.replayed.unwrap_or_default(),
         position,
         expects,
         relays_to: applied.relays_to(),
@@ -329,7 +329,7 @@ mod tests {
 
     #[test]
     fn consumers_leave_wal_senders_to_members_and_the_idle_ones_go_first() {
-        let life = Incarnation { member: MemberId::from_u128(1), number: 1 };
+        let incarnation = Incarnation { member: MemberId::from_u128(1), number: 1 };
         let row = |pid: i32, streaming: bool, dn: Option<String>| SenderRow {
             pid,
             counts: false,
@@ -339,7 +339,7 @@ mod tests {
             replayed: None,
             dn,
         };
-        let members = || (0..10).map(|pid| row(pid, true, Some(format!("/CN={life}.e3"))));
+        let members = || (0..10).map(|pid| row(pid, true, Some(format!("/CN={incarnation}.e3"))));
         let mut senders: Vec<SenderRow> = members().chain((10..58).map(|pid| row(pid, pid != 30, None))).collect();
         assert_eq!(surplus(&senders, 48), Vec::<i32>::new());
         senders.extend([row(58, true, None), row(59, true, None)]);
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_is_whom_its_certificate_names() {
+    fn a_sender_is_identified_by_its_certificate() {
         let one = Incarnation { member: MemberId::from_u128(1), number: 1 };
         let other = Incarnation { member: MemberId::from_u128(2), number: 1 };
         let row = |name: Incarnation, dn: Option<String>| SenderRow {

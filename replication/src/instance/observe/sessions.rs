@@ -1,6 +1,6 @@
 //! What clients are at, for whoever thinks of stopping this Postgres.
 
-use super::unlogged_tables::unlogged;
+use super::unlogged_tables::count_unlogged;
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::sessions::{LONG_TRANSACTION_MS, PREPARED_NAMED_MAX, SessionsSeen};
@@ -31,7 +31,7 @@ impl Instance {
             sql.values("list prepared transactions", "SELECT gid FROM pg_prepared_xacts ORDER BY prepared").await?;
         let slots = sql.values("list the logical slots", &logical_slots(self.config().major)).await?;
         let async_commits = sql.values("list weaker settings of synchronous_commit", ASYNC_COMMITS).await?;
-        let unlogged = unlogged(&self.config(), &sql).await?;
+        let unlogged = count_unlogged(&self.config(), &sql).await?;
         Ok(SessionsSeen {
             sessions: numbers.next().unwrap_or(0),
             long_transactions: numbers.next().unwrap_or(0),

@@ -20,7 +20,7 @@ pub struct Unlogged {
 }
 
 /// Of all databases of the running primary, or as many as answer in time.
-pub(crate) async fn unlogged(config: &InstanceConfig, sql: &Sql) -> Result<Unlogged, InstanceError> {
+pub(crate) async fn count_unlogged(config: &InstanceConfig, sql: &Sql) -> Result<Unlogged, InstanceError> {
     let (answers, unanswered) = sql.of_databases(config, "count unlogged tables", COUNT, usize::MAX, TIME_MAX).await?;
     let mut found = Unlogged { unchecked: unanswered as u64, ..Unlogged::default() };
     for counts in answers {

@@ -51,18 +51,18 @@ fn text_of(text: &str) -> String {
 impl Instance {
     pub async fn restored_databases(&self) -> Result<Vec<String>, InstanceError> {
         let query = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
-        self.list_alone("list the databases", "template1", query).await
+        self.list_single_user("list the databases", "template1", query).await
     }
 
     /// The collations that may sort differently on this host. Their indexes may miss rows and take duplicates.
     pub async fn outdated_collations(&self, database: &str) -> Result<Vec<String>, InstanceError> {
-        self.list_alone("compare the versions of collations", database, OUTDATED).await
+        self.list_single_user("compare the versions of collations", database, OUTDATED).await
     }
 
     /// Postgres goes on warning about a collation that bounds partitions: their rows are not moved.
     pub async fn rebuild_text_indexes(&self, database: &str) -> Result<(), InstanceError> {
         let query = "SELECT lanname FROM pg_language WHERE lanname = 'plpgsql'";
-        let (before, after) = match self.list_alone("look for PL/pgSQL", database, query).await?.is_empty() {
+        let (before, after) = match self.list_single_user("look for PL/pgSQL", database, query).await?.is_empty() {
             true => ("CREATE EXTENSION plpgsql\n", "DROP EXTENSION plpgsql\n"),
             false => ("", ""),
         };
@@ -82,7 +82,7 @@ impl Instance {
 
     /// Reads every table and b-tree with amcheck. This changes the data, which is only good for deleting then.
     pub async fn check_restored(&self, database: &str) -> Result<(), InstanceError> {
-        self.run_alone(&format!("check database {database}"), database, &[NO_WAITING, "fsync=off"], CHECKS)
+        self.run_single_user(&format!("check database {database}"), database, &[NO_WAITING, "fsync=off"], CHECKS)
             .await
             .map(drop)
     }
@@ -107,7 +107,8 @@ impl Instance {
         statements: &str,
     ) -> Result<(), InstanceError> {
         let settings = [&[NO_WAITING, "exit_on_error=off"], limits].concat();
-        let said = self.run_alone(doing, database, &settings, &format!("{statements}SHOW application_name\n")).await?;
+        let said =
+            self.run_single_user(doing, database, &settings, &format!("{statements}SHOW application_name\n")).await?;
         if said.stdout.contains("pgstead_done") {
             return Ok(());
         }
@@ -117,14 +118,14 @@ impl Instance {
     }
 
     /// The values of a query with one column.
-    pub(crate) async fn list_alone(
+    pub(crate) async fn list_single_user(
         &self,
         doing: &'static str,
         database: &str,
         query: &str,
     ) -> Result<Vec<String>, InstanceError> {
         let answer = self
-            .run_alone(doing, database, &[NO_WAITING], &format!("SELECT to_json(ARRAY({query})) AS names\n"))
+            .run_single_user(doing, database, &[NO_WAITING], &format!("SELECT to_json(ARRAY({query})) AS names\n"))
             .await?
             .stdout;
         let names = answer.split_once("names = \"").and_then(|(_, rest)| rest.split_once("\"\t"));

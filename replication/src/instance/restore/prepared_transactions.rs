@@ -38,7 +38,7 @@ impl Instance {
             return Ok(Vec::new());
         }
         let query = format!("{ROWS} ORDER BY prepared");
-        let rows = self.list_alone("list the prepared transactions", "template1", &query).await?;
+        let rows = self.list_single_user("list the prepared transactions", "template1", &query).await?;
         Ok(rows.iter().filter_map(|row| PreparedTransaction::parse(row)).collect())
     }
 
@@ -50,7 +50,8 @@ impl Instance {
                 format!("ROLLBACK PREPARED E'{}'\n", escaped.concat())
             };
             let statements: String = of_database.iter().map(statement).collect();
-            self.run_alone("roll back the prepared transactions", &of_database[0].database, &[], &statements).await?;
+            self.run_single_user("roll back the prepared transactions", &of_database[0].database, &[], &statements)
+                .await?;
         }
         Ok(())
     }

@@ -5,13 +5,13 @@ use crate::files::{self, Survives};
 use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::config::settings_check::extract_error_text;
 use crate::instance::connection::session_options;
-use crate::instance::data_directory::{empty_data_folder, mark_complete, mark_partial};
+use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_data::ControlData;
-use crate::instance::handle::applied_config::Shape;
-use crate::instance::handle::processes::end_strays;
+use crate::instance::handle::applied_config::DynamicConfig;
+use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::wal::timelines;
-use crate::instance::wal::wal_directory::link_new_log;
+use crate::instance::wal::wal_directory::link_wal_directory;
 use crate::instance::{Instance, InstanceError};
 use crate::postgres_programs::Program;
 use crate::run::{Output, RunError};
@@ -22,7 +22,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 /// Replay takes as long as the WAL is large; the caller ends it by dropping the future.
-const ALONE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
+const SINGLE_USER_TIME_MAX: Duration = Duration::from_hours(7 * 24);
 
 const PREPARED: &str = "max_prepared_transactions";
 
@@ -40,10 +40,10 @@ impl Instance {
             return Err(InstanceError::DataExists { data_dir: self.config().data_dir.clone() });
         }
         self.must_be_down().await?;
-        end_strays(&self.config()).await?;
+        kill_leftover_programs(&self.config()).await?;
         mark_partial(&self.config(), "restore").await?;
-        empty_data_folder(&self.config()).await?;
-        link_new_log(&self.config()).await?;
+        create_data_directory(&self.config()).await?;
+        link_wal_directory(&self.config()).await?;
         let config = self.config();
         on_disk("write", &config.restore_note(), move || {
             files::replace_json(&config.restore_note(), &config.incarnation, config.owner(), Survives::PowerLoss)
@@ -57,7 +57,7 @@ impl Instance {
         if !fs::exists(config.marker()) {
             return Ok(false);
         }
-        end_strays(&self.config()).await?;
+        kill_leftover_programs(&self.config()).await?;
         self.must_be_down().await?;
         // After a reboot, its process number may be another program's.
         let lock = config.data_dir.join("postmaster.pid");
@@ -82,7 +82,7 @@ impl Instance {
             }
             applied.floors.clone_from(&floors);
         }
-        self.write_shape(Shape::at_start(ClientAccess::Holding), true).await?;
+        self.write_config(DynamicConfig::at_start(ClientAccess::Holding), true).await?;
         let timeline = format!("recovery_target_timeline={}", stop.timeline);
         let settings = [
             &timeline,
@@ -91,7 +91,7 @@ impl Instance {
             "recovery_init_sync_method=syncfs",
             "recovery_min_apply_delay=0",
         ];
-        if let Err(error) = self.run_alone("replay the WAL", "template1", &settings, "").await {
+        if let Err(error) = self.run_single_user("replay the WAL", "template1", &settings, "").await {
             let now = ControlData::read(&config).await?.floors;
             if now.get(PREPARED) <= floors.get(PREPARED) {
                 return Err(error);
@@ -119,7 +119,7 @@ impl Instance {
         mark_complete(&self.config()).await.map(drop)
     }
 
-    pub(crate) async fn run_alone(
+    pub(crate) async fn run_single_user(
         &self,
         doing: &str,
         database: &str,
@@ -130,7 +130,7 @@ impl Instance {
         let (data_dir, conf) =
             (config.data_dir.to_string_lossy(), format!("config_file={}", conf_path(&self.config()).display()));
         let mut args = ["--single", "-D", &data_dir].map(str::to_string).to_vec();
-        let own = session_options::settings(config.major, session_options::Who::Superuser);
+        let own = session_options::settings(config.major, session_options::LoginRole::Superuser);
         let own = own.filter(|(name, _)| *name != "role").map(|(name, value)| format!("{name}={value}"));
         let strict = [&conf, "exit_on_error=on", "log_min_error_statement=panic"];
         for setting in own.chain(strict.iter().chain(settings).map(ToString::to_string)) {
@@ -138,7 +138,7 @@ impl Instance {
         }
         args.extend(["--", database].map(str::to_string));
         let run = config.programs().command(Program::Postgres, args).stdin(statements.into());
-        match run.deadline(ALONE_TIME_MAX).output().await {
+        match run.deadline(SINGLE_USER_TIME_MAX).output().await {
             Err(RunError::Failed { stderr, .. }) => {
                 Err(InstanceError::SingleUserMode { doing: doing.to_string(), why: extract_error_text(&stderr) })
             }

@@ -21,23 +21,23 @@ pub(crate) async fn ensure_slots(
     sql: &Sql,
     wanted: &BTreeSet<Incarnation>,
 ) -> Result<(), InstanceError> {
-    let text = slots_text(config, wanted);
+    let text = create_slots_sql(config, wanted);
     if text.is_empty() { Ok(()) } else { sql.values("make the slots", &text).await.map(drop) }
 }
 
 /// The statements for it; none of them twice does more.
-pub(crate) fn slots_text(config: &InstanceConfig, wanted: &BTreeSet<Incarnation>) -> String {
+pub(crate) fn create_slots_sql(config: &InstanceConfig, wanted: &BTreeSet<Incarnation>) -> String {
     let mine = config.incarnation;
     let statements: Vec<String> = wanted
         .iter()
         .filter(|one| **one != mine)
         .map(|incarnation| {
-            let place = placeholder_slots::leave_place_for(&incarnation.to_string());
+            let make_room = placeholder_slots::drop_placeholder_for(&incarnation.to_string());
             // One that has lost its log to the budget streams no more, whatever else of the log is left: it is made anew,
             // and whether its standby can go on is told by the log that is there.
             format!(
                 "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
-                 WHERE slot_name = '{incarnation}' AND wal_status = 'lost' AND NOT active; {place}; \
+                 WHERE slot_name = '{incarnation}' AND wal_status = 'lost' AND NOT active; {make_room}; \
                  SELECT pg_create_physical_replication_slot('{incarnation}', true) \
                  WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '{incarnation}')"
             )

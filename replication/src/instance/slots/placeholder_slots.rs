@@ -3,20 +3,20 @@
 use crate::instance::{Instance, InstanceError};
 
 /// The slots that hold places: they keep nothing, and give way to a member's.
-pub const HELD: &str = "(slot_type = 'physical' AND slot_name ~ '^pgstead_place_[0-9]+$')";
+pub const IS_PLACEHOLDER: &str = "(slot_type = 'physical' AND slot_name ~ '^pgstead_place_[0-9]+$')";
 
 /// As many as a leader of the largest cluster makes for others at once, and one for a member that returns under another number.
-pub const PLACES: u32 = 7;
+pub const PLACEHOLDERS: u32 = 7;
 
 /// Whether it is one of them, by its name.
-pub fn is_place(slot: &str) -> bool {
+pub fn is_placeholder(slot: &str) -> bool {
     slot.starts_with("pgstead_place_")
 }
 
 /// Gives way to a slot for a member where there is no other place.
-pub fn leave_place_for(slot: &str) -> String {
+pub fn drop_placeholder_for(slot: &str) -> String {
     format!(
-        "SELECT pg_drop_replication_slot(slot_name) FROM (SELECT slot_name FROM pg_replication_slots WHERE {HELD} AND NOT active \
+        "SELECT pg_drop_replication_slot(slot_name) FROM (SELECT slot_name FROM pg_replication_slots WHERE {IS_PLACEHOLDER} AND NOT active \
          AND (SELECT count(*) FROM pg_replication_slots) >= current_setting('max_replication_slots')::int \
          AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '{slot}') LIMIT 1) AS place"
     )
@@ -27,10 +27,10 @@ impl Instance {
     pub async fn ensure_placeholder_slots(&self) -> Result<(), InstanceError> {
         let text = format!(
             "SELECT pg_create_physical_replication_slot(place) FROM (SELECT 'pgstead_place_' || number AS place \
-             FROM generate_series(1, {PLACES}) AS number \
+             FROM generate_series(1, {PLACEHOLDERS}) AS number \
              WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = 'pgstead_place_' || number) ORDER BY number \
              LIMIT greatest(0, current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots))) AS lacking"
         );
-        self.ask_soon("reserve replication slots", &text).await.map(drop)
+        self.query_briefly("reserve replication slots", &text).await.map(drop)
     }
 }

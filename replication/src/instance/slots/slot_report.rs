@@ -1,6 +1,6 @@
 //! Replication slots as they are: whose, how much log each of them keeps, and which have lost theirs.
 
-use super::placeholder_slots::HELD;
+use super::placeholder_slots::IS_PLACEHOLDER;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::slots::{SLOTS_SHOWN_MAX, SlotSeen, SlotsSeen};
 use serde::Deserialize;
@@ -32,10 +32,10 @@ fn statement(major: u16) -> String {
     };
     // Places that are held for members are nobody's slots.
     format!(
-        "WITH there AS (SELECT * FROM pg_replication_slots WHERE NOT {HELD}) \
+        "WITH there AS (SELECT * FROM pg_replication_slots WHERE NOT {IS_PLACEHOLDER}) \
          SELECT json_build_object('budget_mb', \
            (SELECT setting::bigint FROM pg_settings WHERE name = 'max_slot_wal_keep_size'), \
-         'slots_max', current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE {HELD}), \
+         'slots_max', current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE {IS_PLACEHOLDER}), \
          'senders_max', current_setting('max_wal_senders')::int, \
          'version', current_setting('server_version_num')::int, \
          'logical', current_setting('wal_level') = 'logical', \
@@ -57,12 +57,12 @@ impl Instance {
     pub async fn slots(&self) -> Result<SlotsSeen, InstanceError> {
         let doing = "inspect the replication slots";
         let statement = statement(self.config().major);
-        let answer = self.ask_soon(doing, &statement).await?;
+        let answer = self.query_briefly(doing, &statement).await?;
         let answer = answer.into_iter().next().flatten().unwrap_or_default();
         let mut row: Row = serde_json::from_str(&answer)
             .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{answer}: {error}") })?;
         if row.recovering {
-            self.tell_copies(&mut row.slots);
+            self.mark_copies(&mut row.slots);
         }
         // -1 is no limit.
         let budget = u64::try_from(row.budget_mb).ok().map(|mb| pgstead_types::Bytes(mb << 20));

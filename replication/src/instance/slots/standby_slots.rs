@@ -3,7 +3,7 @@
 //! Making a slot writes and flushes files, on the way of a failover and maybe on a disk that is full. A kept slot holds the log
 //! since the standby's last restartpoint, which its Postgres holds anyway, and so as much as one that is made at the promotion.
 
-use super::member_slots::{one_of, slots_text};
+use super::member_slots::{create_slots_sql, one_of};
 use crate::instance::connection::role_names::MEMBER_NAME;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Incarnation;
@@ -36,7 +36,7 @@ impl Instance {
              AND restart_lsn < redo_lsn AND redo_lsn <= pg_last_wal_replay_lsn()",
             one_of("slot_name", &idle),
         );
-        let lacking = slots_text(&self.config(), &others.union(relayed).copied().collect());
-        self.ask_soon("maintain slots for the other members", &[stale, lacking, moved].join("; ")).await.map(drop)
+        let lacking = create_slots_sql(&self.config(), &others.union(relayed).copied().collect());
+        self.query_briefly("maintain slots for the other members", &[stale, lacking, moved].join("; ")).await.map(drop)
     }
 }

@@ -6,7 +6,7 @@
 use super::timelines;
 use crate::files::{self, Survives, open_plain};
 use crate::instance::disk::blocking_io::on_disk;
-use crate::instance::handle::processes::processes_there;
+use crate::instance::handle::processes::postgres_processes;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::{Bytes, Lsn, Position};
 use std::io::{self, Read};
@@ -86,7 +86,7 @@ impl Instance {
     /// same. Postgres is stopped.
     pub async fn install_segment(&self, segment: &Segment, bytes: Vec<u8>, own: Lsn) -> Result<(), InstanceError> {
         if self.guard_status().await?.is_some_and(|status| !status.tree_empty)
-            || !processes_there(&self.config())?.is_empty()
+            || !postgres_processes(&self.config())?.is_empty()
         {
             return Err(InstanceError::StillRunning);
         }
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_page_says_whose_it_is() {
+    fn the_first_page_identifies_the_segment() {
         let mut bytes = vec![0u8; 64];
         bytes[8..16].copy_from_slice(&0x0300_0000u64.to_ne_bytes());
         bytes[24..32].copy_from_slice(&7u64.to_ne_bytes());

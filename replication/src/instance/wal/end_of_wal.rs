@@ -20,7 +20,7 @@ const AT_THE_END: [&str; 2] = ["RecoveryRetrieveRetryInterval", "RecoveryWalStre
 /// What a standby says of its log. The wait is read first and the positions after it: once replay is at the end it stays
 /// there, unless a receiver brings more, which the received position then counts.
 #[derive(Clone, Debug, Deserialize)]
-pub struct LogSeen {
+pub struct WalSeen {
     pub startup_wait: Option<String>,
     pub received: Option<Lsn>,
     pub replayed: Option<Lsn>,
@@ -31,7 +31,7 @@ pub const STATEMENTS: &str = "SELECT wait_event FROM pg_stat_activity WHERE back
      SELECT json_build_object('received', pg_last_wal_receive_lsn(), 'replayed', pg_last_wal_replay_lsn())";
 
 /// The end of the WAL on disk; `None` while replay has not reached it and no receiver tells.
-pub fn calc_end_of_wal(seen: &LogSeen) -> Option<Lsn> {
+pub fn calc_end_of_wal(seen: &WalSeen) -> Option<Lsn> {
     let at_the_end = seen.startup_wait.as_deref().is_some_and(|wait| AT_THE_END.contains(&wait));
     match (seen.received, seen.replayed) {
         // Flushed beyond all that was replayed: WAL arrives in order, so nothing lies behind it.
@@ -41,7 +41,7 @@ pub fn calc_end_of_wal(seen: &LogSeen) -> Option<Lsn> {
     }
 }
 
-pub fn position_of(seen: &LogSeen, pg_wal: &Path) -> io::Result<Option<Position>> {
+pub fn position_of(seen: &WalSeen, pg_wal: &Path) -> io::Result<Option<Position>> {
     let Some(lsn) = calc_end_of_wal(seen) else { return Ok(None) };
     let timeline: Timeline = timelines::timeline_at(pg_wal, lsn)?;
     Ok(Some(Position { timeline, lsn }))
@@ -49,13 +49,13 @@ pub fn position_of(seen: &LogSeen, pg_wal: &Path) -> io::Result<Option<Position>
 
 const OBSERVING: &str = "query the WAL position";
 
-pub async fn observe_log(sql: &Sql) -> Result<LogSeen, InstanceError> {
-    log_seen(sql.values(OBSERVING, STATEMENTS).await?)
+pub async fn observe_wal(sql: &Sql) -> Result<WalSeen, InstanceError> {
+    parse_wal_seen(sql.values(OBSERVING, STATEMENTS).await?)
 }
 
-fn log_seen(mut values: Vec<Option<String>>) -> Result<LogSeen, InstanceError> {
+fn parse_wal_seen(mut values: Vec<Option<String>>) -> Result<WalSeen, InstanceError> {
     let positions = values.pop().flatten().unwrap_or_default();
-    let mut seen: LogSeen = serde_json::from_str(&positions)
+    let mut seen: WalSeen = serde_json::from_str(&positions)
         .map_err(|error| InstanceError::SqlAnswer { doing: OBSERVING, answer: format!("{positions}: {error}") })?;
     seen.startup_wait = values.pop().flatten();
     Ok(seen)
@@ -68,7 +68,7 @@ impl Instance {
         if !self.is_in_recovery().await? {
             return Err(InstanceError::NotAStandby);
         }
-        let seen = log_seen(self.ask_kept(OBSERVING, STATEMENTS).await?)?;
+        let seen = parse_wal_seen(self.query_kept(OBSERVING, STATEMENTS).await?)?;
         let pg_wal = self.config().pg_wal();
         position_of(&seen, &pg_wal).map_err(InstanceError::file("read", &pg_wal))
     }
@@ -78,12 +78,12 @@ impl Instance {
 mod tests {
     use super::*;
 
-    fn seen(wait: &str, received: Option<u64>, replayed: u64) -> LogSeen {
-        LogSeen { startup_wait: Some(wait.to_string()), received: received.map(Lsn), replayed: Some(Lsn(replayed)) }
+    fn seen(wait: &str, received: Option<u64>, replayed: u64) -> WalSeen {
+        WalSeen { startup_wait: Some(wait.to_string()), received: received.map(Lsn), replayed: Some(Lsn(replayed)) }
     }
 
     #[test]
-    fn what_was_received_counts_though_replay_is_behind() {
+    fn received_wal_counts_though_replay_is_behind() {
         assert_eq!(calc_end_of_wal(&seen("RecoveryApplyDelay", Some(900), 100)), Some(Lsn(900)));
     }
 
@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(calc_end_of_wal(&seen("RecoveryRetrieveRetryInterval", None, 500)), Some(Lsn(500)));
         assert_eq!(calc_end_of_wal(&seen("RecoveryPause", None, 500)), None, "paused is not the end");
         assert_eq!(
-            calc_end_of_wal(&LogSeen { startup_wait: None, ..seen("", None, 500) }),
+            calc_end_of_wal(&WalSeen { startup_wait: None, ..seen("", None, 500) }),
             None,
             "busy is not the end"
         );

@@ -125,7 +125,7 @@ pub(crate) async fn flushed_on(source: &Client) -> Result<Lsn, InstanceError> {
 
 /// Fetches the log from `from`, which the folder has all of, up to what it needs to be consistent by itself.
 pub(crate) async fn fetch_needed_wal(config: &InstanceConfig, source: &Client, from: Lsn) -> Result<(), InstanceError> {
-    let needed = needed(config).await?;
+    let needed = read_needed(config).await?;
     let begun = Tick::now();
     // Nothing beyond its end on disk may be taken for the leader's history.
     while flushed_on(source).await? < needed.upto {
@@ -144,7 +144,7 @@ pub(crate) async fn fetch_needed_wal(config: &InstanceConfig, source: &Client, f
     Ok(())
 }
 
-async fn needed(config: &InstanceConfig) -> Result<Needed, InstanceError> {
+async fn read_needed(config: &InstanceConfig) -> Result<Needed, InstanceError> {
     let args = [config.data_dir.to_string_lossy().into_owned()];
     let run = config.programs().command(Program::PgControldata, args);
     let output = run.deadline(Duration::from_secs(10)).output().await?;
@@ -154,7 +154,7 @@ async fn needed(config: &InstanceConfig) -> Result<Needed, InstanceError> {
 
 /// Whether each segment that recovery will read is there, from the checkpoint at which it begins.
 pub(crate) async fn has_needed_wal(config: &InstanceConfig) -> Result<(), InstanceError> {
-    let needed = needed(config).await?;
+    let needed = read_needed(config).await?;
     let read = |path: &Path| fs::read_to_string(path).map_err(InstanceError::file("read", path));
     let (label, history) = (
         read(&config.data_dir.join("backup_label"))?,

@@ -45,7 +45,8 @@ impl Instance {
     /// An error unless this is the primary of `timeline`.
     pub async fn flushed_as_primary(&self, timeline: Timeline) -> Result<Lsn, InstanceError> {
         let text = "SELECT pg_walfile_name(pg_current_wal_insert_lsn()) || ' ' || pg_current_wal_flush_lsn() WHERE NOT pg_is_in_recovery()";
-        let answer = self.ask_soon("ask how far the WAL is flushed", text).await?.pop().flatten().unwrap_or_default();
+        let answer =
+            self.query_briefly("ask how far the WAL is flushed", text).await?.pop().flatten().unwrap_or_default();
         let answer = answer.split_once(' ').filter(|(file, _)| timeline_of_file(file) == Some(timeline));
         answer.and_then(|(_, flushed)| flushed.parse().ok()).ok_or(InstanceError::NotAPrimary)
     }
@@ -60,7 +61,7 @@ impl Instance {
              SELECT pg_replication_slot_advance(slot_name, '{sent}') {slot} \
              AND restart_lsn < least('{sent}', CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() END)"
         );
-        self.ask_soon("keep WAL for a repository", &text).await.map(drop)
+        self.query_briefly("keep WAL for a repository", &text).await.map(drop)
     }
 
     /// Drops the slots of all other repositories. Postgres is asked only if there is one.
@@ -74,7 +75,7 @@ impl Instance {
             .filter_map(|slot| slot.file_name().to_str()?.strip_prefix(SLOT_PREFIX)?.parse().ok())
             .collect();
         for repository in found.difference(kept) {
-            self.ask_soon(
+            self.query_briefly(
                 "drop a repository's slot",
                 &format!("SELECT pg_drop_replication_slot('{}')", slot_name(*repository)),
             )

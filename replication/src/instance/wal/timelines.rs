@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_that_came_without_its_log_is_expected_and_can_be_removed() {
+    fn a_history_without_its_wal_is_expected_and_can_be_removed() {
         let burned = burned_history(Timeline(1));
         let fork = "1\t0/100\treason\n";
         let dir = pg_wal(&[1, 4], &[(2, &burned), (3, &burned), (4, fork), (5, &burned)]);

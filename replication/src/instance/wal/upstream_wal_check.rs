@@ -12,7 +12,7 @@ use tokio_postgres::SimpleQueryMessage;
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// What the role of `pg_rewind` may read of a server's log. Only a primary says which timeline it is on.
-const OFFER: &str = "SELECT json_build_object('ends', CASE WHEN pg_is_in_recovery() \
+const UPSTREAM_WAL: &str = "SELECT json_build_object('ends', CASE WHEN pg_is_in_recovery() \
        THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) ELSE pg_current_wal_flush_lsn() END, \
      'file', file, 'files', (SELECT json_agg(name) FROM pg_ls_dir('pg_wal', true, false) AS name), \
      'history', convert_from(pg_read_binary_file('pg_wal/' || left(file, 8) || '.history', 0, 1 << 20, true), 'UTF8')) \
@@ -20,7 +20,7 @@ const OFFER: &str = "SELECT json_build_object('ends', CASE WHEN pg_is_in_recover
 
 /// An upstream's log.
 #[derive(Debug, Deserialize)]
-struct Offer {
+struct UpstreamWal {
     ends: Lsn,
     /// Where a primary writes.
     file: Option<String>,
@@ -30,7 +30,7 @@ struct Offer {
     history: Option<String>,
 }
 
-impl Offer {
+impl UpstreamWal {
     /// Why a standby whose log ends at `position` cannot go on from here. `None` where it can, or where that cannot be told.
     fn refusal(&self, position: Position, segment_bytes: u64) -> Option<String> {
         let Position { timeline, lsn } = position;
@@ -73,7 +73,7 @@ impl Instance {
         let segment_bytes = self.control_data().await?.segment_bytes;
         let asking = async {
             let upstream = try_connect_to_source(&self.config(), source).await?;
-            upstream.simple_query(OFFER).await.map_err(InstanceError::sql(doing))
+            upstream.simple_query(UPSTREAM_WAL).await.map_err(InstanceError::sql(doing))
         };
         let too_slow = |_| InstanceError::SqlTooSlow { doing, waited: ASK_TIME_MAX };
         let messages = tokio::time::timeout(ASK_TIME_MAX, asking).await.map_err(too_slow)??;
@@ -82,9 +82,9 @@ impl Instance {
             _ => None,
         });
         let answer = row.unwrap_or_default();
-        let offer: Offer = serde_json::from_str(answer)
+        let upstream_wal: UpstreamWal = serde_json::from_str(answer)
             .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{answer}: {error}") })?;
-        Ok(offer.refusal(position, segment_bytes))
+        Ok(upstream_wal.refusal(position, segment_bytes))
     }
 }
 
@@ -95,8 +95,8 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     /// A primary on timeline 7, which left 2 at 40 MiB and 5 at 50 MiB; its log goes from 32 to 70 MiB.
-    fn offer() -> Offer {
-        Offer {
+    fn upstream_wal() -> UpstreamWal {
+        UpstreamWal {
             ends: Lsn(70 * MIB),
             file: Some("000000070000000000000004".to_string()),
             files: [
@@ -111,30 +111,30 @@ mod tests {
         }
     }
 
-    fn refused(offer: &Offer, timeline: u32, mib: u64) -> Option<String> {
-        offer.refusal(Position { timeline: Timeline(timeline), lsn: Lsn(mib * MIB) }, 16 * MIB)
+    fn refused(upstream_wal: &UpstreamWal, timeline: u32, mib: u64) -> Option<String> {
+        upstream_wal.refusal(Position { timeline: Timeline(timeline), lsn: Lsn(mib * MIB) }, 16 * MIB)
     }
 
     #[test]
-    fn a_log_that_is_a_part_of_the_upstreams_goes_on() {
+    fn a_prefix_of_the_upstreams_wal_can_stream() {
         for (timeline, mib) in [(2, 32), (2, 40), (5, 50), (7, 51), (7, 70)] {
-            assert_eq!(refused(&offer(), timeline, mib), None, "{timeline} {mib}");
+            assert_eq!(refused(&upstream_wal(), timeline, mib), None, "{timeline} {mib}");
         }
     }
 
     #[test]
-    fn log_that_is_gone_or_not_the_upstreams_is_refused() {
+    fn removed_or_diverged_wal_is_refused() {
         for (timeline, mib, why) in [(2, 31, "removed"), (2, 41, "left that timeline"), (7, 71, "beyond the end")] {
-            assert!(refused(&offer(), timeline, mib).is_some_and(|said| said.contains(why)), "{timeline} {mib}");
+            assert!(refused(&upstream_wal(), timeline, mib).is_some_and(|said| said.contains(why)), "{timeline} {mib}");
         }
     }
 
     #[test]
-    fn what_cannot_be_told_is_no_refusal() {
-        assert_eq!(refused(&offer(), 3, 40), None, "a timeline that it does not know");
-        assert_eq!(refused(&Offer { history: None, ..offer() }, 2, 41), None);
+    fn an_unknown_history_is_no_refusal() {
+        assert_eq!(refused(&upstream_wal(), 3, 40), None, "a timeline that it does not know");
+        assert_eq!(refused(&UpstreamWal { history: None, ..upstream_wal() }, 2, 41), None);
         // Another standby says nothing of timelines.
-        assert_eq!(refused(&Offer { file: None, ..offer() }, 2, 41), None);
-        assert!(refused(&Offer { file: None, ..offer() }, 2, 71).is_some());
+        assert_eq!(refused(&UpstreamWal { file: None, ..upstream_wal() }, 2, 41), None);
+        assert!(refused(&UpstreamWal { file: None, ..upstream_wal() }, 2, 71).is_some());
     }
 }

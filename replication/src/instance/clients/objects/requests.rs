@@ -39,7 +39,7 @@ async fn exists(sql: &Sql, table: &str, column: &str, object: &str) -> Result<bo
 }
 
 /// Runs the statement where the object is not as asked yet.
-async fn bring_about(sql: &Sql, needed: bool, statement: &str) -> Result<ObjectsAnswer, InstanceError> {
+async fn run_if_needed(sql: &Sql, needed: bool, statement: &str) -> Result<ObjectsAnswer, InstanceError> {
     if needed {
         run(sql, statement).await?;
     }
@@ -56,7 +56,7 @@ impl Instance {
             ObjectsAsked::ListExtensions { database } => self.extensions(&sql, database.as_ref()).await,
             ObjectsAsked::CreateRole { name, role, password } => {
                 let there = exists(&sql, "pg_authid", "rolname", name).await?;
-                bring_about(&sql, !there, &create_role(&self.config(), name, role, password.as_ref()).await?).await
+                run_if_needed(&sql, !there, &create_role(&self.config(), name, role, password.as_ref()).await?).await
             }
             ObjectsAsked::AlterRole { name, role } => self.alter_role(&sql, name, role).await,
             ObjectsAsked::SetDatabaseOwner { name: database, owner } => {
@@ -73,28 +73,28 @@ impl Instance {
                 let installed: Vec<ExtensionSeen> = ask(&sql, EXTENSIONS).await?;
                 // For a missing extension the statement runs, so that Postgres says so.
                 let is_current = installed.iter().any(|one| one.name == *extension && one.newer.is_none());
-                bring_about(&sql, !is_current, &format!("ALTER EXTENSION {} UPDATE", name(extension))).await
+                run_if_needed(&sql, !is_current, &format!("ALTER EXTENSION {} UPDATE", name(extension))).await
             }
             ObjectsAsked::DropRole { name: role } => {
                 let there = exists(&sql, "pg_authid", "rolname", role).await?;
-                bring_about(&sql, there, &format!("DROP ROLE {}", name(role))).await
+                run_if_needed(&sql, there, &format!("DROP ROLE {}", name(role))).await
             }
             ObjectsAsked::CreateDatabase { name, database } => self.create_database(&sql, name, database).await,
             ObjectsAsked::DropDatabase { name: database, force } => {
                 let there = exists(&sql, "pg_database", "datname", database).await?;
                 let force = if *force { " WITH (FORCE)" } else { "" };
-                bring_about(&sql, there, &format!("DROP DATABASE {}{force}", name(database))).await
+                run_if_needed(&sql, there, &format!("DROP DATABASE {}{force}", name(database))).await
             }
             ObjectsAsked::CreateExtension { name, database } => {
                 let sql = session(self, Some(database)).await?;
                 let there = exists(&sql, "pg_extension", "extname", name).await?;
-                bring_about(&sql, !there, &create_extension(name)).await
+                run_if_needed(&sql, !there, &create_extension(name)).await
             }
             ObjectsAsked::DropExtension { name: extension, database, cascade } => {
                 let sql = session(self, Some(database)).await?;
                 let there = exists(&sql, "pg_extension", "extname", extension).await?;
                 let cascade = if *cascade { " CASCADE" } else { "" };
-                bring_about(&sql, there, &format!("DROP EXTENSION {}{cascade}", name(extension))).await
+                run_if_needed(&sql, there, &format!("DROP EXTENSION {}{cascade}", name(extension))).await
             }
             ObjectsAsked::CheckPassword { role, password } => {
                 let question = format!("SELECT rolpassword FROM pg_authid WHERE rolname = {}", text(role));
@@ -103,7 +103,7 @@ impl Instance {
             }
             ObjectsAsked::GivePassword { role, password } => {
                 let verifier = scram_verifiers::verifier(&self.config(), password).await?;
-                bring_about(&sql, true, &format!("ALTER ROLE {} PASSWORD '{verifier}'", name(role))).await
+                run_if_needed(&sql, true, &format!("ALTER ROLE {} PASSWORD '{verifier}'", name(role))).await
             }
             ObjectsAsked::Verifiers => {
                 let question = "SELECT coalesce(json_object_agg(rolname, rolpassword), '{}') FROM pg_authid \
@@ -136,7 +136,7 @@ impl Instance {
             return Err(InstanceError::ObjectRefused { why: format!("database {database}: {why}") });
         }
         let owner = spec.owner.as_deref().unwrap_or(role_names::SUPERUSER);
-        let done = bring_about(sql, !there, &create_database(database, owner, spec)).await?;
+        let done = run_if_needed(sql, !there, &create_database(database, owner, spec)).await?;
         if spec.extensions.is_empty() {
             return Ok(done);
         }

@@ -1,8 +1,8 @@
 //! Copies of logical slots on a standby: moved along to where the leader's are, dropped with them, and judged at each look. Before
 //! Postgres 17 nobody else does. `slot_judged` says when one is good, `copied` keeps the note of it.
 
-use super::readiness::{Judged, Leader, Note, Slot, judge, last_rewriting, logical_slots};
-use crate::instance::connection::local_sql::{LOOK_TIME_MAX, Sql, first_columns};
+use super::readiness::{Leader, Readiness, Slot, TrackedCopies, calc_readiness, last_rewriting, logical_slots};
+use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, Sql, first_columns};
 use crate::instance::handle::background_work::Pace;
 use crate::instance::handle::upstream_source::{UpstreamSource, try_connect_to_source};
 use crate::instance::{Instance, InstanceError};
@@ -34,7 +34,7 @@ fn calc_pause(failures: u32, took: Duration) -> Duration {
 
 /// Whom the leader keeps what for, in one answer.
 #[derive(Deserialize)]
-struct Said {
+struct LeaderRow {
     primary: bool,
     settled: bool,
     version: u32,
@@ -64,49 +64,56 @@ impl Instance {
         }
         if !leader.settled {
             note.forget();
-            return self.note_judged(source.of, note).await;
+            return self.save_readiness(source.of, note).await;
         }
         note.note_stream(leader.stream.as_deref());
         for slot in noted_slots(&sql, config.major, &note).await? {
             let before = note.copies.entry(slot.name.clone()).or_default();
             match leader.slot_of(&slot) {
-                Some(theirs) if !slot.lost => {
-                    let read = self.move_along(&slot, theirs.confirmed, before.read).await;
+                Some(original) if !slot.lost => {
+                    let read = self.advance_paced(&slot, original.confirmed, before.read).await;
                     before.read = before.read.max(read);
                 }
                 Some(_) => {}
-                None if before.goes_without_the_leaders(config.major) => drop_slot(&sql, &slot.name).await?,
+                None if before.is_dropped_without_original(config.major) => drop_slot(&sql, &slot.name).await?,
                 None => {}
             }
         }
         let there = noted_slots(&sql, config.major, &note).await?;
-        let judged = |slot: &Slot| {
+        let readiness = |slot: &Slot| {
             let before = note.copies.get(&slot.name).copied().unwrap_or_default();
             // Where the leader has none it is left, or in use just now and dropped the next time.
-            let unknown = Judged { left: before.left, ..Judged::default() };
-            let judged = leader.slot_of(slot).map_or(unknown, |theirs| judge(before, slot, theirs, &leader));
-            if judged.ready != before.ready {
-                tracing::info!(slot = %slot.name, ready = judged.ready, confirmed = %slot.confirmed,
+            let unknown = Readiness { left: before.left, ..Readiness::default() };
+            let readiness =
+                leader.slot_of(slot).map_or(unknown, |original| calc_readiness(before, slot, original, &leader));
+            if readiness.ready != before.ready {
+                tracing::info!(slot = %slot.name, ready = readiness.ready, confirmed = %slot.confirmed,
                     "the known state of a copied slot has changed");
             }
-            (slot.name.clone(), judged)
+            (slot.name.clone(), readiness)
         };
-        note.copies = there.iter().map(judged).collect();
-        self.note_judged(source.of, note).await
+        note.copies = there.iter().map(readiness).collect();
+        self.save_readiness(source.of, note).await
     }
 
     /// Nobody can move them along: they would keep log and rows for nothing.
-    async fn drop_all(&self, sql: &Sql, of: Upstream, mut note: Note, leader: &Leader) -> Result<(), InstanceError> {
+    async fn drop_all(
+        &self,
+        sql: &Sql,
+        of: Upstream,
+        mut note: TrackedCopies,
+        leader: &Leader,
+    ) -> Result<(), InstanceError> {
         let major = self.config().major;
-        for (name, judged) in &note.copies {
-            if judged.goes_without_the_leaders(major) || leader.slots.contains_key(name) {
+        for (name, readiness) in &note.copies {
+            if readiness.is_dropped_without_original(major) || leader.slots.contains_key(name) {
                 drop_slot(sql, name).await?;
             }
         }
         let there = noted_slots(sql, major, &note).await?;
         note.forget();
         note.copies.retain(|name, _| there.iter().any(|slot| slot.name == *name));
-        self.note_judged(of, note).await
+        self.save_readiness(of, note).await
     }
 
     async fn ask_leader(&self, source: &UpstreamSource) -> Result<Leader, InstanceError> {
@@ -126,11 +133,11 @@ impl Instance {
             let leader = try_connect_to_source(&self.config(), source).await?;
             leader.simple_query(&text).await.map_err(InstanceError::sql(doing))
         };
-        let too_slow = |_| InstanceError::SqlTooSlow { doing, waited: LOOK_TIME_MAX * 4 };
-        let messages = tokio::time::timeout(LOOK_TIME_MAX * 4, asking).await.map_err(too_slow)??;
+        let too_slow = |_| InstanceError::SqlTooSlow { doing, waited: BRIEF_QUERY_TIME_MAX * 4 };
+        let messages = tokio::time::timeout(BRIEF_QUERY_TIME_MAX * 4, asking).await.map_err(too_slow)??;
         let mut rows = first_columns(messages).into_iter();
         let said = rows.next().flatten().unwrap_or_default();
-        let said: Said = serde_json::from_str(&said)
+        let said: LeaderRow = serde_json::from_str(&said)
             .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{said}: {error}") })?;
         if !said.primary {
             return Err(InstanceError::NotAPrimary);
@@ -148,7 +155,7 @@ impl Instance {
 
     /// As far as the leader's slot is and the log was replayed here, in steps. To where its log was read: not where it is beyond
     /// both, or its log is not there. What was read to `read` and need not move is not read again.
-    async fn move_along(&self, slot: &Slot, upto: Lsn, read: Option<Lsn>) -> Option<Lsn> {
+    async fn advance_paced(&self, slot: &Slot, upto: Lsn, read: Option<Lsn>) -> Option<Lsn> {
         let begun = Tick::now();
         let was_read = read.is_some_and(|read| slot.confirmed <= read);
         let pace = self.paces.lock().unwrap_or_else(PoisonError::into_inner).get(&slot.name).copied();
@@ -182,7 +189,7 @@ impl Instance {
         let doing = "advance a copied slot";
         while reached.is_none_or(|reached| reached < upto) && Tick::now().since(begun) < STEPS_TIME {
             let text = step(&slot.name, upto, reached.is_some());
-            let answer = sql.values_within(doing, &text, ADVANCE_TIME_MAX + LOOK_TIME_MAX).await?;
+            let answer = sql.values_within(doing, &text, ADVANCE_TIME_MAX + BRIEF_QUERY_TIME_MAX).await?;
             let Some(end) = answer.into_iter().next().flatten() else { break };
             let end = end.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer: end })?;
             if reached.replace(end) == Some(end) {
@@ -208,7 +215,7 @@ fn step(name: &str, upto: Lsn, was_read: bool) -> String {
     )
 }
 
-async fn noted_slots(sql: &Sql, major: u16, note: &Note) -> Result<Vec<Slot>, InstanceError> {
+async fn noted_slots(sql: &Sql, major: u16, note: &TrackedCopies) -> Result<Vec<Slot>, InstanceError> {
     let mut slots = slots_in(sql.values("inspect the copied slots", &logical_slots(major)).await?)?;
     slots.retain(|slot| note.copies.contains_key(&slot.name));
     Ok(slots)
@@ -237,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slot_that_is_slow_or_fails_is_moved_along_less_often() {
+    fn a_slow_or_failing_slot_is_advanced_less_often() {
         let second = Duration::from_secs(1);
         let pauses = [1, 2, 3, 6, 7, 1000].map(|failures| calc_pause(failures, second).as_secs());
         assert_eq!(pauses, [1, 2, 4, 32, 60, 60]);
@@ -246,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_is_not_read_again_and_nothing_is_touched_on_a_primary() {
+    fn decoded_wal_is_not_decoded_again_and_a_primary_is_not_touched() {
         let text = step("warehouse", Lsn(100), true);
         assert!(text.contains("target > confirmed_flush_lsn") && text.contains("AND pg_is_in_recovery()"), "{text}");
         assert!(step("warehouse", Lsn(100), false).contains("target >= confirmed_flush_lsn"));

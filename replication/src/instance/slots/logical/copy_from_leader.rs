@@ -2,8 +2,8 @@
 //! runs. `slots_tended` says what becomes of them.
 
 use super::advance::SETTLED;
-use super::copy_tracking::{copies_from_now_on, slots_on_disk};
-use super::readiness::Note;
+use super::copy_tracking::{slots_on_disk, tracked_copies_under};
+use super::readiness::TrackedCopies;
 use super::state_file::{STATE_BYTES_MAX, SlotState};
 use crate::files::{self, Survives};
 use crate::instance::config::postgresql_conf;
@@ -29,7 +29,7 @@ const SNAPSHOT_BYTES_MAX: usize = 16 << 20;
 
 /// A slot as the leader has it on disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Offered {
+struct LeaderSlot {
     state: Vec<u8>,
     slot: SlotState,
     /// Where decoding goes on from, with what was known there. None where nothing was open.
@@ -38,78 +38,79 @@ struct Offered {
 
 /// What is in `pg_replslot` and `pg_wal` here.
 #[derive(Debug, Default)]
-struct Here {
+struct LocalSlots {
     /// Logical slots that came from a leader or are left from when this member led, and are not known to be good.
     replaceable: BTreeSet<String>,
     others: BTreeSet<String>,
     /// For further slots.
-    places: usize,
-    oldest_log: Option<Lsn>,
+    free_slots: usize,
+    oldest_wal: Option<Lsn>,
 }
 
 /// Those to be written, and why the others are not.
-fn choose(offered: Vec<Offered>, here: &Here) -> (Vec<Offered>, BTreeMap<String, &'static str>) {
-    let (mut chosen, mut left) = (Vec::new(), BTreeMap::new());
-    let mut places = here.places;
+fn choose(offered: Vec<LeaderSlot>, local: &LocalSlots) -> (Vec<LeaderSlot>, BTreeMap<String, &'static str>) {
+    let (mut chosen, mut skipped) = (Vec::new(), BTreeMap::new());
+    let mut free_slots = local.free_slots;
     for offer in offered {
         let name = &offer.slot.name;
-        let new = !here.replaceable.contains(name);
-        let why = if here.others.contains(name) {
+        let new = !local.replaceable.contains(name);
+        let why = if local.others.contains(name) {
             "a slot with this name already exists"
-        } else if here.oldest_log.is_none_or(|oldest| offer.slot.restart < oldest) {
+        } else if local.oldest_wal.is_none_or(|oldest| offer.slot.restart < oldest) {
             "it needs WAL that this member does not have any more"
-        } else if new && places == 0 {
+        } else if new && free_slots == 0 {
             "there is no free replication slot"
         } else {
-            places -= usize::from(new);
+            free_slots -= usize::from(new);
             chosen.push(offer);
             continue;
         };
-        left.insert(name.clone(), why);
+        skipped.insert(name.clone(), why);
     }
-    (chosen, left)
+    (chosen, skipped)
 }
 
-impl Here {
-    fn look(config: &InstanceConfig, segment_bytes: u64, note: &Note) -> io::Result<Self> {
-        let mut here =
-            Self { oldest_log: timelines::oldest_segment(&config.pg_wal(), segment_bytes)?, ..Self::default() };
+impl LocalSlots {
+    fn read(config: &InstanceConfig, segment_bytes: u64, note: &TrackedCopies) -> io::Result<Self> {
+        let mut local =
+            Self { oldest_wal: timelines::oldest_segment(&config.pg_wal(), segment_bytes)?, ..Self::default() };
         for (name, logical) in slots_on_disk(config)? {
-            if logical.is_some_and(|slot| note.is_doubtful(&name, slot.confirmed)) {
-                here.replaceable.insert(name);
-            } else if !placeholder_slots::is_place(&name) {
-                here.others.insert(name);
+            if logical.is_some_and(|slot| note.may_be_incomplete(&name, slot.confirmed)) {
+                local.replaceable.insert(name);
+            } else if !placeholder_slots::is_placeholder(&name) {
+                local.others.insert(name);
             }
         }
-        let taken = here.replaceable.len() + here.others.len();
-        here.places = postgresql_conf::slots_max(config).saturating_sub(taken + placeholder_slots::PLACES as usize);
-        Ok(here)
+        let taken = local.replaceable.len() + local.others.len();
+        local.free_slots =
+            postgresql_conf::slots_max(config).saturating_sub(taken + placeholder_slots::PLACEHOLDERS as usize);
+        Ok(local)
     }
 }
 
 /// Postgres sees the folder whole or not at all: it removes what is called `.tmp` at its start.
-fn write(config: &InstanceConfig, offer: &Offered) -> io::Result<()> {
+fn write(config: &InstanceConfig, offer: &LeaderSlot) -> io::Result<()> {
     let (data, owner) = (&config.data_dir, config.owner());
     if let Some(snapshot) = &offer.snapshot {
         let path = data.join("pg_logical/snapshots").join(snapshot_name(offer.slot.restart));
         files::ensure(&path, snapshot, owner, Survives::PowerLoss)?;
     }
-    let folder = data.join("pg_replslot").join(&offer.slot.name);
-    if is_folder(&folder) {
-        return files::replace(&folder.join("state"), &offer.state, owner, Survives::PowerLoss);
+    let directory = data.join("pg_replslot").join(&offer.slot.name);
+    if is_directory(&directory) {
+        return files::replace(&directory.join("state"), &offer.state, owner, Survives::PowerLoss);
     }
-    let fresh = folder.with_extension("tmp");
-    if is_folder(&fresh) {
+    let fresh = directory.with_extension("tmp");
+    if is_directory(&fresh) {
         fs::remove_dir_all(&fresh)?;
     }
-    files::ensure_folder(&fresh, owner)?;
+    files::ensure_directory(&fresh, owner)?;
     files::replace(&fresh.join("state"), &offer.state, owner, Survives::PowerLoss)?;
-    fs::rename(&fresh, &folder)?;
-    files::sync_parent(&folder)
+    fs::rename(&fresh, &directory)?;
+    files::sync_parent(&directory)
 }
 
 /// A link to one is none.
-fn is_folder(path: &Path) -> bool {
+fn is_directory(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|found| found.is_dir())
 }
 
@@ -147,13 +148,13 @@ impl Instance {
         let doing = "read the leader's logical slots";
         let too_slow = |_| InstanceError::SqlTooSlow { doing, waited: COPY_TIME_MAX };
         let offered = tokio::time::timeout(COPY_TIME_MAX, self.offered(source)).await.map_err(too_slow)??;
-        let note = copies_from_now_on(&self.config(), source.of)?;
+        let note = tracked_copies_under(&self.config(), source.of)?;
         let looked = config.clone();
-        let here = on_disk("inspect the slots in", &config.data_dir, move || {
-            Here::look(&looked, control.segment_bytes, &note)
+        let local = on_disk("inspect the slots in", &config.data_dir, move || {
+            LocalSlots::read(&looked, control.segment_bytes, &note)
         });
-        let (chosen, left) = choose(offered, &here.await?);
-        for (slot, why) in left {
+        let (chosen, skipped) = choose(offered, &local.await?);
+        for (slot, why) in skipped {
             tracing::info!(member = %config.incarnation, slot, why, "the leader's slot is not copied");
         }
         let names: Vec<String> = chosen.iter().map(|offer| offer.slot.name.clone()).collect();
@@ -168,7 +169,7 @@ impl Instance {
     }
 
     /// Slots that did not change while they and what decoding of them goes on from were read.
-    async fn offered(&self, source: &UpstreamSource) -> Result<Vec<Offered>, InstanceError> {
+    async fn offered(&self, source: &UpstreamSource) -> Result<Vec<LeaderSlot>, InstanceError> {
         let doing = "read the leader's logical slots";
         let leader = try_connect_to_source(&self.config(), source).await?;
         let state = format!("SELECT current_setting('server_version_num'), {SETTLED}::text");
@@ -204,7 +205,7 @@ fn can_copy(version: Option<u32>) -> Result<(), InstanceError> {
 }
 
 /// By both answers: what was read, and where the slots are afterwards. While a slot is where it was, so is what it needs.
-fn unchanged(rows: &[Vec<Option<String>>]) -> Vec<Offered> {
+fn unchanged(rows: &[Vec<Option<String>>]) -> Vec<LeaderSlot> {
     let text = |row: &[Option<String>], at: usize| row.get(at).cloned().flatten();
     let after: BTreeMap<String, String> =
         rows.iter().filter(|row| row.len() == 2).filter_map(|row| Some((text(row, 0)?, text(row, 1)?))).collect();
@@ -217,7 +218,7 @@ fn unchanged(rows: &[Vec<Option<String>>]) -> Vec<Offered> {
         };
         let before = text(row, 1)?;
         let same = before.parse().ok() == Some(slot.restart) && after.get(&slot.name) == Some(&before);
-        same.then_some(Offered { state, slot, snapshot })
+        same.then_some(LeaderSlot { state, slot, snapshot })
     };
     rows.iter().filter(|row| row.len() == 3).filter_map(offer).collect()
 }
@@ -226,21 +227,26 @@ fn unchanged(rows: &[Vec<Option<String>>]) -> Vec<Offered> {
 mod tests {
     use super::*;
 
-    fn offer(name: &str, restart: u64) -> Offered {
+    fn offer(name: &str, restart: u64) -> LeaderSlot {
         let slot = SlotState { name: name.to_string(), restart: Lsn(restart), confirmed: Lsn(restart) };
-        Offered { state: Vec::new(), slot, snapshot: None }
+        LeaderSlot { state: Vec::new(), slot, snapshot: None }
     }
 
     #[test]
-    fn a_slot_is_copied_where_there_is_its_log_and_a_place_and_nothing_of_that_name_that_is_good() {
+    fn a_slot_is_copied_only_with_its_wal_a_free_slot_and_no_valid_namesake() {
         let set = |names: &[&str]| names.iter().map(|name| name.to_string()).collect::<BTreeSet<_>>();
-        let here = Here { replaceable: set(&["old"]), others: set(&["mine"]), places: 1, oldest_log: Some(Lsn(100)) };
+        let local = LocalSlots {
+            replaceable: set(&["old"]),
+            others: set(&["mine"]),
+            free_slots: 1,
+            oldest_wal: Some(Lsn(100)),
+        };
         let offered =
             ["mine", "early", "old", "one", "two"].map(|name| offer(name, if name == "early" { 99 } else { 100 }));
-        let (chosen, left) = choose(offered.into(), &here);
+        let (chosen, skipped) = choose(offered.into(), &local);
         let chosen: Vec<_> = chosen.iter().map(|offer| offer.slot.name.as_str()).collect();
         assert_eq!(chosen, ["old", "one"]);
-        assert_eq!(left.into_keys().collect::<Vec<_>>(), ["early", "mine", "two"]);
+        assert_eq!(skipped.into_keys().collect::<Vec<_>>(), ["early", "mine", "two"]);
     }
 
     #[test]

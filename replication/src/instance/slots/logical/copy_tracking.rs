@@ -3,12 +3,12 @@
 //! along, `slot_judged` says which of them are good.
 
 use super::advance::slots_in;
-use super::readiness::{Note, logical_slots};
+use super::readiness::{TrackedCopies, logical_slots};
 use super::state_file::{self, SlotState};
 use crate::files::{self, Survives};
-use crate::instance::connection::local_sql::LOOK_TIME_MAX;
+use crate::instance::connection::local_sql::BRIEF_QUERY_TIME_MAX;
 use crate::instance::disk::blocking_io::on_disk;
-use crate::instance::disk::slot_copies_file::{copies_note, may_have_copies};
+use crate::instance::disk::slot_copies_file::{may_have_copies, slot_copies_path};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::Tick;
@@ -43,9 +43,9 @@ pub(crate) fn slots_on_disk(config: &InstanceConfig) -> io::Result<BTreeMap<Stri
 }
 
 /// All logical slots that there are, with nothing known of them.
-fn found(config: &InstanceConfig) -> io::Result<Note> {
+fn found(config: &InstanceConfig) -> io::Result<TrackedCopies> {
     let logical = slots_on_disk(config)?.into_iter().filter(|(_, state)| state.is_some());
-    Ok(Note::found(config.incarnation, logical.map(|(name, _)| name)))
+    Ok(TrackedCopies::found(config.incarnation, logical.map(|(name, _)| name)))
 }
 
 impl Instance {
@@ -60,16 +60,16 @@ impl Instance {
     }
 
     /// The caller has locked the note.
-    async fn note_under(&self, of: Upstream) -> Result<Note, InstanceError> {
-        let next = copies_from_now_on(&self.config(), of)?;
-        if known_copies(&self.config())?.as_ref() != Some(&next) {
-            note_copies(&self.config(), next.clone()).await?;
+    async fn note_under(&self, of: Upstream) -> Result<TrackedCopies, InstanceError> {
+        let next = tracked_copies_under(&self.config(), of)?;
+        if read_tracked_copies(&self.config())?.as_ref() != Some(&next) {
+            write_tracked_copies(&self.config(), next.clone()).await?;
         }
         Ok(next)
     }
 
     /// What is known of them, for as long as it follows `of`.
-    pub(crate) async fn copies_under(&self, of: Upstream) -> Result<Option<Note>, InstanceError> {
+    pub(crate) async fn copies_under(&self, of: Upstream) -> Result<Option<TrackedCopies>, InstanceError> {
         let follows = || self.applied().upstream() == Some(of);
         if !self.applied().copies_logical_slots(self.config().major) || !follows() {
             return Ok(None);
@@ -82,16 +82,16 @@ impl Instance {
     /// Notes slots that are about to be written: nothing is known of them.
     pub(crate) async fn note_made(&self, of: Upstream, names: &[String]) -> Result<(), InstanceError> {
         let _noting = self.copies.lock().await;
-        let mut note = copies_from_now_on(&self.config(), of)?;
+        let mut note = tracked_copies_under(&self.config(), of)?;
         note.copies.extend(names.iter().map(|name| (name.clone(), Default::default())));
-        note_copies(&self.config(), note).await
+        write_tracked_copies(&self.config(), note).await
     }
 
     /// Unless it follows another one by now.
-    pub(crate) async fn note_judged(&self, of: Upstream, note: Note) -> Result<(), InstanceError> {
+    pub(crate) async fn save_readiness(&self, of: Upstream, note: TrackedCopies) -> Result<(), InstanceError> {
         let _noting = self.copies.lock().await;
-        let held = known_copies(&self.config())?.filter(|held| held.life == note.life && held.of == Some(of));
-        if held.is_none_or(|held| held == note) { Ok(()) } else { note_copies(&self.config(), note).await }
+        let held = read_tracked_copies(&self.config())?.filter(|held| held.life == note.life && held.of == Some(of));
+        if held.is_none_or(|held| held == note) { Ok(()) } else { write_tracked_copies(&self.config(), note).await }
     }
 
     /// On a member that leads: copies that are not known to be good are dropped, so that their consumers are told to start over. The
@@ -103,40 +103,40 @@ impl Instance {
             what: "possibly incomplete copies of slots still exist".to_string(),
             waited: Tick::now().since(begun),
         };
-        if let Some(note) = known_copies(&self.config())? {
-            tokio::time::timeout(SETTLE_TIME_MAX, self.drop_doubtful(&note)).await.map_err(too_slow)??;
+        if let Some(note) = read_tracked_copies(&self.config())? {
+            tokio::time::timeout(SETTLE_TIME_MAX, self.drop_incomplete(&note)).await.map_err(too_slow)??;
         }
-        let path = copies_note(&self.config());
+        let path = slot_copies_path(&self.config());
         on_disk("remove", &path.clone(), move || files::remove(&path).and_then(|_| files::sync_parent(&path))).await
     }
 
     /// Until none is there.
-    async fn drop_doubtful(&self, note: &Note) -> Result<(), InstanceError> {
+    async fn drop_incomplete(&self, note: &TrackedCopies) -> Result<(), InstanceError> {
         let doing = "drop incomplete copies of slots";
         let listed = logical_slots(self.config().major);
         let mut told = BTreeSet::new();
         loop {
-            let there = slots_in(self.ask_soon(doing, &listed).await?)?;
-            let doubtful: Vec<String> = there
+            let there = slots_in(self.query_briefly(doing, &listed).await?)?;
+            let incomplete: Vec<String> = there
                 .into_iter()
-                .filter(|slot| note.is_doubtful(&slot.name, slot.confirmed))
+                .filter(|slot| note.may_be_incomplete(&slot.name, slot.confirmed))
                 .map(|slot| slot.name)
                 .collect();
-            if doubtful.is_empty() {
+            if incomplete.is_empty() {
                 return Ok(());
             }
-            for name in doubtful.iter().filter(|name| told.insert((*name).clone())) {
+            for name in incomplete.iter().filter(|name| told.insert((*name).clone())) {
                 tracing::warn!(slot = %name, "the slot's copy was incomplete when this member was promoted, and is dropped: its consumer \
                      must start over");
             }
-            let names = doubtful.iter().map(|name| format!("'{name}'")).collect::<Vec<_>>().join(", ");
+            let names = incomplete.iter().map(|name| format!("'{name}'")).collect::<Vec<_>>().join(", ");
             // One that moves it along may not have ended yet.
             let text = format!(
                 "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name IN ({names}) AND active; \
                  SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ({names}) AND NOT active"
             );
-            self.ask_soon(doing, &text).await?;
-            tokio::time::sleep(LOOK_TIME_MAX / 100).await;
+            self.query_briefly(doing, &text).await?;
+            tokio::time::sleep(BRIEF_QUERY_TIME_MAX / 100).await;
         }
     }
 
@@ -175,23 +175,23 @@ impl Instance {
     }
 
     /// On a standby: which of its slots are copies, and which of those are not complete.
-    pub(crate) fn tell_copies(&self, slots: &mut [SlotSeen]) {
+    pub(crate) fn mark_copies(&self, slots: &mut [SlotSeen]) {
         if !self.applied().copies_logical_slots(self.config().major) {
             return;
         }
-        let Ok(Some(note)) = known_copies(&self.config()) else { return };
+        let Ok(Some(note)) = read_tracked_copies(&self.config()) else { return };
         for slot in slots.iter_mut().filter(|slot| slot.kind == SlotKind::Logical) {
-            if let Some(judged) = note.copies.get(&slot.name).filter(|judged| !judged.left) {
+            if let Some(readiness) = note.copies.get(&slot.name).filter(|readiness| !readiness.left) {
                 slot.synced = true;
-                slot.temporary |= !judged.ready;
+                slot.temporary |= !readiness.ready;
             }
         }
     }
 }
 
 /// `None`: its logical slots are its own. What cannot be understood, or is of other data, vouches for none of them.
-pub(crate) fn known_copies(config: &InstanceConfig) -> Result<Option<Note>, InstanceError> {
-    match files::read_json::<Note>(&copies_note(config)) {
+pub(crate) fn read_tracked_copies(config: &InstanceConfig) -> Result<Option<TrackedCopies>, InstanceError> {
+    match files::read_json::<TrackedCopies>(&slot_copies_path(config)) {
         Ok(None) => Ok(None),
         Ok(Some(note)) if note.life == config.incarnation => Ok(Some(note)),
         _ => found(config).map(Some).map_err(InstanceError::file("inspect the slots in", &config.data_dir)),
@@ -199,16 +199,16 @@ pub(crate) fn known_copies(config: &InstanceConfig) -> Result<Option<Note>, Inst
 }
 
 /// The same where there is no note, and before one is made: its slots are from when it led.
-pub(crate) fn copies_from_now_on(config: &InstanceConfig, of: Upstream) -> Result<Note, InstanceError> {
-    let known = match known_copies(config)? {
+pub(crate) fn tracked_copies_under(config: &InstanceConfig, of: Upstream) -> Result<TrackedCopies, InstanceError> {
+    let known = match read_tracked_copies(config)? {
         Some(known) => known,
         None => found(config).map_err(InstanceError::file("inspect the slots in", &config.data_dir))?,
     };
     Ok(known.under(of))
 }
 
-async fn note_copies(config: &InstanceConfig, note: Note) -> Result<(), InstanceError> {
-    let (path, owner) = (copies_note(config), config.owner());
+async fn write_tracked_copies(config: &InstanceConfig, note: TrackedCopies) -> Result<(), InstanceError> {
+    let (path, owner) = (slot_copies_path(config), config.owner());
     let write = move |path: PathBuf| files::replace_json(&path, &note, owner, Survives::PowerLoss);
     on_disk("write", &path.clone(), move || write(path)).await
 }

@@ -1,7 +1,7 @@
 //! Consumers of logical slots: their role, their slots after a change of leader, and the places that they must leave to members.
 //! Nothing of this is on the way to a promotion.
 
-use crate::instance::connection::local_sql::LOOK_TIME_MAX;
+use crate::instance::connection::local_sql::BRIEF_QUERY_TIME_MAX;
 use crate::instance::handle::upstream_source::{UpstreamSource, try_connect_to_source};
 use crate::instance::{Instance, InstanceError};
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ impl Instance {
             return Ok(BTreeSet::new());
         }
         let text = format!("SELECT slot_name FROM pg_replication_slots WHERE {LEFT_OVER}");
-        let names = self.ask_soon("look for slots of a former leader", &text).await?;
+        let names = self.query_briefly("look for slots of a former leader", &text).await?;
         Ok(names.into_iter().flatten().collect())
     }
 
@@ -44,8 +44,8 @@ impl Instance {
             let leader = try_connect_to_source(&self.config(), source).await?;
             leader.simple_query(COPIED).await.map_err(InstanceError::sql(doing))
         };
-        let too_slow = |_| InstanceError::SqlTooSlow { doing, waited: LOOK_TIME_MAX };
-        let rows = tokio::time::timeout(LOOK_TIME_MAX, asking).await.map_err(too_slow)??;
+        let too_slow = |_| InstanceError::SqlTooSlow { doing, waited: BRIEF_QUERY_TIME_MAX };
+        let rows = tokio::time::timeout(BRIEF_QUERY_TIME_MAX, asking).await.map_err(too_slow)??;
         let name = |row: &SimpleQueryMessage| match row {
             SimpleQueryMessage::Row(row) => row.get(0).map(str::to_string),
             _ => None,
@@ -56,7 +56,7 @@ impl Instance {
             let text = format!(
                 "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {LEFT_OVER} AND slot_name = '{slot}'"
             );
-            self.ask_soon("drop a logical slot of a former leader", &text).await?;
+            self.query_briefly("drop a logical slot of a former leader", &text).await?;
         }
         Ok(())
     }

@@ -13,18 +13,18 @@ use std::collections::BTreeMap;
 /// What is known of the logical slots that a member had when it began to follow somebody, and of those that were written since.
 /// Without this note it has followed nobody since it led, and its slots are good. Others are people's, made on a standby.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Note {
+pub struct TrackedCopies {
     pub life: Incarnation,
     /// Under whom the copies were judged. A leader has another view of what may go.
     pub of: Option<Upstream>,
     /// The stream by which the leader has heard what to keep. Between two of them it may have kept nothing.
     #[serde(default)]
     pub stream: Option<String>,
-    pub copies: BTreeMap<String, Judged>,
+    pub copies: BTreeMap<String, Readiness>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Judged {
+pub struct Readiness {
     /// A consumer misses nothing that goes on here, from `passes` on.
     pub ready: bool,
     /// From when this member led, and the leader was not seen to have it.
@@ -69,7 +69,7 @@ pub struct Leader {
 impl Leader {
     /// Its slot that a copy is one of.
     pub fn slot_of(&self, copy: &Slot) -> Option<&Slot> {
-        self.slots.get(&copy.name).filter(|theirs| theirs.what == copy.what)
+        self.slots.get(&copy.name).filter(|original| original.what == copy.what)
     }
 }
 
@@ -99,25 +99,25 @@ fn not_newer(one: u32, other: u32) -> bool {
 }
 
 /// What one look says of a copy. The leader's slots, `theirs` among them, were read after what it keeps, and `copy` after both.
-pub fn judge(before: Judged, copy: &Slot, theirs: &Slot, leader: &Leader) -> Judged {
+pub fn calc_readiness(before: Readiness, copy: &Slot, original: &Slot, leader: &Leader) -> Readiness {
     let held = leader.held.filter(|_| leader.settled);
     let kept = held.is_some_and(|held| not_newer(held, copy.catalog_xmin)) && copy.catalog_xmin != 0;
-    if !kept || copy.lost || theirs.lost {
-        return Judged { read: before.read, ..Judged::default() };
+    if !kept || copy.lost || original.lost {
+        return Readiness { read: before.read, ..Readiness::default() };
     }
     // The leader's slot has kept them all the time.
-    let nothing_gone = not_newer(theirs.catalog_xmin, copy.catalog_xmin);
-    let passes = if nothing_gone { Lsn(0) } else { before.passes.unwrap_or(theirs.confirmed) };
+    let nothing_gone = not_newer(original.catalog_xmin, copy.catalog_xmin);
+    let passes = if nothing_gone { Lsn(0) } else { before.passes.unwrap_or(original.confirmed) };
     let was_read = before.read.is_some_and(|to| copy.confirmed <= to);
     // What is rewritten while a slot is here is kept here.
     let mapped = !before.ready && leader.rewritten.is_some_and(|began| began >= copy.restart);
-    let judged = Judged { ready: false, left: false, passes: Some(passes), read: before.read };
+    let readiness = Readiness { ready: false, left: false, passes: Some(passes), read: before.read };
     // One that is ahead would skip what the leader's has yet to send.
-    let ready = was_read && !mapped && judged.has_passed(copy.confirmed) && copy.confirmed <= theirs.confirmed;
-    Judged { ready, ..judged }
+    let ready = was_read && !mapped && readiness.has_passed(copy.confirmed) && copy.confirmed <= original.confirmed;
+    Readiness { ready, ..readiness }
 }
 
-impl Judged {
+impl Readiness {
     /// A position is on disk only from the next checkpoint on, so after a crash the slot may be behind where it was judged.
     pub fn is_good_at(&self, confirmed: Lsn) -> bool {
         self.ready && self.has_passed(confirmed)
@@ -130,15 +130,15 @@ impl Judged {
     }
     /// A copy whose slot the leader does not have. On 16 one that is left may be the last of its kind; 15 has none that a promotion
     /// would not drop.
-    pub fn goes_without_the_leaders(&self, major: u16) -> bool {
+    pub fn is_dropped_without_original(&self, major: u16) -> bool {
         !self.left || major < 16
     }
 }
 
-impl Note {
+impl TrackedCopies {
     /// Of slots of which nothing is known but that they are there.
     pub fn found(life: Incarnation, names: impl IntoIterator<Item = String>) -> Self {
-        let left = Judged { left: true, ..Judged::default() };
+        let left = Readiness { left: true, ..Readiness::default() };
         Self { life, of: None, stream: None, copies: names.into_iter().map(|name| (name, left)).collect() }
     }
     /// The same for a member that follows `of`: unchanged where it did.
@@ -146,8 +146,8 @@ impl Note {
         if self.of == Some(of) {
             return self;
         }
-        let unknown = |judged: Judged| Judged { left: judged.left, ..Judged::default() };
-        let copies = self.copies.into_iter().map(|(name, judged)| (name, unknown(judged))).collect();
+        let unknown = |readiness: Readiness| Readiness { left: readiness.left, ..Readiness::default() };
+        let copies = self.copies.into_iter().map(|(name, readiness)| (name, unknown(readiness))).collect();
         Self { life: self.life, of: Some(of), stream: None, copies }
     }
     /// What rested on another stream than the present one must be seen anew. What was read was.
@@ -156,14 +156,14 @@ impl Note {
             return;
         }
         self.stream = stream.map(str::to_string);
-        self.copies.values_mut().for_each(Judged::forget);
+        self.copies.values_mut().for_each(Readiness::forget);
     }
     pub fn forget(&mut self) {
-        self.copies.values_mut().for_each(Judged::forget);
+        self.copies.values_mut().for_each(Readiness::forget);
     }
     /// What would be silently lacking in a slot of this name and position. Those that are not noted are people's.
-    pub fn is_doubtful(&self, name: &str, confirmed: Lsn) -> bool {
-        self.copies.get(name).is_some_and(|judged| !judged.is_good_at(confirmed))
+    pub fn may_be_incomplete(&self, name: &str, confirmed: Lsn) -> bool {
+        self.copies.get(name).is_some_and(|readiness| !readiness.is_good_at(confirmed))
     }
 }
 
@@ -183,30 +183,33 @@ mod tests {
     }
 
     /// Its log was read to where it is.
-    fn read(before: Judged, copy: &Slot, theirs: &Slot, held: Option<u32>) -> Judged {
-        judge(Judged { read: Some(copy.confirmed), ..before }, copy, theirs, &leader(held))
+    fn read(before: Readiness, copy: &Slot, original: &Slot, held: Option<u32>) -> Readiness {
+        calc_readiness(Readiness { read: Some(copy.confirmed), ..before }, copy, original, &leader(held))
     }
 
-    fn first(copy: &Slot, theirs: &Slot, held: Option<u32>) -> Judged {
-        read(Judged::default(), copy, theirs, held)
+    fn first(copy: &Slot, original: &Slot, held: Option<u32>) -> Readiness {
+        read(Readiness::default(), copy, original, held)
     }
 
     #[test]
     fn a_copy_is_ready_once_the_leader_was_seen_to_keep_all_that_it_needs() {
-        let (copy, theirs) = (slot(100, 7), slot(100, 7));
-        assert!(first(&copy, &theirs, Some(7)).ready);
-        assert!(first(&copy, &theirs, Some(6)).ready, "for another copy it keeps more");
-        assert!(!first(&copy, &theirs, None).ready, "its feedback has not come");
-        assert!(!first(&copy, &theirs, Some(8)).ready, "it never goes back for a copy that came later");
-        assert!(!judge(Judged::default(), &copy, &theirs, &leader(Some(7))).ready, "its log may not be here");
-        assert!(!first(&slot(100, 0), &theirs, Some(7)).ready);
+        let (copy, original) = (slot(100, 7), slot(100, 7));
+        assert!(first(&copy, &original, Some(7)).ready);
+        assert!(first(&copy, &original, Some(6)).ready, "for another copy it keeps more");
+        assert!(!first(&copy, &original, None).ready, "its feedback has not come");
+        assert!(!first(&copy, &original, Some(8)).ready, "it never goes back for a copy that came later");
+        assert!(
+            !calc_readiness(Readiness::default(), &copy, &original, &leader(Some(7))).ready,
+            "its log may not be here"
+        );
+        assert!(!first(&slot(100, 0), &original, Some(7)).ready);
     }
 
     #[test]
-    fn a_leader_that_may_have_copies_of_its_own_that_lack_something_vouches_for_none() {
-        let (copy, before) = (slot(100, 7), Judged { read: Some(Lsn(100)), ..Judged::default() });
+    fn no_copy_is_ready_under_an_unsettled_leader() {
+        let (copy, before) = (slot(100, 7), Readiness { read: Some(Lsn(100)), ..Readiness::default() });
         let unsettled = Leader { settled: false, ..leader(Some(7)) };
-        assert_eq!(judge(before, &copy, &copy, &unsettled), before);
+        assert_eq!(calc_readiness(before, &copy, &copy, &unsettled), before);
     }
 
     #[test]
@@ -226,11 +229,11 @@ mod tests {
         let late = first(&slot(100, 7), &slot(200, 9), Some(7));
         let ready = read(late, &slot(200, 7), &slot(300, 12), Some(7));
         assert!(ready.ready && ready.is_good_at(Lsn(200)) && !ready.is_good_at(Lsn(199)));
-        assert!(!judge(ready, &slot(199, 7), &slot(300, 12), &leader(Some(7))).ready);
+        assert!(!calc_readiness(ready, &slot(199, 7), &slot(300, 12), &leader(Some(7))).ready);
         // Where nothing was gone it may be anywhere.
         let whole = first(&slot(200, 7), &slot(300, 7), Some(7));
         assert!(whole.is_good_at(Lsn(100)));
-        assert!(judge(whole, &slot(100, 7), &slot(300, 9), &leader(Some(7))).ready);
+        assert!(calc_readiness(whole, &slot(100, 7), &slot(300, 9), &leader(Some(7))).ready);
     }
 
     #[test]
@@ -241,9 +244,9 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_was_ready_is_not_once_its_log_or_rows_are_gone() {
+    fn a_copy_stops_being_ready_when_its_wal_or_rows_are_gone() {
         let ready = first(&slot(100, 7), &slot(100, 7), Some(7));
-        let stays = |held, copy: &Slot| judge(ready, copy, &slot(500, 40), &leader(held)).ready;
+        let stays = |held, copy: &Slot| calc_readiness(ready, copy, &slot(500, 40), &leader(held)).ready;
         assert!(stays(Some(7), &slot(100, 7)), "it stays while rows are kept");
         assert!(!stays(Some(8), &slot(100, 7)));
         assert!(!stays(Some(7), &Slot { lost: true, ..slot(100, 7) }));
@@ -253,66 +256,66 @@ mod tests {
     #[test]
     fn a_copy_that_came_after_a_catalog_was_rewritten_waits_until_it_needs_nothing_of_that() {
         let of = |at| Leader { rewritten: Some(Lsn(at)), ..leader(Some(7)) };
-        let (copy, before) = (slot(100, 7), Judged { read: Some(Lsn(100)), ..Judged::default() });
-        assert!(!judge(before, &copy, &copy, &of(50)).ready);
-        let ready = judge(before, &copy, &copy, &of(49));
+        let (copy, before) = (slot(100, 7), Readiness { read: Some(Lsn(100)), ..Readiness::default() });
+        assert!(!calc_readiness(before, &copy, &copy, &of(50)).ready);
+        let ready = calc_readiness(before, &copy, &copy, &of(49));
         assert!(ready.ready);
-        assert!(judge(ready, &copy, &copy, &of(90)).ready, "it was here by then");
+        assert!(calc_readiness(ready, &copy, &copy, &of(90)).ready, "it was here by then");
         let files = ["map-4-4eb-1_A0-300-301", "map-0-4ee-0_FFFFFFFF-2-3"].map(str::to_string);
         assert_eq!(last_rewriting(&files), Some(Lsn(0x1_0000_00A0)));
         assert_eq!((last_rewriting(&[]), last_rewriting(&["odd".to_string()])), (None, Some(Lsn(u64::MAX))));
     }
 
     #[test]
-    fn transaction_ids_go_round() {
+    fn transaction_ids_wrap_around() {
         assert!(not_newer(u32::MAX, 5) && !not_newer(5, u32::MAX) && not_newer(5, 5));
     }
 
-    fn note(judged: Judged) -> Note {
+    fn note(readiness: Readiness) -> TrackedCopies {
         let life = Incarnation { member: MemberId::from_u128(2), number: 1 };
         let of = Some(Upstream::of(MemberId::from_u128(1), Epoch(1)));
-        let copies = [("warehouse".to_string(), judged)].into();
-        Note { life, of, stream: Some("12 1".to_string()), copies }
+        let copies = [("warehouse".to_string(), readiness)].into();
+        TrackedCopies { life, of, stream: Some("12 1".to_string()), copies }
     }
 
-    const READY: Judged = Judged { ready: true, left: false, passes: Some(Lsn(0)), read: Some(Lsn(100)) };
+    const READY: Readiness = Readiness { ready: true, left: false, passes: Some(Lsn(0)), read: Some(Lsn(100)) };
 
     #[test]
-    fn what_was_judged_under_one_leader_says_nothing_under_another() {
+    fn a_change_of_upstream_resets_readiness() {
         let note = note(READY);
-        let doubtful = |note: &Note| note.is_doubtful("warehouse", Lsn(100));
+        let incomplete = |note: &TrackedCopies| note.may_be_incomplete("warehouse", Lsn(100));
         let of = |epoch| Upstream::of(MemberId::from_u128(1), Epoch(epoch));
-        assert!(!doubtful(&note));
+        assert!(!incomplete(&note));
         assert_eq!(note.clone().under(of(1)), note);
         let next = note.clone().under(of(2));
-        assert!(doubtful(&next) && next.stream.is_none());
-        let fed = Upstream { relay: Some(MemberId::from_u128(3)), ..of(1) };
-        assert!(doubtful(&note.under(fed)));
+        assert!(incomplete(&next) && next.stream.is_none());
+        let cascaded = Upstream { relay: Some(MemberId::from_u128(3)), ..of(1) };
+        assert!(incomplete(&note.under(cascaded)));
     }
 
     #[test]
-    fn what_another_stream_kept_must_be_seen_anew() {
+    fn a_new_stream_resets_readiness() {
         let mut note = note(READY);
         note.note_stream(None);
         note.note_stream(Some("12 1"));
         assert_eq!(note.copies["warehouse"], READY);
         note.note_stream(Some("13 1"));
         let before = note.copies["warehouse"];
-        assert_eq!(before, Judged { ready: false, passes: None, ..READY });
+        assert_eq!(before, Readiness { ready: false, passes: None, ..READY });
         // The leader's slot needs rows that are as old, or it has come by since.
-        assert!(judge(before, &slot(100, 7), &slot(200, 7), &leader(Some(7))).ready);
-        assert!(!judge(before, &slot(100, 7), &slot(200, 9), &leader(Some(7))).ready);
-        assert!(judge(before, &slot(100, 7), &slot(100, 9), &leader(Some(7))).ready);
+        assert!(calc_readiness(before, &slot(100, 7), &slot(200, 7), &leader(Some(7))).ready);
+        assert!(!calc_readiness(before, &slot(100, 7), &slot(200, 9), &leader(Some(7))).ready);
+        assert!(calc_readiness(before, &slot(100, 7), &slot(100, 9), &leader(Some(7))).ready);
     }
 
     #[test]
-    fn a_slot_that_was_not_there_when_it_began_to_follow_is_peoples() {
-        let note = Note::found(note(READY).life, ["warehouse".to_string()]);
-        assert!(note.is_doubtful("warehouse", Lsn(100)) && !note.is_doubtful("mine", Lsn(100)));
+    fn a_slot_created_on_the_standby_is_not_tracked() {
+        let note = TrackedCopies::found(note(READY).life, ["warehouse".to_string()]);
+        assert!(note.may_be_incomplete("warehouse", Lsn(100)) && !note.may_be_incomplete("mine", Lsn(100)));
         let left = note.copies["warehouse"];
-        assert!(left.goes_without_the_leaders(15) && !left.goes_without_the_leaders(16));
-        assert!(READY.goes_without_the_leaders(16));
-        let seen = judge(left, &slot(100, 7), &slot(100, 7), &leader(Some(7)));
-        assert!(seen.goes_without_the_leaders(16), "a copy since the leader was seen to have it");
+        assert!(left.is_dropped_without_original(15) && !left.is_dropped_without_original(16));
+        assert!(READY.is_dropped_without_original(16));
+        let seen = calc_readiness(left, &slot(100, 7), &slot(100, 7), &leader(Some(7)));
+        assert!(seen.is_dropped_without_original(16), "a copy since the leader was seen to have it");
     }
 }

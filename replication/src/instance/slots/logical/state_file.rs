@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_end_a_start_is_refused() {
+    fn a_damaged_state_file_is_refused() {
         let written = written();
         assert_eq!(SlotState::parse(&written[..199]), None, "cut short");
         assert_eq!(SlotState::parse(&[]), None);
