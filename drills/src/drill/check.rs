@@ -3,7 +3,7 @@
 use super::aim::aim;
 use super::parts::{Action, Drill, Fault, Mistake};
 use crate::measure::{Amount, Measure};
-use pgstead_core::{Facts, Who, place, voters_to_survive};
+use pgstead_core::{Facts, PlacementRequest, place, voters_to_survive};
 use pgstead_types::record::{NodeRecord, Record};
 use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::survival::{Host, Part, Spread};
@@ -102,7 +102,7 @@ pub fn check_throwaway(drill: &Drill) -> Result<(), Mistake> {
         };
         record.nodes.insert(node.id, node);
     }
-    let placed = place(&record, &Facts::default().with_all(record.nodes.keys().copied()), spec, Who::New).nodes();
+    let placed = place(&record, &Facts::default().with_all(record.nodes.keys().copied()), spec, PlacementRequest::New).nodes();
     let (members, _) =
         placed.map_err(|error| drill.spec_origin.refuses(format!("the hosts do not fit the cluster: {error}")))?;
     let voters = voters_to_survive(&record, spec.survive);

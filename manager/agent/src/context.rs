@@ -25,13 +25,13 @@ impl Next {
 }
 
 /// The input of a decision: the cluster's record, the member's entry in it, and the member's observed state.
-pub(crate) struct Scene<'a> {
+pub(crate) struct MemberContext<'a> {
     pub cluster: &'a ClusterRecord,
     pub member: &'a MemberRecord,
     pub seen: &'a MemberReport,
 }
 
-impl Scene<'_> {
+impl MemberContext<'_> {
     pub fn epoch(&self) -> Epoch {
         self.cluster.epoch
     }
@@ -52,7 +52,7 @@ impl Scene<'_> {
         self.is_seeded() && self.seen.promised == Epoch(0)
     }
     /// Whether `timeline` is the leader's timeline or one of its ancestors.
-    pub fn leads_through(&self, timeline: Timeline) -> bool {
+    pub fn is_in_leader_history(&self, timeline: Timeline) -> bool {
         let Some(own) = self.cluster.config().map(|config| config.timeline) else { return false };
         timeline == own || self.cluster.ancestry(own).iter().any(|(parent, _)| *parent == timeline)
     }
@@ -62,19 +62,19 @@ impl Scene<'_> {
 }
 
 /// Whether lost data may be replaced: the record has given the member a new incarnation.
-pub(crate) fn may_start_anew(scene: &Scene<'_>) -> bool {
-    match &scene.seen.data {
-        DataSeen::Lost { incarnation } => scene.member.incarnation > incarnation.number,
+pub(crate) fn may_replace_lost_data(context: &MemberContext<'_>) -> bool {
+    match &context.seen.data {
+        DataSeen::Lost { incarnation } => context.member.incarnation > incarnation.number,
         _ => false,
     }
 }
 
-pub(crate) fn lost(scene: &Scene<'_>) -> Next {
-    Next::refuse(scene.finding(Finding::error(
+pub(crate) fn data_lost(context: &MemberContext<'_>) -> Next {
+    Next::refuse(context.finding(Finding::error(
         "data_lost",
         format!(
             "the data of {} was on this node and is gone; it waits until the record gives it a new incarnation",
-            scene.member.name
+            context.member.name
         ),
     )))
 }

@@ -1,8 +1,8 @@
 //! The agent's entry point: finds out whether a member must promise, lead, follow or be removed, and calls that module.
 
 use crate::action::Action;
-use crate::scene::{Next, Scene, lost, may_start_anew};
-use crate::{following, leading, promising};
+use crate::context::{Next, MemberContext, data_lost, may_replace_lost_data};
+use crate::{standby, leader, promise};
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
 use pgstead_types::{Finding, MemberId};
@@ -14,103 +14,103 @@ pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) ->
         let departed = cluster.departed.get(&member);
         return departed.map_or_else(Next::wait, |left| {
             let released = left.released == Some(seen.session);
-            leave(&Scene { cluster, member: &left.member, seen }, released)
+            leave(&MemberContext { cluster, member: &left.member, seen }, released)
         });
     };
-    let scene = Scene { cluster, member, seen };
+    let context = MemberContext { cluster, member, seen };
     match cluster.lifecycle {
         Lifecycle::Active => {}
-        Lifecycle::Deleted(_) => return stale_order(&scene).unwrap_or_else(|| stop(&scene)),
-        Lifecycle::Deleting { .. } => return remove(&scene),
+        Lifecycle::Deleted(_) => return stale_order(&context).unwrap_or_else(|| stop(&context)),
+        Lifecycle::Deleting { .. } => return remove(&context),
     }
     if !seen.volume_present {
         return match &seen.data {
             // A lost volume is replaced only after the record has given the member a new incarnation.
-            DataSeen::Lost { .. } if !may_start_anew(&scene) => lost(&scene),
+            DataSeen::Lost { .. } if !may_replace_lost_data(&context) => data_lost(&context),
             _ => Next::act(Action::CreateVolume),
         };
     }
     if let DataSeen::Foreign { why } = &seen.data {
-        if adopts(&scene) {
-            return Next::act(Action::AdoptData { incarnation: scene.member.current() });
+        if adopts(&context) {
+            return Next::act(Action::AdoptData { incarnation: context.member.current() });
         }
-        return Next::refuse(scene.finding(Finding::error(
+        return Next::refuse(context.finding(Finding::error(
             "foreign_data",
-            format!("the data directory of {} is not its own and is left untouched: {why}", scene.member.name),
+            format!("the data directory of {} is not its own and is left untouched: {why}", context.member.name),
         )));
     }
-    if let Some(waits) = stale_order(&scene) {
+    if let Some(waits) = stale_order(&context) {
         return waits;
     }
     // The node saves a newer epoch to disk before it takes any other action in that epoch.
-    if seen.promised < scene.epoch() && seen.identity().is_some() {
-        if let Some(refusal) = seen.refusing.filter(|refusal| refusal.epoch < scene.epoch()) {
-            return Next::refuse(scene.finding(Finding::warning(
+    if seen.promised < context.epoch() && seen.identity().is_some() {
+        if let Some(refusal) = seen.refusing.filter(|refusal| refusal.epoch < context.epoch()) {
+            return Next::refuse(context.finding(Finding::warning(
                 "refusing_elections",
                 format!(
                     "{} has promised the leader of epoch {} to refuse elections for up to another {} ms",
-                    scene.member.name, refusal.epoch, refusal.remaining_ms
+                    context.member.name, refusal.epoch, refusal.remaining_ms
                 ),
             )));
         }
-        return Next::act(Action::SavePromise { epoch: scene.epoch() });
+        return Next::act(Action::SavePromise { epoch: context.epoch() });
     }
     match &cluster.leadership {
-        Leadership::Electing { reason, .. } => promising::next(&scene, *reason),
+        Leadership::Electing { reason, .. } => promise::next(&context, *reason),
         Leadership::Chosen { leader } | Leadership::Promoted { leader } | Leadership::Confirmed { leader } => {
-            if *leader == scene.member.id { leading::next(&scene) } else { following::next(&scene, *leader) }
+            if *leader == context.member.id { leader::next(&context) } else { standby::next(&context, *leader) }
         }
     }
 }
 
 /// Refuses a record that is older than the member's promise. A restarted node can see such a record while it catches up with Raft.
-fn stale_order(scene: &Scene<'_>) -> Option<Next> {
-    let Scene { member, seen, .. } = scene;
-    if seen.promised > scene.epoch() {
+fn stale_order(context: &MemberContext<'_>) -> Option<Next> {
+    let MemberContext { member, seen, .. } = context;
+    if seen.promised > context.epoch() {
         let text = format!(
             "{} has promised epoch {} and the record here says {}: it waits for the newer record",
             member.name,
             seen.promised,
-            scene.epoch()
+            context.epoch()
         );
-        return Some(Next::refuse(scene.finding(Finding::info("stale_order", text))));
+        return Some(Next::refuse(context.finding(Finding::info("stale_order", text))));
     }
     None
 }
 
 /// Whether the member may take over another cluster's data. A fork's first member does so once.
 /// A further member's seed is first marked as partial data, so that it is never mistaken for the member's own.
-fn adopts(scene: &Scene<'_>) -> bool {
-    let Scene { cluster, member, seen } = scene;
+fn adopts(context: &MemberContext<'_>) -> bool {
+    let MemberContext { cluster, member, seen } = context;
     let begins = cluster.begins() && cluster.forked.as_ref().is_some_and(|forked| forked.first == member.id);
-    let is_new = (begins && member.incarnation == 1) || scene.awaits_adoption();
+    let is_new = (begins && member.incarnation == 1) || context.awaits_adoption();
     is_new && matches!(seen.postgres, PostgresSeen::Down { .. })
 }
 
 /// Removes the volume of a member that has left its cluster. Data that was given up may exist nowhere else, and stays for the operator.
 /// `released` means that the controller told this run of the daemon that other members have all the data. An older permission may be out of
 /// date.
-fn leave(scene: &Scene<'_>, released: bool) -> Next {
-    if !scene.cluster.lifecycle.is_deleting() && matches!(scene.seen.postgres, PostgresSeen::Down { .. }) {
-        if let DataSeen::Foreign { why } = &scene.seen.data {
-            let name = &scene.member.name;
-            return Next::refuse(scene.finding(Finding::error(
+fn leave(context: &MemberContext<'_>, released: bool) -> Next {
+    if !context.cluster.lifecycle.is_deleting() && matches!(context.seen.postgres, PostgresSeen::Down { .. }) {
+        if let DataSeen::Foreign { why } = &context.seen.data {
+            let name = &context.member.name;
+            return Next::refuse(context.finding(Finding::error(
                 "foreign_data",
                 format!("{name} has left the cluster; its data directory is not its own and is left untouched: {why}"),
             )));
         }
         // The remaining members are known to have all commits only if the epoch is confirmed and the controller has released this data.
-        let others_have_it = released && scene.cluster.is_confirmed();
-        if scene.cluster.holds_abandoned_data(scene.seen) || (scene.seen.volume_present && !others_have_it) {
+        let others_have_it = released && context.cluster.is_confirmed();
+        if context.cluster.holds_abandoned_data(context.seen) || (context.seen.volume_present && !others_have_it) {
             return Next::wait();
         }
     }
-    remove(scene)
+    remove(context)
 }
 
 /// Stops Postgres of a deleted cluster that can still be undeleted. The data stays.
-fn stop(scene: &Scene<'_>) -> Next {
-    match &scene.seen.postgres {
+fn stop(context: &MemberContext<'_>) -> Next {
+    match &context.seen.postgres {
         PostgresSeen::Down { .. } => Next::wait(),
         PostgresSeen::Primary(_) | PostgresSeen::Standby(_) => Next::act(Action::StopCleanly { planned: None }),
         PostgresSeen::Starting | PostgresSeen::Unresponsive { .. } => Next::act(Action::Fence),
@@ -118,9 +118,9 @@ fn stop(scene: &Scene<'_>) -> Next {
 }
 
 /// Fences Postgres and then removes the volume, because the cluster is being deleted or the member has left it.
-fn remove(scene: &Scene<'_>) -> Next {
-    match &scene.seen.postgres {
-        PostgresSeen::Down { .. } if !scene.seen.volume_present => Next::wait(),
+fn remove(context: &MemberContext<'_>) -> Next {
+    match &context.seen.postgres {
+        PostgresSeen::Down { .. } if !context.seen.volume_present => Next::wait(),
         PostgresSeen::Down { .. } => Next::act(Action::RemoveVolume),
         _ => Next::act(Action::Fence),
     }

@@ -5,63 +5,63 @@
 //! next epoch. It is never promoted twice in one epoch.
 
 use crate::action::Action;
-use crate::scene;
-use crate::scene::{Next, Scene};
+use crate::context;
+use crate::context::{Next, MemberContext};
 use pgstead_types::record::{EpochConfig, EpochReason, Leadership};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, PrimarySeen, SetBy, StandbySeen};
 use pgstead_types::{Finding, Incarnation, Trouble};
 use std::collections::BTreeSet;
 
-pub(crate) fn next(scene: &Scene<'_>) -> Next {
-    let Some(config) = scene.cluster.config() else { return Next::wait() };
-    match &scene.seen.data {
-        DataSeen::Absent | DataSeen::Partial if begins_as_fork(scene) => {
-            return Next::refuse(scene.finding(Finding::error(
+pub(crate) fn next(context: &MemberContext<'_>) -> Next {
+    let Some(config) = context.cluster.config() else { return Next::wait() };
+    match &context.seen.data {
+        DataSeen::Absent | DataSeen::Partial if begins_as_fork(context) => {
+            return Next::refuse(context.finding(Finding::error(
                 "fork_without_data",
                 format!(
                     "the snapshot that {} was made from holds no complete data; delete the cluster, and fork from another \
                      snapshot or member",
-                    scene.member.name
+                    context.member.name
                 ),
             )));
         }
-        DataSeen::Absent => return make(scene),
+        DataSeen::Absent => return create_database(context),
         // An interrupted restore continues with its partial data.
-        DataSeen::Partial if scene.cluster.restoring().is_some() => return make(scene),
+        DataSeen::Partial if context.cluster.restoring().is_some() => return create_database(context),
         DataSeen::Partial => return Next::act(Action::DiscardPartial),
-        DataSeen::Lost { .. } => return scene::lost(scene),
+        DataSeen::Lost { .. } => return context::data_lost(context),
         DataSeen::Foreign { .. } => return Next::wait(),
         DataSeen::Present(identity) if identity.incarnation != config.leader => {
-            return Next::refuse(scene.finding(Finding::error(
+            return Next::refuse(context.finding(Finding::error(
                 "wrong_incarnation",
-                format!("{} was elected as {} but holds {}", scene.member.name, config.leader, identity.incarnation),
+                format!("{} was elected as {} but holds {}", context.member.name, config.leader, identity.incarnation),
             )));
         }
         DataSeen::Present(_) => {}
     }
-    match &scene.seen.postgres {
-        PostgresSeen::Down { .. } if is_draining(scene) => Next::wait(),
+    match &context.seen.postgres {
+        PostgresSeen::Down { .. } if is_draining(context) => Next::wait(),
         PostgresSeen::Down { .. } => Next::act(Action::StartStandby {
             access: ClientAccess::Holding,
-            alone: scene.is_alone(),
-            restarts: scene.member.restarts,
+            alone: context.is_alone(),
+            restarts: context.member.restarts,
         }),
         PostgresSeen::Starting | PostgresSeen::Unresponsive { .. } => Next::wait(),
-        PostgresSeen::Standby(standby) => promote(scene, config, standby),
-        PostgresSeen::Primary(primary) => lead(scene, config, primary),
+        PostgresSeen::Standby(standby) => promote(context, config, standby),
+        PostgresSeen::Primary(primary) => lead(context, config, primary),
     }
 }
 
 /// Creates a new cluster's database, empty or from a backup. Once the record has a system identifier, missing data counts as lost.
-fn make(scene: &Scene<'_>) -> Next {
-    if scene.cluster.begins() {
-        return Next::act(Action::InitDatabase { incarnation: scene.member.current() });
+fn create_database(context: &MemberContext<'_>) -> Next {
+    if context.cluster.begins() {
+        return Next::act(Action::InitDatabase { incarnation: context.member.current() });
     }
-    scene::lost(scene)
+    context::data_lost(context)
 }
 
-fn promote(scene: &Scene<'_>, config: &EpochConfig, standby: &StandbySeen) -> Next {
-    if !matches!(scene.cluster.leadership, Leadership::Chosen { .. }) {
+fn promote(context: &MemberContext<'_>, config: &EpochConfig, standby: &StandbySeen) -> Next {
+    if !matches!(context.cluster.leadership, Leadership::Chosen { .. }) {
         // The leader was promoted in this epoch and has stopped since. The controller will open the next epoch.
         return Next::wait();
     }
@@ -71,11 +71,11 @@ fn promote(scene: &Scene<'_>, config: &EpochConfig, standby: &StandbySeen) -> Ne
     let Some(position) = standby.position else { return Next::wait() };
     if position.timeline >= config.timeline {
         // The member was promoted to this timeline before. A second promotion would give one timeline number two contents.
-        return Next::refuse(scene.finding(Finding::warning(
+        return Next::refuse(context.finding(Finding::warning(
             "promotion_spent",
             format!(
                 "{} stands on timeline {} already; the epoch needs a successor",
-                scene.member.name, position.timeline
+                context.member.name, position.timeline
             ),
         )));
     }
@@ -84,9 +84,9 @@ fn promote(scene: &Scene<'_>, config: &EpochConfig, standby: &StandbySeen) -> Ne
     if standby.expects.is_some_and(|expected| expected != config.timeline) {
         return Next::act(Action::StopCleanly { planned: None });
     }
-    let promised = scene.seen.answer.is_some_and(|answer| answer.epoch == config.epoch);
+    let promised = context.seen.answer.is_some_and(|answer| answer.epoch == config.epoch);
     // A cluster's first leader needs no promise: it is chosen at creation, before any commit could be acknowledged.
-    if !promised && !scene.cluster.begins() {
+    if !promised && !context.cluster.begins() {
         return Next::act(Action::AnswerPromise { epoch: config.epoch });
     }
     Next::act(Action::Promote {
@@ -94,44 +94,44 @@ fn promote(scene: &Scene<'_>, config: &EpochConfig, standby: &StandbySeen) -> Ne
         timeline: config.timeline,
         sync_set: config.loaded().clone(),
         // A forked or restored leader admits no standby while it has the source's passwords. The next action replaces them.
-        admitted: if scene.cluster.has_source() { BTreeSet::new() } else { admitted(scene) },
+        admitted: if context.cluster.has_source() { BTreeSet::new() } else { admitted(context) },
     })
 }
 
-fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next {
+fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next {
     if primary.epoch != Some(config.epoch) || primary.timeline != config.timeline {
         // This primary belongs to another epoch, or was promoted outside of pgstead.
         return Next::act(Action::Fence);
     }
-    if is_draining(scene) {
+    if is_draining(context) {
         return match primary.access {
             ClientAccess::Open => Next::act(Action::HoldClients { by: None }),
             ClientAccess::Holding => Next::act(Action::StopCleanly { planned: Some(EpochReason::Switchover) }),
         };
     }
     // The node limits writes without an order from the record, because only the node knows how full its storage pool is.
-    let (full, brimming) = fullness(scene);
+    let (full, brimming) = fullness(context);
     if primary.read_only != full {
         return Next::act(Action::LimitWrites { read_only: full });
     }
     if brimming && primary.access == ClientAccess::Open {
         return Next::act(Action::HoldClients { by: None });
     }
-    let admitted = admitted(scene);
+    let admitted = admitted(context);
     let lacks_admitted = primary.admitted != admitted;
     let wanted = config.loaded();
-    let by = SetBy { epoch: config.epoch, revision: scene.cluster.revision };
+    let by = SetBy { epoch: config.epoch, revision: context.cluster.revision };
     // A restarted daemon may see a record that is older than the loaded sync set. With the set from that record, Postgres would
     // count acknowledgements from members that an election no longer asks.
-    if scene.seen.set_by.is_some_and(|noted| noted > by) {
-        let text = format!("{} has loaded a sync set by a newer record than this node knows", scene.member.name);
-        return Next::refuse(scene.finding(Finding::warning("stale_order", text)));
+    if context.seen.set_by.is_some_and(|noted| noted > by) {
+        let text = format!("{} has loaded a sync set by a newer record than this node knows", context.member.name);
+        return Next::refuse(context.finding(Finding::warning("stale_order", text)));
     }
     // A rollback replaces this cluster as soon as the hold is reported. The node saves the revision, so that no older record undoes the
     // hold.
-    if let Some(aside) = scene.cluster.aside {
+    if let Some(aside) = context.cluster.aside {
         let begun = SetBy { epoch: config.epoch, revision: aside.revision };
-        if primary.access == ClientAccess::Open || scene.seen.set_by < Some(begun) {
+        if primary.access == ClientAccess::Open || context.seen.set_by < Some(begun) {
             return Next::act(Action::HoldClients { by: Some(by) });
         }
     }
@@ -140,16 +140,16 @@ fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next 
     let noted = config
         .target
         .as_ref()
-        .is_none_or(|change| scene.seen.set_by >= Some(SetBy { epoch: config.epoch, revision: change.revision }));
-    let alone = scene.is_alone() && wanted.members.is_empty();
+        .is_none_or(|change| context.seen.set_by >= Some(SetBy { epoch: config.epoch, revision: change.revision }));
+    let alone = context.is_alone() && wanted.members.is_empty();
     let sync_set_loaded = alone || (noted && primary.sync_set.as_ref() == Some(wanted));
     // A leader may commit without a standby only while its guard enforces a lease. The lease must be in force before another
     // member can get a copy and be elected, which includes a cluster of one that gains members.
     let admits_more = !admitted.is_subset(&primary.admitted);
-    if (!sync_set_loaded || admits_more) && wanted.needed == 0 && !scene.is_alone() && !has_lease(scene) {
-        return Next::refuse(scene.finding(Finding::warning(
+    if (!sync_set_loaded || admits_more) && wanted.needed == 0 && !context.is_alone() && !has_lease(context) {
+        return Next::refuse(context.finding(Finding::warning(
             "no_lease",
-            format!("{} holds no lease yet: it acknowledges alone with it", scene.member.name),
+            format!("{} holds no lease yet: it acknowledges alone with it", context.member.name),
         )));
     }
     // The slot of a cascaded standby or of an old incarnation remains on the leader until it is idle and has been dropped.
@@ -158,31 +158,31 @@ fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next 
     if !sync_set_loaded || lacks_admitted {
         return Next::act(update);
     }
-    match (scene.cluster.is_confirmed(), primary.access) {
+    match (context.cluster.is_confirmed(), primary.access) {
         // A leader that commits without a standby admits clients only while its guard enforces a lease.
         (true, ClientAccess::Holding)
             if !brimming
-                && scene.cluster.aside.is_none()
+                && context.cluster.aside.is_none()
                 && config.commits_without_standby()
-                && !scene.is_alone()
-                && !has_lease(scene) =>
+                && !context.is_alone()
+                && !has_lease(context) =>
         {
-            return Next::refuse(scene.finding(Finding::warning(
+            return Next::refuse(context.finding(Finding::warning(
                 "no_lease",
-                format!("{} holds no lease yet: its clients are let in with it", scene.member.name),
+                format!("{} holds no lease yet: its clients are let in with it", context.member.name),
             )));
         }
         // Clients stay out, but the checkpoint and the slots below are still handled.
-        (true, ClientAccess::Holding) if brimming || scene.cluster.aside.is_some() => {}
+        (true, ClientAccess::Holding) if brimming || context.cluster.aside.is_some() => {}
         (true, ClientAccess::Holding) => return Next::act(Action::OpenClients),
         (false, ClientAccess::Open) => return Next::act(Action::HoldClients { by: None }),
         _ => {}
     }
-    match &scene.cluster.switchover {
+    match &context.cluster.switchover {
         Some(switchover)
-            if switchover.from == scene.member.id
-                && switchover.epoch == scene.cluster.epoch
-                && scene.seen.checkpointed != Some(switchover.operation) =>
+            if switchover.from == context.member.id
+                && switchover.epoch == context.cluster.epoch
+                && context.seen.checkpointed != Some(switchover.operation) =>
         {
             Next::act(Action::Checkpoint { operation: switchover.operation })
         }
@@ -192,35 +192,35 @@ fn lead(scene: &Scene<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next 
     }
 }
 
-fn begins_as_fork(scene: &Scene<'_>) -> bool {
-    scene.cluster.begins() && scene.cluster.forked.is_some()
+fn begins_as_fork(context: &MemberContext<'_>) -> bool {
+    context.cluster.begins() && context.cluster.forked.is_some()
 }
 
 /// Returns whether the storage pool is full (writes are limited), and whether it is brimming (clients are held too).
-fn fullness(scene: &Scene<'_>) -> (bool, bool) {
-    let full = scene.seen.troubles.iter().find_map(|trouble| match trouble {
+fn fullness(context: &MemberContext<'_>) -> (bool, bool) {
+    let full = context.seen.troubles.iter().find_map(|trouble| match trouble {
         Trouble::PoolFull { brimming } => Some(*brimming),
         _ => None,
     });
     (full.is_some(), full == Some(true))
 }
 
-fn has_lease(scene: &Scene<'_>) -> bool {
-    scene.seen.lease.is_some_and(|lease| lease.remaining_ms > 0)
+fn has_lease(context: &MemberContext<'_>) -> bool {
+    context.seen.lease.is_some_and(|lease| lease.remaining_ms > 0)
 }
 
 /// The incarnations that may stream from the leader: all other members except cascaded standbys.
 /// A cascaded standby has its slot on its relay. A slot on the leader would retain WAL that is never read.
-fn admitted(scene: &Scene<'_>) -> BTreeSet<Incarnation> {
-    let others = scene.cluster.members.values().filter(|other| other.id != scene.member.id);
-    others.filter(|other| scene.cluster.relay_of(other.id).is_none()).map(|other| other.current()).collect()
+fn admitted(context: &MemberContext<'_>) -> BTreeSet<Incarnation> {
+    let others = context.cluster.members.values().filter(|other| other.id != context.member.id);
+    others.filter(|other| context.cluster.relay_of(other.id).is_none()).map(|other| other.current()).collect()
 }
 
-fn is_draining(scene: &Scene<'_>) -> bool {
-    scene.cluster.switchover.as_ref().is_some_and(|switchover| {
+fn is_draining(context: &MemberContext<'_>) -> bool {
+    context.cluster.switchover.as_ref().is_some_and(|switchover| {
         switchover.draining
-            && switchover.from == scene.member.id
-            && switchover.epoch == scene.cluster.epoch
-            && scene.cluster.is_confirmed()
+            && switchover.from == context.member.id
+            && switchover.epoch == context.cluster.epoch
+            && context.cluster.is_confirmed()
     })
 }

@@ -73,13 +73,13 @@ pub fn refusals_needed(cluster: &ClusterRecord, seen: &MemberReport) -> Option<R
         if primary.sync_set.as_ref().is_none_or(|set| set.needed == 0) {
             return None;
         }
-        let streams = |life: &&Incarnation| {
-            primary.senders.iter().any(|sender| sender.incarnation == Some(**life) && sender.streaming)
+        let streams = |incarnation: &&Incarnation| {
+            primary.senders.iter().any(|sender| sender.incarnation == Some(**incarnation) && sender.streaming)
         };
         // While the sync set changes, only members of both the recorded and the target set count. The record moves to the target
         // only after this leader has loaded it, so the leader cannot miss the switch.
         let (recorded, loaded) = (&config.sync_set, config.loaded());
-        let counted = recorded.members.intersection(&loaded.members).filter(streams).map(|life| life.member).collect();
+        let counted = recorded.members.intersection(&loaded.members).filter(streams).map(|incarnation| incarnation.member).collect();
         (counted, if recorded.needed == 0 { 0 } else { usize::from(recorded.needed.max(loaded.needed)) })
     };
     (enough > 0 && ask.len() >= enough).then_some(Refusals { epoch, leader: config.leader, ask, enough })
@@ -131,9 +131,9 @@ pub fn may_refuse(cluster: Option<&ClusterRecord>, seen: &MemberReport, asked: &
         return Err(format!("it knows revision {} of the cluster, which has more members", cluster.revision));
     }
     // A refusal is only about elections, so a cascaded standby may give it too.
-    let told = |upstream: Upstream| upstream.is_of(asked.leader.member, asked.epoch);
+    let is_from_leader = |upstream: Upstream| upstream.is_of(asked.leader.member, asked.epoch);
     match &seen.postgres {
-        PostgresSeen::Standby(standby) if standby.upstream.is_some_and(told) => match standby.receiver {
+        PostgresSeen::Standby(standby) if standby.upstream.is_some_and(is_from_leader) => match standby.receiver {
             Some(receiver) if receiver.streaming => Ok(()),
             _ => Err("it does not stream from that leader".to_string()),
         },
@@ -148,7 +148,7 @@ mod tests {
     use pgstead_types::record::SyncSet;
 
     #[test]
-    fn a_synchronous_leader_asks_those_of_its_set_that_stream() {
+    fn a_synchronous_leader_asks_the_streaming_members_of_its_set() {
         let needed = refusals_needed(&record(), &leads(&[B, C])).unwrap();
         assert_eq!((needed.ask, needed.enough), ([B, C].into(), 1));
         assert_eq!(refusals_needed(&record(), &leads(&[C])).unwrap().ask, [C].into());
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_vouches_for_a_leader_that_may_acknowledge_alone_or_knows_less_than_it_has_loaded() {
+    fn refusals_cannot_protect_a_leader_with_an_empty_set_or_a_stale_record() {
         let record = record();
         let with = |change: &dyn Fn(&mut MemberReport)| {
             let mut seen = leads(&[B, C]);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn enough_is_the_best_of_those_who_refuse() {
+    fn the_longest_refusals_decide_how_long_the_leader_continues() {
         let needed = refusals_needed(&record(), &leads(&[B, C])).unwrap();
         let until = [(B, Tick::from_millis(5)), (C, Tick::from_millis(9))].into();
         assert_eq!(needed.extended(&until), Some(Tick::from_millis(9)));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_has_left_vouches_for_nobody() {
+    fn a_member_that_has_left_does_not_refuse_elections() {
         let mut left = record();
         let asked = refusals_needed(&left, &leads(&[B])).unwrap().request(&left, B, LeaseTimes::default());
         assert_eq!(may_refuse(Some(&left), &streams_from_a(), &asked), Ok(()));

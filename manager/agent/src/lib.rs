@@ -3,13 +3,13 @@
 
 mod action;
 mod decide;
-mod following;
-mod leading;
+mod standby;
+mod leader;
 pub mod lease;
-mod promising;
-mod scene;
+mod promise;
+mod context;
 pub mod wal_budget;
 
 pub use action::Action;
 pub use decide::decide;
-pub use scene::Next;
+pub use context::Next;

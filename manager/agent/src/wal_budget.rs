@@ -11,20 +11,20 @@ pub struct Space {
     /// The free space that Postgres can use.
     pub free: Bytes,
     /// The current size of the WAL. It counts as available space, or a slot that retains more WAL would lower its own budget.
-    pub log: Bytes,
+    pub wal: Bytes,
 }
 
 /// A slot may retain a quarter of the available space. Several clusters may share a file system, and tables grow too.
-const SHARE: u64 = 4;
+const SPACE_DIVISOR: u64 = 4;
 /// The smallest budget: twice `wal_keep_size`, which Postgres keeps anyway. With less, no standby could be restarted under load.
-const LEAST: Bytes = Bytes(512 << 20);
+const BUDGET_MIN: Bytes = Bytes(512 << 20);
 /// The largest budget. Copying a standby again is faster than replaying more WAL than this.
-const MOST: Bytes = Bytes(64 << 30);
+const BUDGET_MAX: Bytes = Bytes(64 << 30);
 
 /// Returns the new WAL budget. The previous budget (`held`) stays if the space has changed only a little, because every change
 /// needs a reload, and a lower budget may invalidate a slot.
 pub fn calc_wal_budget(space: Space, held: Bytes) -> Bytes {
-    let share = Bytes(space.free.0.saturating_add(space.log.0) / SHARE).clamp(LEAST, MOST);
+    let share = Bytes(space.free.0.saturating_add(space.wal.0) / SPACE_DIVISOR).clamp(BUDGET_MIN, BUDGET_MAX);
     let fits = share.0 >= held.0 / 4 * 3 && share.0 < held.0.saturating_mul(2);
     if fits { held } else { step_below(share) }
 }
@@ -42,26 +42,26 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    fn of(free_gib: u64, log_gib: u64, held_gib: u64) -> u64 {
-        let space = Space { free: Bytes(free_gib * GIB), log: Bytes(log_gib * GIB) };
+    fn of(free_gib: u64, wal_gib: u64, held_gib: u64) -> u64 {
+        let space = Space { free: Bytes(free_gib * GIB), wal: Bytes(wal_gib * GIB) };
         calc_wal_budget(space, Bytes(held_gib * GIB)).0
     }
 
     #[test]
-    fn a_quarter_of_the_room_rounded_down() {
+    fn the_budget_is_a_quarter_of_the_space_rounded_down() {
         assert_eq!(of(100, 1, 4), 24 * GIB);
         assert_eq!(of(20, 0, 1), 4 * GIB);
-        assert_eq!(of(0, 0, 4), LEAST.0);
-        assert_eq!(of(10_000, 0, 4), MOST.0);
+        assert_eq!(of(0, 0, 4), BUDGET_MIN.0);
+        assert_eq!(of(10_000, 0, 4), BUDGET_MAX.0);
     }
 
     #[test]
-    fn log_that_a_slot_keeps_does_not_lower_its_own_budget() {
+    fn wal_that_a_slot_retains_does_not_lower_its_own_budget() {
         assert_eq!(of(96, 4, 4), of(76, 24, 4));
     }
 
     #[test]
-    fn a_small_change_of_the_room_changes_nothing_and_a_large_one_does() {
+    fn only_a_large_change_of_free_space_changes_the_budget() {
         assert_eq!(of(80, 0, 24), 24 * GIB);
         assert_eq!(of(160, 0, 24), 24 * GIB);
         assert_eq!(of(60, 0, 24), 12 * GIB);
@@ -69,14 +69,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_stays_when_it_is_calculated_again_and_is_within_the_room() {
+    fn a_new_budget_is_stable_when_it_is_calculated_again() {
         for free in (0..400_000).step_by(997) {
-            let space = Space { free: Bytes(free << 20), log: Bytes(256 << 20) };
+            let space = Space { free: Bytes(free << 20), wal: Bytes(256 << 20) };
             let first = calc_wal_budget(space, Bytes(u64::MAX));
             assert_eq!(calc_wal_budget(space, first), first, "{free}");
             // A tenth more or less free space does not change a budget that was just set.
             for other in [free * 9 / 10, free * 11 / 10] {
-                let space = Space { free: Bytes(other << 20), log: Bytes(256 << 20) };
+                let space = Space { free: Bytes(other << 20), wal: Bytes(256 << 20) };
                 assert_eq!(calc_wal_budget(space, first), first, "{free} {other}");
             }
         }

@@ -4,7 +4,7 @@
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
-use crate::situations::{deletion, election, members, overrides, promotion, record_behind, schedule, steady, trash};
+use crate::situations::{deletion, election, remove_members, overridden_settings, promotion, record_behind, scheduled_switchover, steady_state, soft_delete};
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 
@@ -12,7 +12,7 @@ use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Plan {
     memory.phase_began(cluster, observed.now);
     if let Lifecycle::Deleted(deleted) = &cluster.lifecycle {
-        return trash::plan(cluster, deleted, observed, policy, memory);
+        return soft_delete::plan(cluster, deleted, observed, policy, memory);
     }
     if cluster.lifecycle != Lifecycle::Active {
         return deletion::plan(cluster, observed, policy, memory);
@@ -22,16 +22,16 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
     }
     // Overridden settings are recorded before any election step, because they change which promises the election needs.
     let mut plan =
-        overrides::plan(cluster, observed, policy).unwrap_or_else(|| situation(cluster, observed, policy, memory));
-    plan.findings.extend(overrides::findings(cluster, observed));
+        overridden_settings::plan(cluster, observed, policy).unwrap_or_else(|| situation(cluster, observed, policy, memory));
+    plan.findings.extend(overridden_settings::findings(cluster, observed));
     if plan.settled() {
-        plan.change = schedule::missed(cluster, observed, policy);
+        plan.change = scheduled_switchover::missed(cluster, observed, policy);
     }
     if !cluster.departed.is_empty() {
         let departed = deletion::departed(cluster, observed, policy);
         plan.findings.extend(departed.findings);
         if plan.settled() {
-            plan.change = departed.change.or_else(|| members::release(cluster, observed, policy, memory));
+            plan.change = departed.change.or_else(|| remove_members::release(cluster, observed, policy, memory));
         }
     }
     plan
@@ -48,7 +48,7 @@ fn situation(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memo
         // The leader is promoted. The epoch counts only when `k` standbys of the sync set have flushed past the end of recovery.
         Leadership::Promoted { leader } => promotion::await_confirmation(cluster, observed, policy, memory, *leader),
         // The epoch is confirmed, which also publishes the leader: gateways route by the record.
-        Leadership::Confirmed { leader } => steady::plan(cluster, observed, policy, memory, *leader),
+        Leadership::Confirmed { leader } => steady_state::plan(cluster, observed, policy, memory, *leader),
     }
 }
 

@@ -5,7 +5,7 @@
 //! `plan` and `memory` hold results; `observed`, `timeouts` and `quorum` are facts and arithmetic. No import goes up.
 
 mod decide;
-mod judged;
+mod assessments;
 mod memory;
 mod observed;
 mod placement;
@@ -15,16 +15,16 @@ mod situations;
 mod timeouts;
 
 pub use decide::decide;
-pub use judged::lost_or_drained::{Emptied, emptied, is_being_copied, may_leave, obstacle_to_leaving};
-pub use judged::slots::slots_just_made;
+pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving};
+pub use assessments::slots::slots_just_made;
 pub use memory::Memory;
 pub use observed::{Connection, NodeSeen, Observed};
 pub use placement::{
-    Facts, NodeFacts, Placed, PlacementError, Who, is_spread_for, place, voters_to_survive, wanted_voters,
+    Facts, NodeFacts, Placed, PlacementError, PlacementRequest, is_spread_for, place, voters_to_survive, wanted_voters,
 };
 pub use plan::Plan;
 pub use quorum::{Missing, electable};
-pub use situations::forced::{CandidateSeen, ForcedCheck, check_forced};
+pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
 pub use situations::switchover_check::{Overrule, SwitchoverCheck, check_switchover, closest_standby};
-pub use situations::takes_place::{CLOSED_MAX, PlaceStep, take_place, takes_no_clients};
+pub use situations::rollback::{CLIENT_HOLD_MAX, RollbackStep, decide_rollback, check_accepts_no_clients};
 pub use timeouts::Policy;

@@ -52,7 +52,7 @@ impl CascadeMemory {
 
 /// Tracks commits that wait for standbys: the LSN that `k` standbys have flushed, and since when it has not advanced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Stands {
+pub(crate) struct WaitingCommits {
     pub(crate) epoch: Epoch,
     /// The LSN that `k` standbys have flushed. `None` if fewer than `k` stream.
     pub(crate) reached: Option<Lsn>,
@@ -71,7 +71,7 @@ pub(crate) struct Rebuilds {
 
 /// The time since which the controller has seen a member healthy, within one epoch and one run of its daemon.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct SeenWell {
+pub(crate) struct HealthySince {
     pub(crate) epoch: Epoch,
     /// The run of the member's daemon. A restarted daemon needs time to detect disk faults again, so the count restarts too.
     pub(crate) session: u64,
@@ -99,7 +99,7 @@ pub struct Memory {
     /// The epoch and the last reported flush LSN of an asynchronous leader.
     pub(crate) flushed: Option<(Epoch, Lsn)>,
     /// The members that are healthy now, and since when.
-    pub(crate) well: BTreeMap<MemberId, SeenWell>,
+    pub(crate) healthy: BTreeMap<MemberId, HealthySince>,
     /// The time since which a member that is meant to stay has been unreachable or unhealthy. Kept only while there are surplus members.
     pub(crate) missed: BTreeMap<MemberId, Tick>,
     /// Since when this controller has waited for the volumes of departed members.
@@ -112,7 +112,7 @@ pub struct Memory {
     /// The revision at which the controller first saw the cluster being deleted. An older report may predate the creation of a volume.
     pub(crate) deleting: Option<u64>,
     /// Set while commits wait for standbys.
-    pub(crate) commits: Option<Stands>,
+    pub(crate) commits: Option<WaitingCommits>,
     /// The operation that will remove a deleted cluster, and since when this controller has seen it deleted.
     pub(crate) deleted: Option<(OperationId, Tick)>,
 }

@@ -36,7 +36,7 @@ pub struct Observed {
 pub struct NodeSeen {
     pub connection: Connection,
     /// When the last report arrived.
-    pub heard: Tick,
+    pub reported_at: Tick,
     pub report: NodeReport,
     /// The last few sessions of the node's daemon before the current one. A late report from one of them is ignored.
     pub ended_sessions: Vec<u64>,
@@ -71,10 +71,10 @@ pub(crate) enum Presence {
 impl Observed {
     /// Stores a report that arrived at `at`, and returns false if a newer one is known.
     /// If the report omits storage or software, the previous values from the same session stay.
-    pub fn hear(&mut self, mut report: NodeReport, at: Tick) -> bool {
+    pub fn receive_report(&mut self, mut report: NodeReport, at: Tick) -> bool {
         let Some(seen) = self.nodes.get_mut(&report.node) else {
             let node = report.node;
-            let seen = NodeSeen { connection: Connection::Open, heard: at, report, ended_sessions: Vec::new() };
+            let seen = NodeSeen { connection: Connection::Open, reported_at: at, report, ended_sessions: Vec::new() };
             self.nodes.insert(node, seen);
             return true;
         };
@@ -93,7 +93,7 @@ impl Observed {
             }
         }
         seen.connection = Connection::Open;
-        seen.heard = at;
+        seen.reported_at = at;
         seen.report = report;
         true
     }
@@ -141,14 +141,14 @@ impl Observed {
             let until = at + policy.disconnect_grace;
             return if self.now >= until { Presence::Gone } else { Presence::Doubtful { until } };
         }
-        let since = seen.heard.max(self.since);
-        if self.now.since(since) < policy.suspicion { Presence::Fresh } else { Presence::Silent { since: seen.heard } }
+        let since = seen.reported_at.max(self.since);
+        if self.now.since(since) < policy.suspicion { Presence::Fresh } else { Presence::Silent { since: seen.reported_at } }
     }
 
     /// Whether a report from the node is still expected: its daemon is not known to have exited, and it has been silent only briefly.
     pub(crate) fn may_report_soon(&self, node: NodeId, policy: &Policy) -> bool {
         let silent_since = match self.nodes.get(&node) {
-            Some(seen) => (seen.connection == Connection::Open).then_some(seen.heard),
+            Some(seen) => (seen.connection == Connection::Open).then_some(seen.reported_at),
             None => (!self.ended.contains(&node)).then_some(self.elected),
         };
         silent_since.is_some_and(|since| self.now.since(since) < policy.report_patience.max(policy.suspicion))
@@ -182,7 +182,7 @@ impl Observed {
     /// The age of the last report from a member's node. Durations inside the report must be increased by it.
     pub(crate) fn report_age(&self, cluster: &ClusterRecord, member: MemberId) -> Duration {
         let node = cluster.members.get(&member).map(|member| member.node);
-        node.and_then(|node| self.nodes.get(&node)).map_or(Duration::MAX, |seen| self.now.since(seen.heard))
+        node.and_then(|node| self.nodes.get(&node)).map_or(Duration::MAX, |seen| self.now.since(seen.reported_at))
     }
 }
 
@@ -190,11 +190,11 @@ impl Observed {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Witnesses {
     /// The number of standbys that receive messages from the leader.
-    pub hearing: usize,
+    pub connected: usize,
     /// The number of standbys that should stream from the leader and receive nothing.
-    pub deaf: usize,
+    pub disconnected: usize,
     /// The number of standbys that cannot tell: they are cascaded, or the leader may not have admitted them yet.
-    pub mute: usize,
+    pub inconclusive: usize,
     /// The time until the first connected standby counts as disconnected, if it receives nothing more.
     pub next: Option<Duration>,
 }
@@ -205,15 +205,15 @@ pub(crate) fn witnesses(cluster: &ClusterRecord, observed: &Observed, policy: &P
         let Some(report) = observed.fresh(cluster, *member, policy) else { continue };
         let Some(standby) = report.as_standby() else { continue };
         // A cascaded standby streams from its relay, or is switching to it. Its silence says nothing about the leader.
-        let is_fed =
+        let is_cascaded =
             cluster.relay_of(*member).is_some() || standby.upstream.is_some_and(|upstream| upstream.relay.is_some());
-        match hears(standby, Upstream::of(leader, cluster.epoch), observed.report_age(cluster, *member), policy) {
+        match remaining_contact(standby, Upstream::of(leader, cluster.epoch), observed.report_age(cluster, *member), policy) {
             Some(left) => {
-                count.hearing += 1;
+                count.connected += 1;
                 count.next = Some(count.next.map_or(left, |next| next.min(left)));
             }
-            None if is_fed || !may_stream(cluster, observed, policy, leader, *member) => count.mute += 1,
-            None => count.deaf += 1,
+            None if is_cascaded || !may_stream(cluster, observed, policy, leader, *member) => count.inconclusive += 1,
+            None => count.disconnected += 1,
         }
     }
     count
@@ -229,19 +229,19 @@ fn may_stream(
     leader: MemberId,
     member: MemberId,
 ) -> bool {
-    let Some(life) = cluster.members.get(&member).map(|member| member.current()) else { return false };
-    let Some(revision) = cluster.returned.get(&life) else { return true };
+    let Some(incarnation) = cluster.members.get(&member).map(|member| member.current()) else { return false };
+    let Some(revision) = cluster.returned.get(&incarnation) else { return true };
     let let_in = observed.last(cluster, leader).is_some_and(|report| {
         let primary = report.as_primary().filter(|primary| primary.epoch == Some(cluster.epoch));
         report.revision >= *revision
-            && primary.is_some_and(|primary| primary.admitted.contains(&life) && primary.slots.contains(&life))
+            && primary.is_some_and(|primary| primary.admitted.contains(&incarnation) && primary.slots.contains(&incarnation))
     });
     let_in || observed.lease_is_over(cluster, leader, policy)
 }
 
 /// How much longer a standby counts as being in contact with `upstream`. `None` if its WAL receiver does not stream or has been silent too
 /// long.
-pub(crate) fn hears(standby: &StandbySeen, upstream: Upstream, age: Duration, policy: &Policy) -> Option<Duration> {
+pub(crate) fn remaining_contact(standby: &StandbySeen, upstream: Upstream, age: Duration, policy: &Policy) -> Option<Duration> {
     let receiver = standby.receiver.filter(|receiver| receiver.streaming && standby.upstream == Some(upstream))?;
     let silent = Duration::from_millis(receiver.silent_ms).saturating_add(age);
     policy.witness_silence.checked_sub(silent).filter(|left| !left.is_zero())

@@ -2,16 +2,16 @@
 //! One function both decides and explains, so the explanation always matches the decision. It uses only the record, the nodes'
 //! reports and integer arithmetic.
 
-mod facts;
+mod node_facts;
 mod rules;
 mod score;
 mod voters;
-mod who;
+mod request;
 
-pub use facts::{Facts, NodeFacts};
+pub use node_facts::{Facts, NodeFacts};
 pub use rules::PlacementError;
 pub use voters::{voters_to_survive, wanted_voters};
-pub use who::Who;
+pub use request::PlacementRequest;
 
 use pgstead_types::placement::{Against, Judged, Judgement, Load};
 use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, Record};
@@ -40,20 +40,20 @@ impl Placed {
 }
 
 /// Chooses nodes for the requested members. `spec` is the cluster's spec, or the one that is about to replace it.
-pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, who: Who<'_>) -> Placed {
-    let wanted = who.count(spec);
-    let world = match who {
-        Who::New => newest_common(record, facts, spec, wanted),
-        Who::Fork { major, .. } | Who::Restore { major, .. } => {
-            World::new(record, facts, spec, who, Some(major)).filled(wanted)
+pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, request: PlacementRequest<'_>) -> Placed {
+    let wanted = request.count(spec);
+    let selection = match request {
+        PlacementRequest::New => newest_common(record, facts, spec, wanted),
+        PlacementRequest::Fork { major, .. } | PlacementRequest::Restore { major, .. } => {
+            Selection::new(record, facts, spec, request, Some(major)).filled(wanted)
         }
-        Who::More { cluster, .. } | Who::Instead { cluster, .. } | Who::Again { cluster, .. } => {
-            World::new(record, facts, spec, who, Some(cluster.postgres_major)).filled(wanted)
+        PlacementRequest::More { cluster, .. } | PlacementRequest::Replacement { cluster, .. } | PlacementRequest::Existing { cluster, .. } => {
+            Selection::new(record, facts, spec, request, Some(cluster.postgres_major)).filled(wanted)
         }
     };
-    let major = world.major;
-    let (mut chosen, others) = world.in_order(wanted);
-    if let Who::New = who {
+    let major = selection.major;
+    let (mut chosen, others) = selection.in_order(wanted);
+    if let PlacementRequest::New = request {
         lead_first(&mut chosen);
     }
     for (place, judged) in (1..).zip(&mut chosen) {
@@ -62,7 +62,7 @@ pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, who: Who<'_>) -
     let found = chosen.len();
     chosen.extend(others);
     let judgement = Judgement { wanted, major, weights: spec.placement_weights, nodes: chosen };
-    let refused = (found < wanted).then(|| rules::why_refused(record, &judgement, who, found));
+    let refused = (found < wanted).then(|| rules::why_refused(record, &judgement, request, found));
     Placed { judgement, refused }
 }
 
@@ -82,14 +82,14 @@ pub fn is_spread_for(record: &Record, facts: &Facts, cluster: &ClusterRecord, sp
 }
 
 /// Places a new cluster with the spec's version of Postgres. Without one, takes the newest version for which the most members find a node.
-fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, wanted: usize) -> World<'a> {
-    let with = |major| World::new(record, facts, spec, Who::New, major).filled(wanted);
+fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, wanted: usize) -> Selection<'a> {
+    let with = |major| Selection::new(record, facts, spec, PlacementRequest::New, major).filled(wanted);
     if spec.postgres.is_some() {
         return with(spec.postgres);
     }
     let majors = rules::majors(record, facts, spec).into_iter();
-    let best = majors.map(|major| with(Some(major))).max_by_key(|world| (world.chosen.len(), world.major));
-    best.unwrap_or_else(|| World::new(record, facts, spec, Who::New, None))
+    let best = majors.map(|major| with(Some(major))).max_by_key(|selection| (selection.chosen.len(), selection.major));
+    best.unwrap_or_else(|| Selection::new(record, facts, spec, PlacementRequest::New, None))
 }
 
 /// Moves the chosen node with the fewest leaders to the front, so that it gets the first leader. The earlier choice wins a tie.
@@ -101,29 +101,29 @@ fn lead_first(chosen: &mut [Judged]) {
 }
 
 /// The state of a placement while its nodes are chosen one by one.
-struct World<'a> {
+struct Selection<'a> {
     spec: &'a ClusterSpec,
     major: Option<u16>,
     forced: Option<NodeId>,
     beside: Option<&'a BTreeSet<NodeId>>,
     /// The nodes that are not chosen yet, each with its score and the hard rule that excludes it. The zone rule is checked later.
-    left: Vec<(&'a NodeRecord, Judged)>,
+    remaining: Vec<(&'a NodeRecord, Judged)>,
     /// The nodes of the cluster's existing members, followed by the nodes chosen so far.
-    held: Vec<&'a NodeRecord>,
+    occupied: Vec<&'a NodeRecord>,
     /// The occupied nodes whose members are leaving or being replaced.
-    passing: BTreeSet<NodeId>,
+    vacating: BTreeSet<NodeId>,
     chosen: Vec<Judged>,
 }
 
-impl<'a> World<'a> {
-    fn new(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, who: Who<'a>, major: Option<u16>) -> Self {
-        let goes = who.goes();
-        let load = load(record, goes);
-        let stays = who.cluster().into_iter().flat_map(|cluster| cluster.members.values());
-        let stays = stays.filter(|member| Some(member.id) != goes);
-        let lasting = who.cluster().into_iter().flat_map(|cluster| cluster.lasting_members());
+impl<'a> Selection<'a> {
+    fn new(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, request: PlacementRequest<'a>, major: Option<u16>) -> Self {
+        let replaced = request.replaced();
+        let load = load(record, replaced);
+        let stays = request.cluster().into_iter().flat_map(|cluster| cluster.members.values());
+        let stays = stays.filter(|member| Some(member.id) != replaced);
+        let lasting = request.cluster().into_iter().flat_map(|cluster| cluster.lasting_members());
         let lasting: BTreeSet<NodeId> = lasting.map(|member| member.node).collect();
-        let rules = rules::Rules::new(facts, spec, who, major);
+        let rules = rules::Rules::new(facts, spec, request, major);
         let judged = |node: &'a NodeRecord| {
             let load = load.get(&node.id).copied().unwrap_or_default();
             let seen = facts.of(node.id);
@@ -144,11 +144,11 @@ impl<'a> World<'a> {
         Self {
             spec,
             major,
-            forced: who.forced(),
-            beside: if let Who::Fork { beside, .. } = who { Some(beside) } else { None },
-            left: record.nodes.values().map(judged).collect(),
-            passing: stays.clone().map(|member| member.node).filter(|node| !lasting.contains(node)).collect(),
-            held: stays.filter_map(|member| record.nodes.get(&member.node)).collect(),
+            forced: request.forced(),
+            beside: if let PlacementRequest::Fork { beside, .. } = request { Some(beside) } else { None },
+            remaining: record.nodes.values().map(judged).collect(),
+            vacating: stays.clone().map(|member| member.node).filter(|node| !lasting.contains(node)).collect(),
+            occupied: stays.filter_map(|member| record.nodes.get(&member.node)).collect(),
             chosen: Vec::new(),
         }
     }
@@ -160,18 +160,18 @@ impl<'a> World<'a> {
 
     /// Chooses the best remaining node. Returns false if no node qualifies.
     fn pick(&mut self, wanted: usize) -> bool {
-        let (held, round) = (self.held.len(), self.chosen.len());
-        let zone = self.zone_rule(held, wanted - round - 1);
+        let (occupied, round) = (self.occupied.len(), self.chosen.len());
+        let zone = self.zone_rule(occupied, wanted - round - 1);
         let forced = self.forced.filter(|_| round == 0);
         let may = |node: &NodeRecord, judged: &Judged| {
             judged.against.is_none() && forced.is_none_or(|forced| forced == node.id) && zone.against(node).is_none()
         };
-        let left = self.left.iter().enumerate().filter(|(_, (node, judged))| may(node, judged));
-        let best = left.min_by_key(|(_, (node, judged))| self.rank(held, node, judged)).map(|(place, _)| place);
+        let remaining = self.remaining.iter().enumerate().filter(|(_, (node, judged))| may(node, judged));
+        let best = remaining.min_by_key(|(_, (node, judged))| self.rank(occupied, node, judged)).map(|(place, _)| place);
         let Some(place) = best else { return false };
-        let (node, mut judged) = self.left.swap_remove(place);
-        (judged.in_zone, judged.in_region) = self.crowd(held, node);
-        self.held.push(node);
+        let (node, mut judged) = self.remaining.swap_remove(place);
+        (judged.in_zone, judged.in_region) = self.count_neighbours(occupied, node);
+        self.occupied.push(node);
         self.chosen.push(judged);
         true
     }
@@ -179,28 +179,28 @@ impl<'a> World<'a> {
     /// Returns the chosen nodes, and the other nodes ranked as for the last choice, or for the choice that failed.
     fn in_order(mut self, wanted: usize) -> (Vec<Judged>, Vec<Judged>) {
         let still = wanted.saturating_sub(self.chosen.len() + 1);
-        let last = self.held.len() - usize::from(wanted > 0 && self.chosen.len() == wanted);
-        let mut left = std::mem::take(&mut self.left);
+        let last = self.occupied.len() - usize::from(wanted > 0 && self.chosen.len() == wanted);
+        let mut remaining = std::mem::take(&mut self.remaining);
         let zone = self.zone_rule(last, still);
-        for (node, judged) in &mut left {
-            (judged.in_zone, judged.in_region) = self.crowd(last, node);
+        for (node, judged) in &mut remaining {
+            (judged.in_zone, judged.in_region) = self.count_neighbours(last, node);
             let lacks = || self.major.is_none().then_some(Against::NoPostgres { major: None });
             judged.against = judged.against.take().or_else(|| zone.against(node)).or_else(lacks);
         }
-        left.sort_by_key(|(node, judged)| (judged.against.is_some(), self.rank(last, node, judged)));
-        (self.chosen, left.into_iter().map(|(_, judged)| judged).collect())
+        remaining.sort_by_key(|(node, judged)| (judged.against.is_some(), self.rank(last, node, judged)));
+        (self.chosen, remaining.into_iter().map(|(_, judged)| judged).collect())
     }
 
-    fn zone_rule(&self, held: usize, still: usize) -> rules::ZoneRule<'a> {
-        rules::ZoneRule::new(self.spec, &self.held[..held], &self.passing, still)
+    fn zone_rule(&self, occupied: usize, still: usize) -> rules::ZoneRule<'a> {
+        rules::ZoneRule::new(self.spec, &self.occupied[..occupied], &self.vacating, still)
     }
 
     /// A node's sort key. Nodes with fewer of the cluster's members in their zone come first, then in their region; `survive: region`
     /// swaps the two. The load terms fill equal nodes evenly, and the node id makes the order deterministic.
-    fn rank(&self, held: usize, node: &NodeRecord, judged: &Judged) -> impl Ord + use<> {
+    fn rank(&self, occupied: usize, node: &NodeRecord, judged: &Judged) -> impl Ord + use<> {
         let load = judged.load;
         let begins_there = self.beside.is_some_and(|beside| beside.contains(&node.id));
-        let (in_zone, in_region) = self.crowd(held, node);
+        let (in_zone, in_region) = self.count_neighbours(occupied, node);
         (
             if self.spec.survive == Survive::Region { (in_region, in_zone) } else { (in_zone, in_region) },
             !begins_there,
@@ -212,19 +212,19 @@ impl<'a> World<'a> {
     }
 
     /// Counts how many of the first `held` occupied nodes are in the zone of `node`, and how many in its region.
-    fn crowd(&self, held: usize, node: &NodeRecord) -> (usize, usize) {
-        let in_region = self.held[..held].iter().filter(|other| other.region == node.region);
+    fn count_neighbours(&self, occupied: usize, node: &NodeRecord) -> (usize, usize) {
+        let in_region = self.occupied[..occupied].iter().filter(|other| other.region == node.region);
         let in_zone = in_region.clone().filter(|other| other.zone == node.zone);
         (in_zone.count(), in_region.count())
     }
 }
 
 /// Counts the members and leaders on each node, without the member that is being replaced.
-fn load(record: &Record, goes: Option<MemberId>) -> BTreeMap<NodeId, Load> {
+fn load(record: &Record, replaced: Option<MemberId>) -> BTreeMap<NodeId, Load> {
     let mut all: BTreeMap<NodeId, Load> = BTreeMap::new();
     for cluster in record.clusters.values() {
         let leader = cluster.leadership.leader();
-        for member in cluster.members.values().filter(|member| Some(member.id) != goes) {
+        for member in cluster.members.values().filter(|member| Some(member.id) != replaced) {
             let load = all.entry(member.node).or_default();
             load.members += 1;
             load.leaders += usize::from(leader == Some(member.id));

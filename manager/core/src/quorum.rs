@@ -25,12 +25,12 @@ pub struct Missing {
 /// Checks that `promised` satisfies every configuration. The error says what the oldest unsatisfied one lacks.
 /// An empty list of configurations is never satisfied, because no member's promise would be required.
 pub fn electable(configs: &[EpochConfig], promised: &BTreeSet<Incarnation>) -> Result<(), Option<Missing>> {
-    electable_but(configs, promised, &BTreeSet::new())
+    electable_except(configs, promised, &BTreeSet::new())
 }
 
 /// Like [`electable`], but skips the asynchronous configurations of the epochs in `over`. Their leaders can no longer commit,
 /// and they have no standby that acknowledged.
-pub(crate) fn electable_but(
+pub(crate) fn electable_except(
     configs: &[EpochConfig],
     promised: &BTreeSet<Incarnation>,
     over: &BTreeSet<Epoch>,
@@ -44,19 +44,19 @@ pub(crate) fn electable_but(
         if config.asynchronous && config.sync_set.members.is_empty() && over.contains(&config.epoch) {
             continue;
         }
-        if earlier > 0 && is_leader_alone(config) {
+        if earlier > 0 && has_empty_sync_set(config) {
             continue;
         }
-        let heard = config.sync_set.members.intersection(promised).count();
+        let promised_count = config.sync_set.members.intersection(promised).count();
         let needed = promises_needed(&config.sync_set);
-        if heard < needed {
+        if promised_count < needed {
             let mut absent: BTreeSet<Incarnation> = config.sync_set.members.difference(promised).copied().collect();
             if config.commits_without_standby() {
                 // The leader committed without a standby, so no standby's promise would help.
                 absent.clear();
             }
             // The loop ends with the oldest unsatisfied configuration, which is the one that has acknowledged commits.
-            missing = Some(Missing { epoch: config.epoch, leader: config.leader, absent, more: needed - heard });
+            missing = Some(Missing { epoch: config.epoch, leader: config.leader, absent, more: needed - promised_count });
         }
     }
     match missing {
@@ -69,7 +69,7 @@ pub(crate) fn electable_but(
 
 /// Whether a synchronous configuration's set has shrunk to empty. An election skips it unless it is the first, the confirmed one.
 /// A later one has admitted no clients and acknowledged nothing, and cannot be confirmed now that the next epoch is open.
-fn is_leader_alone(config: &EpochConfig) -> bool {
+fn has_empty_sync_set(config: &EpochConfig) -> bool {
     config.sync_set.needed == 0 && !config.asynchronous
 }
 
@@ -83,19 +83,19 @@ mod tests {
     use super::*;
     use pgstead_types::{MemberId, Position, Timeline};
 
-    fn life(n: u128) -> Incarnation {
+    fn incarnation(n: u128) -> Incarnation {
         Incarnation { member: MemberId::from_u128(n), number: 1 }
     }
-    fn lives(all: &[u128]) -> BTreeSet<Incarnation> {
-        all.iter().map(|n| life(*n)).collect()
+    fn incarnations(all: &[u128]) -> BTreeSet<Incarnation> {
+        all.iter().map(|n| incarnation(*n)).collect()
     }
     fn config(epoch: u64, leader: u128, set: &[u128], needed: u8) -> EpochConfig {
         EpochConfig {
             epoch: Epoch(epoch),
-            leader: life(leader),
+            leader: incarnation(leader),
             timeline: Timeline(epoch as u32 + 1),
             start: Position::default(),
-            sync_set: SyncSet { members: lives(set), needed },
+            sync_set: SyncSet { members: incarnations(set), needed },
             asynchronous: false,
             possible_loss: None,
             degraded: false,
@@ -109,22 +109,22 @@ mod tests {
     #[test]
     fn two_standbys_and_one_acknowledgement_need_both_promises() {
         let configs = [config(1, 1, &[2, 3], 1)];
-        assert!(electable(&configs, &lives(&[2])).is_err());
-        assert!(electable(&configs, &lives(&[2, 3])).is_ok());
+        assert!(electable(&configs, &incarnations(&[2])).is_err());
+        assert!(electable(&configs, &incarnations(&[2, 3])).is_ok());
     }
 
     #[test]
     fn the_leaders_own_promise_is_enough() {
-        assert!(electable(&[config(1, 1, &[2, 3], 1)], &lives(&[1])).is_ok());
+        assert!(electable(&[config(1, 1, &[2, 3], 1)], &incarnations(&[1])).is_ok());
     }
 
     #[test]
     fn an_unconfirmed_epoch_does_not_excuse_the_one_before() {
         // Only member 2 acknowledged a commit of leader 1. It was elected with the set {3}, and died before member 3 had the commit.
         let configs = [config(1, 1, &[2, 3], 1), config(2, 2, &[3], 1)];
-        let missing = electable(&configs, &lives(&[3])).unwrap_err().unwrap();
+        let missing = electable(&configs, &incarnations(&[3])).unwrap_err().unwrap();
         assert_eq!((missing.epoch, missing.more), (Epoch(1), 1));
-        assert!(electable(&configs, &lives(&[1, 3])).is_ok());
+        assert!(electable(&configs, &incarnations(&[1, 3])).is_ok());
     }
 
     #[test]
@@ -134,64 +134,64 @@ mod tests {
         let mut second = config(2, 2, &[], 1);
         second.sync_set.members.insert(reborn);
         let configs = [config(1, 1, &[2, 3], 1), second];
-        assert!(electable(&configs, &lives(&[2])).is_ok());
-        assert!(electable(&configs, &lives(&[3])).is_err());
+        assert!(electable(&configs, &incarnations(&[2])).is_ok());
+        assert!(electable(&configs, &incarnations(&[3])).is_err());
     }
 
     #[test]
     fn an_earlier_leaders_promise_does_not_speak_for_a_later_configuration() {
         let configs = [config(1, 1, &[2, 3], 1), config(2, 2, &[3], 1)];
-        assert!(electable(&configs, &lives(&[1])).is_err());
+        assert!(electable(&configs, &incarnations(&[1])).is_err());
     }
 
     #[test]
     fn another_incarnation_does_not_count() {
         let reborn = Incarnation { member: MemberId::from_u128(2), number: 2 };
-        let promised = [reborn, life(3)].into_iter().collect();
+        let promised = [reborn, incarnation(3)].into_iter().collect();
         assert!(electable(&[config(1, 1, &[2, 3], 1)], &promised).is_err());
     }
 
     #[test]
     fn a_member_alone_is_elected_only_by_itself() {
         let configs = [config(1, 1, &[], 0)];
-        assert!(electable(&configs, &lives(&[])).is_err());
-        assert!(electable(&configs, &lives(&[1])).is_ok());
+        assert!(electable(&configs, &incarnations(&[])).is_err());
+        assert!(electable(&configs, &incarnations(&[1])).is_ok());
     }
 
     #[test]
     fn a_leader_alone_that_was_never_confirmed_has_acknowledged_nothing() {
         // Member 2 was chosen after member 1. Its sync set shrank to empty, and it died before the epoch was confirmed.
         let configs = [config(1, 1, &[2], 1), config(2, 2, &[], 0)];
-        assert!(electable(&configs, &lives(&[1])).is_ok());
-        assert!(electable(&configs, &lives(&[2])).is_ok(), "its own promise still speaks for everything before");
-        assert_eq!(electable(&configs, &lives(&[3])).unwrap_err().unwrap().epoch, Epoch(1));
+        assert!(electable(&configs, &incarnations(&[1])).is_ok());
+        assert!(electable(&configs, &incarnations(&[2])).is_ok(), "its own promise still speaks for everything before");
+        assert_eq!(electable(&configs, &incarnations(&[3])).unwrap_err().unwrap().epoch, Epoch(1));
         // Once confirmed, the same configuration is the first. Its leader may then have committed without a standby.
-        assert!(electable(&configs[1..], &lives(&[1, 3])).is_err());
-        assert_eq!(electable(&configs[1..], &lives(&[])).unwrap_err().unwrap().epoch, Epoch(2));
+        assert!(electable(&configs[1..], &incarnations(&[1, 3])).is_err());
+        assert_eq!(electable(&configs[1..], &incarnations(&[])).unwrap_err().unwrap().epoch, Epoch(2));
         // An election without any promise fails, even if every configuration is skipped.
         let configs = [alone(1, 1), config(2, 2, &[], 0)];
-        assert_eq!(electable_but(&configs, &lives(&[]), &[Epoch(1)].into()), Err(None));
-        assert!(electable_but(&configs, &lives(&[3]), &[Epoch(1)].into()).is_ok());
+        assert_eq!(electable_except(&configs, &incarnations(&[]), &[Epoch(1)].into()), Err(None));
+        assert!(electable_except(&configs, &incarnations(&[3]), &[Epoch(1)].into()).is_ok());
     }
 
     #[test]
-    fn an_asynchronous_leader_is_asked_until_it_is_out() {
+    fn an_asynchronous_leaders_promise_is_needed_until_it_has_stopped() {
         let configs = [alone(1, 1)];
-        assert!(electable(&configs, &lives(&[2, 3])).is_err());
-        assert!(electable(&configs, &lives(&[1])).is_ok());
+        assert!(electable(&configs, &incarnations(&[2, 3])).is_err());
+        assert!(electable(&configs, &incarnations(&[1])).is_ok());
         let over = [Epoch(1)].into();
-        assert!(electable_but(&configs, &lives(&[2]), &over).is_ok());
-        assert!(electable_but(&configs, &lives(&[]), &over).is_err());
+        assert!(electable_except(&configs, &incarnations(&[2]), &over).is_ok());
+        assert!(electable_except(&configs, &incarnations(&[]), &over).is_err());
     }
 
     #[test]
     fn a_lease_that_is_over_excuses_no_synchronous_configuration() {
         let configs = [config(1, 1, &[2, 3], 1), alone(2, 2)];
         let over = [Epoch(1), Epoch(2)].into();
-        assert!(electable_but(&configs, &lives(&[3]), &over).is_err());
-        assert!(electable_but(&configs, &lives(&[2]), &over).is_ok(), "the later leader speaks for the earlier one");
+        assert!(electable_except(&configs, &incarnations(&[3]), &over).is_err());
+        assert!(electable_except(&configs, &incarnations(&[2]), &over).is_ok(), "the later leader speaks for the earlier one");
         // A synchronous set with `k` = 0 is not asynchronous, so an expired lease does not excuse it.
-        assert!(electable_but(&[config(1, 1, &[2, 3], 0)], &lives(&[2, 3]), &[Epoch(1)].into()).is_err());
+        assert!(electable_except(&[config(1, 1, &[2, 3], 0)], &incarnations(&[2, 3]), &[Epoch(1)].into()).is_err());
     }
 
     #[test]
@@ -202,7 +202,7 @@ mod tests {
                 let configs = [config(1, 1, &set, k as u8)];
                 for bits in 0u32..(1 << n) {
                     let promised: BTreeSet<_> =
-                        set.iter().enumerate().filter(|(i, _)| bits & (1 << i) != 0).map(|(_, m)| life(*m)).collect();
+                        set.iter().enumerate().filter(|(i, _)| bits & (1 << i) != 0).map(|(_, m)| incarnation(*m)).collect();
                     let others = n - promised.len();
                     let could_acknowledge_without_them = others >= k;
                     assert_eq!(electable(&configs, &promised).is_ok(), !could_acknowledge_without_them, "n={n} k={k}");

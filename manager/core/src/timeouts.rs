@@ -25,7 +25,7 @@ pub struct Policy {
     /// How long an election waits for its preferred member, such as a switchover's target, before it chooses another.
     pub preferred_patience: Duration,
     /// How long an asynchronous cluster waits for other members if its only candidate is on an abandoned timeline.
-    pub astray_patience: Duration,
+    pub abandoned_wal_patience: Duration,
     /// How long a leader that its standbys cannot reach is kept before another member is elected.
     pub cut_patience: Duration,
     /// How long the promotion of a chosen leader may take.
@@ -85,7 +85,7 @@ impl Default for Policy {
             report_patience: Duration::from_secs(10),
             promise_patience: Duration::from_millis(100),
             preferred_patience: Duration::from_secs(2),
-            astray_patience: Duration::from_secs(60),
+            abandoned_wal_patience: Duration::from_secs(60),
             cut_patience: Duration::from_secs(5),
             promotion_deadline: Duration::from_secs(30),
             checkpoint_deadline: Duration::from_secs(120),

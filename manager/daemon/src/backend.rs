@@ -17,7 +17,7 @@ use pgstead_api::backend::{
     SwitchoverAsked, SwitchoverChecked,
 };
 use pgstead_api::backups::BackupService;
-use pgstead_core::{Connection, Who, place};
+use pgstead_core::{Connection, PlacementRequest, place};
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{ClusterChange, Command, Deleted, NodeRecord, NodeService, Record, SETTINGS_CHANGE};
 use pgstead_types::settings::RestartWhen;
@@ -64,7 +64,7 @@ impl Backend for NodeBackend {
         let record = self.consensus.record();
         let mut unreached = self.presence.unreached();
         for (node, seen) in &view.observed.nodes {
-            let silent = now.since(seen.heard);
+            let silent = now.since(seen.reported_at);
             let reports = seen.connection == Connection::Open && silent < self.policy.suspicion;
             let age_ms = u64::try_from(silent.as_millis()).unwrap_or(u64::MAX);
             let unreached = unreached.remove(node).filter(|_| reports);
@@ -101,8 +101,8 @@ impl Backend for NodeBackend {
 
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
         crate::operator::settings_change::refuse_apply_delay(&Default::default(), &spec.settings)?;
-        self.await_nodes(|record, facts| place(record, facts, &spec, Who::New).refused.is_none()).await;
-        let mut new = self.new_cluster(spec, Who::New)?;
+        self.await_nodes(|record, facts| place(record, facts, &spec, PlacementRequest::New).refused.is_none()).await;
+        let mut new = self.new_cluster(spec, PlacementRequest::New)?;
         // pgstead's own choice needs no check, which would take a second.
         let asks = new.spec.memory.or(new.spec.memory_default).is_some() || !new.spec.settings.is_empty();
         new.spec.memory_default = new.spec.memory_default.or_else(|| self.default_memory(&new));

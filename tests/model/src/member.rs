@@ -13,11 +13,11 @@ use std::hash::{Hash, Hasher};
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Entry {
     pub timeline: u32,
-    pub what: What,
+    pub what: WalContent,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum What {
+pub enum WalContent {
     Made,
     Row(u8),
     EndOfRecovery,
@@ -36,18 +36,18 @@ pub fn lsn(count: usize) -> Lsn {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Data {
     pub number: u32,
-    pub log: Vec<Entry>,
+    pub wal: Vec<Entry>,
 }
 
 impl Data {
     pub fn position(&self) -> Position {
-        let timeline = self.log.last().map_or(1, |entry| entry.timeline);
-        Position { timeline: Timeline(timeline), lsn: lsn(self.log.len()) }
+        let timeline = self.wal.last().map_or(1, |entry| entry.timeline);
+        Position { timeline: Timeline(timeline), lsn: lsn(self.wal.len()) }
     }
     pub fn rows(&self) -> impl Iterator<Item = u8> + '_ {
-        self.log.iter().filter_map(|entry| match entry.what {
-            What::Row(row) => Some(row),
-            What::Made | What::EndOfRecovery => None,
+        self.wal.iter().filter_map(|entry| match entry.what {
+            WalContent::Row(row) => Some(row),
+            WalContent::Made | WalContent::EndOfRecovery => None,
         })
     }
 }
@@ -109,7 +109,7 @@ impl Primary {
     /// Whether the first `count` WAL records are acknowledged, under the loaded sync set or an older one that is still in use.
     pub fn acknowledges(&self, count: usize) -> bool {
         let enough = |set: &SyncSetHeld| {
-            let have = set.members.iter().filter(|life| self.senders.get(life).is_some_and(|at| *at >= Some(count)));
+            let have = set.members.iter().filter(|incarnation| self.senders.get(incarnation).is_some_and(|at| *at >= Some(count)));
             have.count() >= usize::from(set.needed)
         };
         enough(&self.sync) || self.before.iter().any(enough)
@@ -125,7 +125,7 @@ pub struct Member {
     pub answer: Option<PromiseHeld>,
     pub postgres: Postgres,
     /// A flush acknowledgement in transit to the primary of that epoch, with the number of flushed WAL records.
-    pub word: Option<(Epoch, Incarnation, usize)>,
+    pub ack_in_transit: Option<(Epoch, Incarnation, usize)>,
 }
 
 /// The answer to a promise in a form that can be hashed, as part of a search state.
@@ -141,11 +141,11 @@ pub fn member_id(n: usize) -> MemberId {
 }
 
 impl Member {
-    pub fn life(&self, n: usize) -> Option<Incarnation> {
+    pub fn incarnation(&self, n: usize) -> Option<Incarnation> {
         self.data.as_ref().map(|data| Incarnation { member: member_id(n), number: data.number })
     }
-    pub fn log(&self) -> &[Entry] {
-        self.data.as_ref().map_or(&[], |data| data.log.as_slice())
+    pub fn wal(&self) -> &[Entry] {
+        self.data.as_ref().map_or(&[], |data| data.wal.as_slice())
     }
     pub fn upstream(&self) -> Option<Upstream> {
         match &self.postgres {
@@ -231,9 +231,9 @@ impl Member {
                 senders: primary
                     .senders
                     .iter()
-                    .map(|(life, flushed)| SenderSeen {
-                        name: life.to_string(),
-                        incarnation: Some(*life),
+                    .map(|(incarnation, flushed)| SenderSeen {
+                        name: incarnation.to_string(),
+                        incarnation: Some(*incarnation),
                         streaming: flushed.is_some(),
                         flushed: flushed.map(lsn),
                         replayed: None,

@@ -1,6 +1,6 @@
 //! Searches all states breadth first, so that the first path found to a violation is a shortest one.
 
-use crate::state::{Bounds, Happens, State};
+use crate::state::{Bounds, Transition, State};
 use std::collections::HashSet;
 use std::collections::VecDeque;
 
@@ -16,24 +16,24 @@ pub struct Found {
     /// False if the search stopped at the limit on states.
     pub complete: bool,
     /// The violated property, and the sequence of events that leads to the violation.
-    pub broken: Option<(String, Vec<Happens>)>,
+    pub broken: Option<(String, Vec<Transition>)>,
 }
 
 pub fn search(bounds: &Bounds, states_max: usize) -> Found {
     let start = State::start(bounds);
     let mut known = HashSet::from([start.hashes()]);
     // For each state, the index of its predecessor and the event that led to it.
-    let mut from: Vec<(usize, Happens)> = vec![(0, Happens::BeginEpoch { preferred: None })];
+    let mut from: Vec<(usize, Transition)> = vec![(0, Transition::BeginEpoch { preferred: None })];
     let mut open = VecDeque::from([(0usize, start)]);
     let mut found = Found { states: 1, transitions: 0, confirmed_later: 0, settled: 0, complete: true, broken: None };
     while let Some((number, state)) = open.pop_front() {
-        for (happens, after) in state.next(bounds) {
+        for (transition, after) in state.next(bounds) {
             found.transitions += 1;
-            found.settled += usize::from(matches!(happens, Happens::Decide { change: "settle the sync set", .. }));
+            found.settled += usize::from(matches!(transition, Transition::Decide { change: "settle the sync set", .. }));
             let after = match after {
                 Ok(after) => after,
                 Err(why) => {
-                    found.broken = Some((why, course(&from, number, happens)));
+                    found.broken = Some((why, path(&from, number, transition)));
                     return found;
                 }
             };
@@ -46,20 +46,20 @@ pub fn search(bounds: &Bounds, states_max: usize) -> Found {
             }
             found.states += 1;
             found.confirmed_later += usize::from(after.record.epoch.0 > 1 && after.record.is_confirmed());
-            from.push((number, happens));
+            from.push((number, transition));
             open.push_back((from.len() - 1, after));
         }
     }
     found
 }
 
-fn course(from: &[(usize, Happens)], mut number: usize, last: Happens) -> Vec<Happens> {
-    let mut course = vec![last];
+fn path(from: &[(usize, Transition)], mut number: usize, last: Transition) -> Vec<Transition> {
+    let mut path = vec![last];
     while number != 0 {
-        let (before, happens) = &from[number];
-        course.push(happens.clone());
+        let (before, transition) = &from[number];
+        path.push(transition.clone());
         number = *before;
     }
-    course.reverse();
-    course
+    path.reverse();
+    path
 }

@@ -1,6 +1,6 @@
 //! One state of the exhaustive check, the transitions that can follow it, and the properties that it must satisfy.
 
-use crate::member::{Data, Entry, Member, Postgres, Primary, PromiseHeld, REVISION, SyncSetHeld, What, member_id};
+use crate::member::{Data, Entry, Member, Postgres, Primary, PromiseHeld, REVISION, SyncSetHeld, WalContent, member_id};
 use pgstead_agent::Action;
 use pgstead_core::{Connection, Memory, NodeSeen, Observed, Policy};
 use pgstead_types::record::{ClusterChange, ClusterRecord, Command, EpochReason, Leadership, Record};
@@ -13,17 +13,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 mod bounds;
-mod founded;
+mod initial_record;
 
 use bounds::{CLUSTER, node_id};
-use founded::founded;
+use initial_record::initial_record;
 use pgstead_types::{Epoch, Incarnation, Tick, WallTime};
 
 pub use bounds::Bounds;
 
 /// The event that leads from one state to the next.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Happens {
+pub enum Transition {
     Write {
         at: usize,
     },
@@ -62,7 +62,7 @@ pub enum Happens {
     },
 }
 
-impl fmt::Display for Happens {
+impl fmt::Display for Transition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self:?}")
     }
@@ -82,19 +82,19 @@ pub struct State {
 }
 
 /// The possible next events, each with the resulting state or the property that it violates.
-pub type Next = Vec<(Happens, Result<State, String>)>;
+pub type Next = Vec<(Transition, Result<State, String>)>;
 
 impl State {
     /// The initial state: epoch 1 is confirmed, all standbys stream, and no row is written.
     pub fn start(bounds: &Bounds) -> Self {
-        let record = founded(bounds);
+        let record = initial_record(bounds);
         let cluster = &record.clusters[&CLUSTER];
-        let log = vec![Entry { timeline: 1, what: What::Made }, Entry { timeline: 2, what: What::EndOfRecovery }];
-        let lives: BTreeSet<Incarnation> =
+        let wal = vec![Entry { timeline: 1, what: WalContent::Made }, Entry { timeline: 2, what: WalContent::EndOfRecovery }];
+        let incarnations: BTreeSet<Incarnation> =
             (1..bounds.members).map(|n| Incarnation { member: member_id(n), number: 1 }).collect();
         let upstream = pgstead_types::report::Upstream::of(member_id(0), Epoch(1));
         let member = |n: usize| Member {
-            data: Some(Data { number: 1, log: log.clone() }),
+            data: Some(Data { number: 1, wal: wal.clone() }),
             held: 1,
             promised: Epoch(1),
             answer: None,
@@ -105,14 +105,14 @@ impl State {
                     fork: 1,
                     sync: SyncSetHeld::from(&cluster.configs[0].sync_set),
                     before: BTreeSet::new(),
-                    admitted: lives.clone(),
+                    admitted: incarnations.clone(),
                     open: true,
-                    senders: lives.iter().map(|life| (*life, Some(2))).collect(),
+                    senders: incarnations.iter().map(|incarnation| (*incarnation, Some(2))).collect(),
                 })
             } else {
                 Postgres::Standby { upstream: Some(upstream) }
             },
-            word: None,
+            ack_in_transit: None,
         };
         Self {
             record: Arc::new(cluster.clone()),
@@ -177,60 +177,60 @@ impl State {
         }
         let mut after = self.clone();
         after.rows += 1;
-        let what = What::Row(after.rows);
+        let what = WalContent::Row(after.rows);
         if let Some(data) = after.members[n].data.as_mut() {
-            data.log.push(Entry { timeline, what });
+            data.wal.push(Entry { timeline, what });
         }
-        next.push((Happens::Write { at: n }, after.acknowledge(n)));
+        next.push((Transition::Write { at: n }, after.acknowledge(n)));
     }
 
     /// A standby connects to the primary of its upstream's epoch, or receives the next WAL record from it.
     fn stream(&self, n: usize, next: &mut Next) {
-        let (Some(upstream), Some(life)) = (self.members[n].upstream(), self.members[n].life(n)) else { return };
+        let (Some(upstream), Some(incarnation)) = (self.members[n].upstream(), self.members[n].incarnation(n)) else { return };
         let Some(leader) = self.index(upstream.leader) else { return };
         let Some(primary) = self.primary(leader).filter(|primary| primary.epoch == upstream.epoch) else { return };
-        let (mine, theirs) = (self.members[n].log(), self.members[leader].log());
+        let (mine, theirs) = (self.members[n].wal(), self.members[leader].wal());
         let is_prefix = theirs.starts_with(mine);
-        if !primary.senders.contains_key(&life) {
-            if !primary.admitted.contains(&life) || !admits(theirs, mine) {
+        if !primary.senders.contains_key(&incarnation) {
+            if !primary.admitted.contains(&incarnation) || !admits(theirs, mine) {
                 return;
             }
             let mut after = self.clone();
             if let Some(primary) = after.primary_mut(leader) {
-                primary.senders.insert(life, None);
+                primary.senders.insert(incarnation, None);
             }
-            after.members[n].word = Some((upstream.epoch, life, mine.len()));
+            after.members[n].ack_in_transit = Some((upstream.epoch, incarnation, mine.len()));
             let after = match is_prefix {
                 true => Ok(after),
                 false => Err(format!("member {n} streams from {leader} with a log that is no prefix of its own")),
             };
-            next.push((Happens::Connect { from: n }, after));
+            next.push((Transition::Connect { from: n }, after));
         } else if is_prefix && mine.len() < theirs.len() {
             let mut after = self.clone();
             let record = theirs[mine.len()];
             if let Some(data) = after.members[n].data.as_mut() {
-                data.log.push(record);
+                data.wal.push(record);
             }
-            after.members[n].word = Some((upstream.epoch, life, mine.len() + 1));
-            next.push((Happens::Replicate { to: n }, Ok(after)));
+            after.members[n].ack_in_transit = Some((upstream.epoch, incarnation, mine.len() + 1));
+            next.push((Transition::Replicate { to: n }, Ok(after)));
         }
     }
 
     fn hear(&self, n: usize, next: &mut Next) {
-        let Some((epoch, life, count)) = self.members[n].word else { return };
+        let Some((epoch, incarnation, count)) = self.members[n].ack_in_transit else { return };
         let mut after = self.clone();
-        after.members[n].word = None;
+        after.members[n].ack_in_transit = None;
         let leader = (0..self.members.len()).find(|n| {
-            self.primary(*n).is_some_and(|primary| primary.epoch == epoch && primary.senders.contains_key(&life))
+            self.primary(*n).is_some_and(|primary| primary.epoch == epoch && primary.senders.contains_key(&incarnation))
         });
         let Some(leader) = leader else {
-            next.push((Happens::Hear { from: n }, Ok(after)));
+            next.push((Transition::Hear { from: n }, Ok(after)));
             return;
         };
         if let Some(primary) = after.primary_mut(leader) {
-            primary.senders.insert(life, Some(count));
+            primary.senders.insert(incarnation, Some(count));
         }
-        next.push((Happens::Hear { from: n }, after.acknowledge(leader)));
+        next.push((Transition::Hear { from: n }, after.acknowledge(leader)));
     }
 
     fn load(&self, n: usize, next: &mut Next) {
@@ -239,15 +239,15 @@ impl State {
             if let Some(primary) = after.primary_mut(n) {
                 primary.before.clear();
             }
-            next.push((Happens::Loaded { at: n }, after.acknowledge(n)));
+            next.push((Transition::Loaded { at: n }, after.acknowledge(n)));
         }
     }
 
     /// Acknowledges every waiting commit that enough standbys have flushed. Delays are modelled only by acknowledgements in transit.
     fn acknowledge(mut self, n: usize) -> Result<Self, String> {
         let Some(primary) = self.primary(n).filter(|primary| primary.open).cloned() else { return Ok(self) };
-        for (at, entry) in self.members[n].log().to_vec().into_iter().enumerate() {
-            let What::Row(row) = entry.what else { continue };
+        for (at, entry) in self.members[n].wal().to_vec().into_iter().enumerate() {
+            let WalContent::Row(row) = entry.what else { continue };
             let waits = entry.timeline == primary.timeline && !self.acknowledged.contains(&row);
             if !waits || !primary.acknowledges(at + 1) {
                 continue;
@@ -273,16 +273,16 @@ impl State {
             after.crashes += 1;
             after.members[n].postgres = Postgres::Down;
             if let Some(data) = after.members[n].data.as_mut().filter(|_| bounds.disks_lie) {
-                data.log.pop();
+                data.wal.pop();
             }
-            next.push((Happens::Crash { whom: n }, Ok(after)));
+            next.push((Transition::Crash { whom: n }, Ok(after)));
         }
         if self.losses < bounds.losses && self.members[n].data.is_some() {
             let mut after = self.clone();
             after.losses += 1;
             after.members[n].postgres = Postgres::Down;
             after.members[n].data = None;
-            next.push((Happens::LoseData { whom: n }, Ok(after)));
+            next.push((Transition::LoseData { whom: n }, Ok(after)));
         }
     }
 
@@ -293,7 +293,7 @@ impl State {
         let step = action.step();
         let mut after = self.clone();
         if after.carry_out(n, action) {
-            next.push((Happens::Step { of: n, step }, after.acknowledge(n)));
+            next.push((Transition::Step { of: n, step }, after.acknowledge(n)));
         }
     }
 
@@ -315,8 +315,8 @@ impl State {
                 if member.promised != epoch {
                     return false;
                 }
-                let fork = data.log.len();
-                data.log.push(Entry { timeline: timeline.0, what: What::EndOfRecovery });
+                let fork = data.wal.len();
+                data.wal.push(Entry { timeline: timeline.0, what: WalContent::EndOfRecovery });
                 member.postgres = Postgres::Primary(Primary {
                     epoch,
                     timeline: timeline.0,
@@ -339,7 +339,7 @@ impl State {
                 if primary.sync != wanted {
                     primary.before.insert(std::mem::replace(&mut primary.sync, wanted));
                 }
-                primary.senders.retain(|life, _| admitted.contains(life));
+                primary.senders.retain(|incarnation, _| admitted.contains(incarnation));
                 primary.admitted = admitted;
             }
             Action::Follow { of } => {
@@ -354,9 +354,9 @@ impl State {
                 if self.primary(leader).filter(serves).is_none() {
                     return false;
                 }
-                let log = self.members[leader].log().to_vec();
+                let wal = self.members[leader].wal().to_vec();
                 let member = &mut self.members[n];
-                member.data = Some(Data { number: incarnation.number, log });
+                member.data = Some(Data { number: incarnation.number, wal });
                 member.held = incarnation.number;
                 member.postgres = Postgres::Down;
             }
@@ -404,7 +404,7 @@ impl State {
                     record_form: 0,
                     findings: Vec::new(),
                 };
-                let node = NodeSeen { connection: Connection::Open, heard: now, report, ended_sessions: Vec::new() };
+                let node = NodeSeen { connection: Connection::Open, reported_at: now, report, ended_sessions: Vec::new() };
                 (node_id(n), node)
             });
             let observed = Observed { now, revision: REVISION, nodes: nodes.collect(), ..Observed::default() };
@@ -416,7 +416,7 @@ impl State {
             }
             let name = name_of(&change);
             if let Some(after) = self.changed(&change) {
-                next.push((Happens::Decide { hears, change: name }, after.hold_property(bounds)));
+                next.push((Transition::Decide { hears, change: name }, after.hold_property(bounds)));
             }
             seen.push(change);
         }
@@ -433,7 +433,7 @@ impl State {
             let change = ClusterChange::BeginEpoch { epoch: self.record.epoch.next(), reason, preferred };
             if let (Some(after), true) = (self.changed(&change), preferred.is_none() || leader.is_some()) {
                 let preferred = preferred.and_then(|member| self.index(member));
-                next.push((Happens::BeginEpoch { preferred }, Ok(after)));
+                next.push((Transition::BeginEpoch { preferred }, Ok(after)));
             }
             if leader.is_none() {
                 return;

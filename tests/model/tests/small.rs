@@ -31,6 +31,6 @@ fn three_members_hold_through_two_epochs() {
 fn a_disk_that_lies_is_found_to_lose_a_row() {
     let bounds = Bounds { members: 3, needed: 1, epochs: 2, rows: 1, crashes: 1, losses: 0, disks_lie: true };
     let found = search(&bounds, STATES_MAX);
-    let (why, course) = found.broken.expect("a row that was acknowledged and not kept is lost");
-    assert!(why.contains("lacks the acknowledged rows"), "{why}: {course:#?}");
+    let (why, path) = found.broken.expect("a row that was acknowledged and not kept is lost");
+    assert!(why.contains("lacks the acknowledged rows"), "{why}: {path:#?}");
 }

@@ -1,6 +1,6 @@
 //! Simulates cascading replication, and computes independently of the controller which standbys should be cascaded in the end.
 
-use crate::machine::{Mode, Told};
+use crate::machine::{Mode, StandbyConfig};
 use crate::rng::Rng;
 use crate::world::{World, member_id};
 use pgstead_types::record::Record;
@@ -43,11 +43,11 @@ impl World {
         if step == 0 {
             run.slots.extend(admitted);
             let relays = (!admitted.is_empty()).then(|| (epoch, admitted.clone()));
-            run.tell(Told { relays, ..run.wanted.clone() });
+            run.write_config(StandbyConfig { relays, ..run.wanted.clone() });
             return Ok(());
         }
         run.upstream = run.wanted.upstream;
-        run.note_told();
+        run.note_config_loaded();
         run.relaying = (!admitted.is_empty()).then_some(epoch);
         run.admitted.clone_from(admitted);
         run.slots.clone_from(admitted);
@@ -98,6 +98,6 @@ pub fn unsettled(world: &World, leader: usize) -> Option<String> {
     }
     // The leader must keep no slot for a cascaded standby.
     let run = world.machines[leader].run.as_ref()?;
-    let kept = run.slots.iter().find(|life| cluster.relay_of(life.member).is_some());
-    kept.map(|life| format!("the leader keeps a slot for {life}, which another standby feeds"))
+    let kept = run.slots.iter().find(|incarnation| cluster.relay_of(incarnation.member).is_some());
+    kept.map(|incarnation| format!("the leader keeps a slot for {incarnation}, which another standby feeds"))
 }

@@ -2,7 +2,7 @@
 //! gateway, so only `pg_hba.conf` and the sync set keep them from committing on the wrong primary.
 
 use crate::machine::{Mode, SyncNames, Wait};
-use crate::wal::What;
+use crate::wal::WalContent;
 use crate::world::{Event, World};
 use pgstead_types::Lsn;
 use std::collections::BTreeSet;
@@ -121,7 +121,7 @@ impl World {
             Mode::Primary { timeline, .. } if run.takes_writes() => timeline,
             _ => return self.answer(to, client, row, Answer::Refused),
         };
-        let end = data.wal.write(timeline, What::Row(row));
+        let end = data.wal.write(timeline, WalContent::Row(row));
         run.waits.push_back(Wait { client, row, end });
         self.flush(to);
     }
@@ -131,7 +131,7 @@ impl World {
         let Some((run, data)) = self.machines[n].live() else { return };
         let Mode::Primary { timeline, .. } = run.mode else { return };
         if run.takes_writes() {
-            data.wal.write(timeline, What::Bulk);
+            data.wal.write(timeline, WalContent::Bulk);
             self.flush(n);
         }
     }
@@ -152,7 +152,7 @@ impl World {
                 have.count() >= usize::from(set.needed)
             }
         };
-        let names = run.may_go_by();
+        let names = run.weakest_sync_set();
         let is_done = |wait: &Wait| wait.end <= flushed && enough(&names, wait.end);
         let (done, left) = std::mem::take(&mut run.waits).into_iter().partition(is_done);
         run.waits = left;

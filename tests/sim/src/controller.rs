@@ -22,7 +22,7 @@ pub struct Controller {
 
 impl World {
     /// Starts or stops the controller on node `n`, depending on whether it leads Raft.
-    pub fn look_at_leadership(&mut self, n: usize) {
+    pub fn update_controller(&mut self, n: usize) {
         let term = self.raft.leads(n);
         let now = self.own(n);
         let Some(daemon) = self.machines[n].daemon.as_mut() else { return };
@@ -57,7 +57,7 @@ impl World {
         let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) else {
             return;
         };
-        if controller.observed.hear(report, now) {
+        if controller.observed.receive_report(report, now) {
             self.decide(n);
         }
     }

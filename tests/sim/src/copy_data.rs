@@ -8,7 +8,7 @@ use crate::world::{World, member_id};
 use pgstead_types::{Epoch, Incarnation, MemberId};
 
 /// The number of recent WAL records that a base backup includes.
-const COPIED_LOG: usize = 20;
+const COPIED_WAL_RECORDS: usize = 20;
 
 impl World {
     pub(crate) fn init_database(&mut self, n: usize, step: usize, incarnation: Incarnation) -> Part {
@@ -64,10 +64,10 @@ impl World {
             return Part::Failed("no space is left on the device".into());
         }
         if work.step == 0 {
-            let given_up = |life| self.cluster().is_some_and(|cluster| cluster.is_abandoned(life));
-            let held = self.machines[n].data().map(|data| data.incarnation).filter(|life| given_up(*life));
+            let given_up = |incarnation| self.cluster().is_some_and(|cluster| cluster.is_abandoned(incarnation));
+            let held = self.machines[n].data().map(|data| data.incarnation).filter(|incarnation| given_up(*incarnation));
             let disk = &mut self.machines[n].disk;
-            disk.kept.extend(held.map(|life| life.number));
+            disk.kept.extend(held.map(|incarnation| incarnation.number));
             if let Some(data) = disk.data.take().filter(|data| data.complete) {
                 disk.aside = Some(data);
             }
@@ -86,7 +86,7 @@ impl World {
             flushed: source.flushed,
             history_files: source.history_files,
             // A base backup has the WAL from its starting checkpoint on, and nothing older.
-            removed: source.flushed.saturating_sub(COPIED_LOG).max(source.removed),
+            removed: source.flushed.saturating_sub(COPIED_WAL_RECORDS).max(source.removed),
             ..Data::begun(incarnation)
         };
         let disk = &mut self.machines[n].disk;

@@ -71,7 +71,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn add(&mut self, course: &crate::run::Course) {
+    pub fn add(&mut self, course: &crate::run::RunResult) {
         for (what, count) in &course.counts {
             *self.counts.entry(what.clone()).or_default() += count;
         }
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_run_that_never_showed_something_is_complained_of() {
+    fn a_long_series_in_which_a_step_never_occurs_is_reported() {
         let mut tally = Tally { seeds: 300, changed_leader: 149, ..Tally::default() };
         tally.counts = required().into_iter().map(|what| (what, 1)).collect();
         tally.counts.remove("step: fence");

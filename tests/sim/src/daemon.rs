@@ -52,7 +52,7 @@ impl World {
             asked_to_refuse: None,
             refusing: None,
             findings: BTreeSet::new(),
-            stands_since: None,
+            replay_paused_since: None,
         });
         // A restarted daemon cannot know how much of a saved refusal has passed, so it counts the full time again.
         let own = self.own(n);
@@ -143,8 +143,8 @@ impl World {
             if let Some(daemon) = self.machines[n].daemon.as_mut() {
                 daemon.last_sent = None;
             }
-            self.tend_lease(n);
-            self.look(n);
+            self.renew_lease(n);
+            self.check_member(n);
             self.after_own(n, HEARTBEAT, Event::Heartbeat { node: n, session });
         }
     }
@@ -154,12 +154,12 @@ impl World {
             if let Some(daemon) = self.machines[n].daemon.as_mut() {
                 daemon.probe_due = false;
             }
-            self.look(n);
+            self.check_member(n);
         }
     }
 
     /// One round of the daemon: observe the member, decide, start the action, and report.
-    fn look(&mut self, n: usize) {
+    fn check_member(&mut self, n: usize) {
         let record = self.record_of(n);
         self.end_refusal(n);
         self.remove_override(n);
@@ -186,7 +186,7 @@ impl World {
             seen.findings = next.findings;
             let revision = record.clusters.get(&CLUSTER).map_or(0, |cluster| cluster.revision);
             if next.action.is_none() && record.clusters.get(&CLUSTER).is_some_and(ClusterRecord::is_confirmed) {
-                self.ends_to_replay(n);
+                self.stop_if_replay_paused(n);
             }
             self.begin(n, revision, next.action);
             members.push(seen);
@@ -235,8 +235,8 @@ impl World {
         let session = daemon.session;
         let step = action.step();
         daemon.work =
-            Some(Work { revision, serial, action, step: 0, attempt, began: now, source: None, lowers_places: false });
-        self.count(crate::tally::of_step(step));
+            Some(Work { revision, serial, action, step: 0, attempt, began: now, source: None, lowers_max_connections: false });
+        self.count(crate::coverage::of_step(step));
         self.say(format!("{:<9} {step}", World::member_name(n)));
         let delay = self.rng.ms(1, 8);
         self.after(delay, Event::Act { node: n, session, serial });

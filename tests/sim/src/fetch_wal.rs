@@ -7,7 +7,7 @@ use pgstead_types::{Epoch, MemberId, Position};
 use std::time::Duration;
 
 impl World {
-    pub(crate) fn fetch_log(&mut self, n: usize, work: &Work, epoch: Epoch, from: MemberId, upto: Position) -> Part {
+    pub(crate) fn fetch_wal(&mut self, n: usize, work: &Work, epoch: Epoch, from: MemberId, upto: Position) -> Part {
         let (quick, took) = (self.later.ms(1, 10), self.later.ms(5, 600));
         match work.step {
             0 => {
@@ -33,7 +33,7 @@ impl World {
             }
             1 => Part::Again(Duration::from_millis(20)),
             _ => {
-                if self.take_log(n, epoch, from, upto) {
+                if self.copy_missing_wal(n, epoch, from, upto) {
                     self.count("log fetched from another promiser");
                 }
                 if let Some(fetch) = &mut self.machines[n].disk.notes.fetch {
@@ -45,7 +45,7 @@ impl World {
     }
 
     /// Copies the missing WAL, and returns whether any arrived. A connection that breaks delivers only a part.
-    fn take_log(&mut self, n: usize, epoch: Epoch, from: MemberId, upto: Position) -> bool {
+    fn copy_missing_wal(&mut self, n: usize, epoch: Epoch, from: MemberId, upto: Position) -> bool {
         let broken = self.later.chance(15);
         let Some(holder) = (0..self.members).find(|m| member_id(*m) == from) else { return false };
         let orders = |world: &World, m: usize| {

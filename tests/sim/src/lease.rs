@@ -1,8 +1,8 @@
 //! Simulates leases: a node asks with its heartbeat, the controller grants after a real quorum round, and the guard counts on its node's
 //! clock. Also simulates the refusals of elections that a leader asks for when no controller answers.
 
-use crate::machine::Held;
-use crate::world::{CLUSTER, Event, Inner, World, member_id, node_id};
+use crate::machine::HeldLease;
+use crate::world::{CLUSTER, Event, PostgresEvent, World, member_id, node_id};
 use pgstead_agent::lease::{leads_under_lease, may_forget_lease, may_refuse, refusals_needed, renews_lease};
 use pgstead_types::Tick;
 use pgstead_types::lease::{LeaseGrant, RefusalRequest};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// A node's request for a lease or a refusal, with the daemon session that gets the answer.
 #[derive(Clone, Copy)]
-pub struct Asked {
+pub struct LeaseRequest {
     from: usize,
     session: u64,
     /// The time at which the request was sent, on the sender's clock.
@@ -21,17 +21,17 @@ pub struct Asked {
 }
 
 pub enum Message {
-    Ask(Asked),
-    Granted { asked: Asked, grant: LeaseGrant },
-    Refuse { asked: Asked, request: Box<RefusalRequest> },
-    Refuses { asked: Asked, member: usize },
+    Ask(LeaseRequest),
+    Granted { asked: LeaseRequest, grant: LeaseGrant },
+    Refuse { asked: LeaseRequest, request: Box<RefusalRequest> },
+    Refuses { asked: LeaseRequest, member: usize },
 }
 
 /// The controller's pending lease requests: those that wait for the next quorum round, and those in the current one.
 #[derive(Default)]
 pub struct Granting {
-    waiting: Vec<Asked>,
-    round: Option<(u64, Vec<Asked>)>,
+    waiting: Vec<LeaseRequest>,
+    round: Option<(u64, Vec<LeaseRequest>)>,
 }
 
 impl World {
@@ -64,7 +64,7 @@ impl World {
                 if self.session(to) != Some(asked.session) {
                     return;
                 }
-                let held = Held { end: asked.sent + Duration::from_millis(grant.lease_ms), revision: grant.revision };
+                let held = HeldLease { end: asked.sent + Duration::from_millis(grant.lease_ms), revision: grant.revision };
                 if let Some(daemon) = self.machines[to].daemon.as_mut()
                     && daemon.held.is_none_or(|now| now.end < held.end)
                 {
@@ -81,7 +81,7 @@ impl World {
                 if let Some(daemon) = self.machines[to].daemon.as_mut() {
                     daemon.refusals.insert(member_id(member), until);
                 }
-                self.go_on_by_refusals(to);
+                self.extend_lease_by_refusals(to);
             }
         }
     }
@@ -135,7 +135,7 @@ impl World {
     // --- a leader's node
 
     /// Requests a new lease if one is due, and passes the current one to the guard. It is called with each heartbeat.
-    pub(crate) fn tend_lease(&mut self, n: usize) {
+    pub(crate) fn renew_lease(&mut self, n: usize) {
         if n >= self.members {
             return;
         }
@@ -148,11 +148,11 @@ impl World {
         let due = daemon.asked_at.is_none_or(|at| now.since(at) >= renew);
         if let (true, Some(to), true) = (asks, to, due) {
             daemon.asked_at = Some(now);
-            let asked = Asked { from: n, session: daemon.session, sent: now };
+            let asked = LeaseRequest { from: n, session: daemon.session, sent: now };
             self.carry(n, to, Message::Ask(asked));
         }
         self.keep_lease(n);
-        self.go_on_by_refusals(n);
+        self.extend_lease_by_refusals(n);
     }
 
     /// Passes a granted lease to the guard, once the node has applied the revision that the grant names.
@@ -188,7 +188,7 @@ impl World {
         run.lease = Some(end);
         let id = run.id;
         let left = self.machines[n].clock.lasts(end.since(now));
-        self.after(left, Event::Postgres { node: n, run: id, what: Inner::LeaseOver });
+        self.after(left, Event::Postgres { node: n, run: id, what: PostgresEvent::LeaseOver });
         self.touch(n);
     }
 
@@ -200,7 +200,7 @@ impl World {
         if now < end {
             // The lease was renewed or the clock has slowed down, so the timer is set again.
             let left = self.machines[n].clock.lasts(end.since(now)).max(Duration::from_millis(1));
-            return self.after(left, Event::Postgres { node: n, run: id, what: Inner::LeaseOver });
+            return self.after(left, Event::Postgres { node: n, run: id, what: PostgresEvent::LeaseOver });
         }
         self.count("guards that ended a lease");
         self.say(format!("{:<9} its lease is over: the guard ends Postgres", World::member_name(n)));
@@ -208,7 +208,7 @@ impl World {
     }
 
     /// Kills Postgres on a machine that was frozen past the end of its lease. The guard is assumed to wake first.
-    pub(crate) fn end_what_outlived_its_lease(&mut self, n: usize) {
+    pub(crate) fn enforce_lease_after_thaw(&mut self, n: usize) {
         let now = self.own(n);
         if self.machines[n].run.as_ref().and_then(|run| run.lease).is_some_and(|end| now >= end) {
             self.on_lease_over(n);
@@ -216,7 +216,7 @@ impl World {
     }
 
     /// Asks members to refuse elections when the lease is about to expire, and extends the lease if enough of them agree.
-    fn go_on_by_refusals(&mut self, n: usize) {
+    fn extend_lease_by_refusals(&mut self, n: usize) {
         let record = self.record_of(n);
         let (Some(cluster), now, lease) = (record.clusters.get(&CLUSTER), self.own(n), self.policy.lease) else {
             return;
@@ -236,7 +236,7 @@ impl World {
             return;
         }
         daemon.asked_to_refuse = Some(now);
-        let asked = Asked { from: n, session: daemon.session, sent: now };
+        let asked = LeaseRequest { from: n, session: daemon.session, sent: now };
         for other in (0..self.members).filter(|other| needed.ask.contains(&member_id(*other))) {
             let request = Box::new(needed.request(cluster, member_id(other), lease));
             self.carry(n, other, Message::Refuse { asked, request });
@@ -245,7 +245,7 @@ impl World {
 
     // --- a member that is asked to refuse elections
 
-    fn on_asked_to_refuse(&mut self, n: usize, asked: Asked, request: &RefusalRequest) {
+    fn on_asked_to_refuse(&mut self, n: usize, asked: LeaseRequest, request: &RefusalRequest) {
         let record = self.record_of(n);
         let Some(cluster) = record.clusters.get(&CLUSTER) else { return };
         if self.machines[n].daemon.as_ref().is_none_or(|daemon| daemon.work.is_some()) {

@@ -4,9 +4,9 @@
 use crate::faults::Fault;
 use crate::invariants::final_state;
 use crate::rng::Rng;
-use crate::run::{Course, play, settle};
+use crate::run::{RunResult, play, settle};
 use crate::world::{CLUSTER, Event, World, member_id, member_record, node_id};
-use pgstead_core::{Facts, Observed, Policy, emptied, may_leave};
+use pgstead_core::{Facts, Observed, Policy, evacuation_reason, may_leave};
 use pgstead_types::record::{Command, MemberRecord, Record};
 use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::spec::ClusterSpec;
@@ -24,7 +24,7 @@ pub fn next_move(record: &Record, observed: &Observed, policy: &Policy, machines
     // A leader on a drained node needs a switchover first, which the simulation does not model.
     let stays = |member: &&MemberRecord| cluster.leadership.leader() != Some(member.id);
     let is_due = |member: &&MemberRecord| {
-        let why = record.nodes.get(&member.node).and_then(|node| emptied(node, observed, policy));
+        let why = record.nodes.get(&member.node).and_then(|node| evacuation_reason(node, observed, policy));
         why.is_some_and(|why| may_leave(cluster, member, why, observed, policy))
     };
     let member = cluster.members.values().filter(stays).find(is_due)?;
@@ -40,9 +40,9 @@ pub fn next_move(record: &Record, observed: &Observed, policy: &Policy, machines
 
 impl World {
     /// Kills a host that stays down when the faults end, until `find_hosts` restarts it.
-    pub fn lose_host(&mut self, n: usize, heard: bool) {
+    pub fn lose_host(&mut self, n: usize, closes_connections: bool) {
         self.lost_hosts.insert(n);
-        self.inflict(Fault::KillNode { node: n, heard });
+        self.inflict(Fault::KillNode { node: n, closes_connections });
     }
     pub fn find_hosts(&mut self) {
         for n in std::mem::take(&mut self.lost_hosts) {
@@ -51,7 +51,7 @@ impl World {
     }
 }
 
-pub fn run_lost_seed(seed: u64) -> Course {
+pub fn run_lost_seed(seed: u64) -> RunResult {
     let mut rng = Rng::new(seed ^ 0x1057);
     let members = 3 + rng.below(2) as usize;
     let needed = 1 + rng.below(members as u64 - 1) as u8;
@@ -78,11 +78,11 @@ fn course(world: &mut World) -> Result<(), String> {
     let first = world.rng.below(standbys.len() as u64) as usize;
     let count = 1 + world.rng.below(standbys.len() as u64) as usize;
     for place in 0..count {
-        let heard = world.rng.chance(60);
+        let closes_connections = world.rng.chance(60);
         let lost = standbys[(first + place) % standbys.len()];
         // The member is spared if it has become the leader, because it may then have the only copy of some commits.
         if world.leader() != Some(lost) {
-            world.lose_host(lost, heard);
+            world.lose_host(lost, closes_connections);
         }
         let pause = world.rng.ms(0, apart);
         world.run_for(pause)?;

@@ -61,7 +61,7 @@ pub struct Daemon {
     pub failed: Option<(Working, Tick)>,
     pub controller: Option<Controller>,
     /// The lease that the controller has granted to this node.
-    pub held: Option<Held>,
+    pub held: Option<HeldLease>,
     /// The time at which the daemon last asked for a lease.
     pub asked_at: Option<Tick>,
     /// The members that refuse elections for this node's leader, each with the end of its refusal.
@@ -71,12 +71,12 @@ pub struct Daemon {
     pub refusing: Option<(Epoch, Tick)>,
     pub findings: BTreeSet<String>,
     /// The time since which the standby's replay has been paused because its `max_connections` is too low.
-    pub stands_since: Option<Tick>,
+    pub replay_paused_since: Option<Tick>,
 }
 
 /// A granted lease: its end on the node's own clock, and the revision of the record that it is valid for.
 #[derive(Clone, Copy)]
-pub struct Held {
+pub struct HeldLease {
     pub end: Tick,
     pub revision: u64,
 }
@@ -93,7 +93,7 @@ pub struct Work {
     /// The run of Postgres that is being copied from, so that a restart of the source is noticed.
     pub source: Option<u64>,
     /// Postgres is running briefly as a primary without clients, in order to lower `max_connections`.
-    pub lowers_places: bool,
+    pub lowers_max_connections: bool,
 }
 
 #[derive(Default)]
@@ -151,7 +151,7 @@ pub struct Data {
     /// Some data pages have wrong checksums.
     pub corrupted: bool,
     /// The newest timeline whose history file the standby has received from an upstream, or 0.
-    pub told: u32,
+    pub newest_history: u32,
 }
 
 impl Data {
@@ -166,12 +166,12 @@ impl Data {
             history_files: BTreeSet::new(),
             removed: 0,
             corrupted: false,
-            told: 0,
+            newest_history: 0,
         }
     }
     /// A newer timeline whose history file the standby has, but none of its WAL.
     pub fn expects(&self) -> Option<u32> {
-        (self.told > self.wal.timeline(self.flushed)).then_some(self.told)
+        (self.newest_history > self.wal.timeline(self.flushed)).then_some(self.newest_history)
     }
     /// Truncates the WAL as a crash does. The first `kept` records survive, and synced records always do.
     pub fn lose_after(&mut self, kept: usize) {
@@ -214,8 +214,8 @@ pub struct Run {
     /// The upstream that Postgres has loaded from its configuration.
     pub upstream: Option<Upstream>,
     /// The configuration that the node has written. It differs from `seen`, which the node has verified, if a step was interrupted.
-    pub wanted: Told,
-    pub seen: Told,
+    pub wanted: StandbyConfig,
+    pub seen: StandbyConfig,
     /// The standbys that this relay admits were changed, and the node has not verified the change yet.
     pub pending: bool,
     /// The standby has a certificate with which it can connect to its upstream.
@@ -223,10 +223,10 @@ pub struct Run {
     pub receiver: Option<Receiver>,
     pub replayed: usize,
     /// The value of `max_connections`, which is fixed while Postgres runs.
-    pub places: u64,
+    pub max_connections: u64,
     pub recovered: bool,
     /// The target timeline of recovery. It is set at the start, and again by each new upstream.
-    pub goes_for: u32,
+    pub recovery_target: u32,
     /// The epoch in which this standby relays WAL to the `admitted` standbys.
     pub relaying: Option<Epoch>,
     // The state of a primary, prepared before the promotion.
@@ -245,7 +245,7 @@ pub struct Run {
 
 /// The replication settings in a standby's configuration.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Told {
+pub struct StandbyConfig {
     pub upstream: Option<Upstream>,
     /// The epoch in which this standby is a relay, and the standbys that it admits.
     pub relays: Option<(Epoch, BTreeSet<Incarnation>)>,
@@ -262,7 +262,7 @@ pub struct Receiver {
     pub connection: u64,
     pub upstream: Upstream,
     pub streaming: bool,
-    pub heard: Tick,
+    pub last_message_at: Tick,
     pub started: Tick,
 }
 
@@ -275,7 +275,7 @@ pub struct Sender {
     pub sent: usize,
     pub flushed: Option<Lsn>,
     pub replayed: Option<Lsn>,
-    pub heard: Tick,
+    pub last_message_at: Tick,
 }
 
 /// A session that has written a row and waits for the standbys' acknowledgements.
@@ -287,12 +287,12 @@ pub struct Wait {
 
 impl Run {
     /// Writes a standby's configuration, which Postgres has not loaded yet.
-    pub fn tell(&mut self, told: Told) {
-        self.pending |= told.relays != self.wanted.relays || self.seen.relays != self.wanted.relays;
-        self.wanted = told;
+    pub fn write_config(&mut self, config: StandbyConfig) {
+        self.pending |= config.relays != self.wanted.relays || self.seen.relays != self.wanted.relays;
+        self.wanted = config;
     }
     /// Notes that the node has verified that the written configuration is in effect.
-    pub fn note_told(&mut self) {
+    pub fn note_config_loaded(&mut self) {
         self.seen = self.wanted.clone();
         self.pending = false;
     }
@@ -305,13 +305,13 @@ impl Run {
         }
     }
     fn relays_to(&self) -> BTreeSet<Incarnation> {
-        let relaying = [&self.wanted, &self.seen].into_iter().filter(|told| told.upstream.is_some());
-        relaying.filter_map(|told| told.relays.as_ref()).flat_map(|(_, fed)| fed.iter().copied()).collect()
+        let relaying = [&self.wanted, &self.seen].into_iter().filter(|config| config.upstream.is_some());
+        relaying.filter_map(|config| config.relays.as_ref()).flat_map(|(_, fed)| fed.iter().copied()).collect()
     }
     /// The weakest sync set that a commit may wait for. While a change is being loaded, each WAL sender uses its own version of the
     /// setting.
     /// So standbys of the old and the new set may together reach the lower `k`.
-    pub fn may_go_by(&self) -> SyncNames {
+    pub fn weakest_sync_set(&self) -> SyncNames {
         let all = || self.sync_before.iter().chain([&self.sync]);
         if self.overridden || all().any(|names| *names == SyncNames::Alone) {
             return SyncNames::Alone;
@@ -428,7 +428,7 @@ impl Machine {
                 unfinished: run.unfinished(),
                 receiver: run.receiver.as_ref().map(|receiver| ReceiverSeen {
                     streaming: receiver.streaming,
-                    silent_ms: now.since(receiver.heard).as_millis() as u64,
+                    silent_ms: now.since(receiver.last_message_at).as_millis() as u64,
                 }),
                 replayed: data.wal.lsn(run.replayed),
                 position: run.recovered.then(|| data.wal.position(data.flushed)),

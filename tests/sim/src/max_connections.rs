@@ -5,8 +5,8 @@
 use crate::invariants::final_state;
 use crate::machine::{Data, Mode, Run};
 use crate::rng::Rng;
-use crate::run::{Course, heal, play, settle};
-use crate::wal::{Wal, What};
+use crate::run::{RunResult, heal, play, settle};
+use crate::wal::{Wal, WalContent};
 use crate::world::{CLUSTER, World, member_id};
 use pgstead_types::Timeline;
 use pgstead_types::record::{ClusterChange, ClusterRecord};
@@ -23,29 +23,29 @@ const RESTARTED: Duration = Duration::from_secs(300);
 /// How often the operator repeats a rolling restart that was abandoned because a member took too long.
 const RESTARTS_MAX: usize = 10;
 /// The daemon restarts a standby whose replay has been paused for this long.
-const STANDS: Duration = Duration::from_secs(2);
+const REPLAY_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 impl Wal {
     /// The primary's `max_connections` according to the first `count` WAL records.
-    pub fn places(&self, count: usize) -> u64 {
+    pub fn max_connections(&self, count: usize) -> u64 {
         let told = self.records()[..count.min(self.len())].iter().rev().find_map(|record| match record.what {
-            What::Places(places) => Some(places),
+            WalContent::MaxConnections(max_connections) => Some(max_connections),
             _ => None,
         });
         told.unwrap_or(CONNECTIONS_DEFAULT)
     }
 
     /// The number of WAL records, up to `end`, that a standby can replay with this `max_connections`.
-    pub fn replays(&self, from: usize, end: usize, places: u64) -> usize {
-        let asks_for_more = |place: &usize| matches!(self.records()[*place].what, What::Places(more) if more > places);
+    pub fn replays(&self, from: usize, end: usize, max_connections: u64) -> usize {
+        let asks_for_more = |place: &usize| matches!(self.records()[*place].what, WalContent::MaxConnections(more) if more > max_connections);
         (from..end.min(self.len())).find(asks_for_more).unwrap_or(end)
     }
 }
 
 impl Run {
     /// Whether replay is paused because `max_connections` is too low. Only a restart resumes it.
-    pub fn lacks_places(&self, data: &Data) -> bool {
-        let stands = data.wal.replays(self.replayed, data.flushed, self.places) == self.replayed;
+    pub fn lacks_connection_slots(&self, data: &Data) -> bool {
+        let stands = data.wal.replays(self.replayed, data.flushed, self.max_connections) == self.replayed;
         self.mode == Mode::Standby && self.replayed < data.flushed && stands
     }
 }
@@ -56,20 +56,20 @@ fn asked(cluster: &ClusterRecord) -> u64 {
 
 impl World {
     /// The `max_connections` in the spec that node `n` sees.
-    fn places_asked(&self, n: usize) -> u64 {
+    fn spec_max_connections(&self, n: usize) -> u64 {
         self.record_of(n).clusters.get(&CLUSTER).map_or(CONNECTIONS_DEFAULT, asked)
     }
 
     /// The `max_connections` with which a member starts: the spec's value, or the primary's last value in its WAL if that is higher.
-    pub(crate) fn places_at_start(&self, n: usize) -> u64 {
-        let had = self.machines[n].disk.data.as_ref().map_or(0, |data| data.wal.places(data.wal.len()));
-        self.places_asked(n).max(had)
+    pub(crate) fn max_connections_at_start(&self, n: usize) -> u64 {
+        let had = self.machines[n].disk.data.as_ref().map_or(0, |data| data.wal.max_connections(data.wal.len()));
+        self.spec_max_connections(n).max(had)
     }
 
     /// Lowers `max_connections` by running a cleanly stopped leader briefly as a primary. Only a primary can lower the value that standbys
     /// must match. `goes_on` is true for the second part, the shutdown. Returns whether another part follows.
-    pub(crate) fn lowers_places(&mut self, n: usize, goes_on: bool) -> bool {
-        let asked = self.places_asked(n);
+    pub(crate) fn lowers_max_connections(&mut self, n: usize, goes_on: bool) -> bool {
+        let asked = self.spec_max_connections(n);
         let record = self.record_of(n);
         let leads_again = record.clusters.get(&CLUSTER).is_some_and(|cluster| cluster.is_to_lead_again(member_id(n)));
         let machine = &mut self.machines[n];
@@ -78,17 +78,17 @@ impl World {
         };
         let timeline = data.wal.timeline(data.wal.len());
         if goes_on {
-            data.wal.write(timeline, What::ShutdownCheckpoint);
+            data.wal.write(timeline, WalContent::ShutdownCheckpoint);
             data.flushed = data.wal.len();
             let checkpoint = data.wal.lsn(data.flushed - 1);
             data.clean = Some(CleanStop { timeline: Timeline(timeline), checkpoint });
             return false;
         }
-        if !leads_again || data.clean.is_none() || asked >= data.wal.places(data.wal.len()) {
+        if !leads_again || data.clean.is_none() || asked >= data.wal.max_connections(data.wal.len()) {
             return false;
         }
         data.clean = None;
-        data.wal.write(timeline, What::Places(asked));
+        data.wal.write(timeline, WalContent::MaxConnections(asked));
         self.count("places lowered by a leader alone");
         true
     }
@@ -99,7 +99,7 @@ impl World {
         let run = self.machines[n].run.as_ref()?;
         let streams = run.receiver.as_ref().is_some_and(|receiver| receiver.streaming);
         let named = |is_so: bool| is_so.then(|| SETTING.to_string()).into_iter().collect();
-        let (waiting, higher) = (named(run.places != asked(cluster)), named(run.places > asked(cluster)));
+        let (waiting, higher) = (named(run.max_connections != asked(cluster)), named(run.max_connections > asked(cluster)));
         (run.is_primary() || streams).then_some(SettingsSeen {
             loaded: true,
             waiting,
@@ -109,27 +109,27 @@ impl World {
     }
 
     /// Stops a standby whose replay is paused because `max_connections` is too low. The agent then restarts it.
-    pub(crate) fn ends_to_replay(&mut self, n: usize) {
+    pub(crate) fn stop_if_replay_paused(&mut self, n: usize) {
         let now = self.own(n);
         let machine = &mut self.machines[n];
-        let lacks = machine.run.as_ref().zip(machine.data()).is_some_and(|(run, data)| run.lacks_places(data));
+        let lacks = machine.run.as_ref().zip(machine.data()).is_some_and(|(run, data)| run.lacks_connection_slots(data));
         let Some(daemon) = machine.daemon.as_mut() else { return };
-        let since = *daemon.stands_since.get_or_insert(now);
+        let since = *daemon.replay_paused_since.get_or_insert(now);
         if !lacks {
-            daemon.stands_since = None;
-        } else if now.since(since) >= STANDS {
-            daemon.stands_since = None;
+            daemon.replay_paused_since = None;
+        } else if now.since(since) >= REPLAY_PAUSE_MAX {
+            daemon.replay_paused_since = None;
             self.count("standbys started again for want of places");
             self.end_processes(n);
         }
     }
 
     /// The operator sets `max_connections`, optionally with a rolling restart that applies it.
-    pub fn ask_places(&mut self, places: u64, restart: bool) {
-        self.say(format!("> {SETTING} = {places}{}", if restart { ", and a restart" } else { "" }));
+    pub fn ask_max_connections(&mut self, max_connections: u64, restart: bool) {
+        self.say(format!("> {SETTING} = {max_connections}{}", if restart { ", and a restart" } else { "" }));
         let operation = self.next_operation();
         let Some(mut spec) = self.cluster().map(|cluster| cluster.spec.clone()) else { return };
-        spec.settings.insert(SETTING.to_string(), places.to_string());
+        spec.settings.insert(SETTING.to_string(), max_connections.to_string());
         self.request(ClusterChange::ChangeSettings {
             operation,
             spec: Box::new(spec),
@@ -141,7 +141,7 @@ impl World {
     }
 }
 
-pub fn run_settings_seed(seed: u64) -> Course {
+pub fn run_settings_seed(seed: u64) -> RunResult {
     let mut rng = Rng::new(seed ^ 0x5E77);
     let members = 1 + rng.below(3) as usize;
     let mut world = World::of(seed, ClusterSpec { members: members as u8, ..ClusterSpec::named("app") }, NODES);
@@ -155,8 +155,8 @@ fn course(world: &mut World, mut rng: Rng) -> Result<(), String> {
     }
     settle(world, SETTLE)?;
     for _ in 0..2 + rng.below(4) {
-        let (places, restart) = (50 * (1 + rng.below(4)), rng.chance(70));
-        world.ask_places(places, restart);
+        let (max_connections, restart) = (50 * (1 + rng.below(4)), rng.chance(70));
+        world.ask_max_connections(max_connections, restart);
         world.run_for(rng.ms(0, 4000))?;
         if rng.chance(70) {
             let settled = crate::invariants::unsettled(world).is_none();
@@ -176,7 +176,7 @@ fn course(world: &mut World, mut rng: Rng) -> Result<(), String> {
         settle(world, RESTARTED)?;
     }
     let asked = world.cluster().map(asked);
-    let runs = |n: usize| world.machines[n].run.as_ref().map(|run| run.places);
+    let runs = |n: usize| world.machines[n].run.as_ref().map(|run| run.max_connections);
     if let Some(n) = world.member_machines().into_iter().find(|n| runs(*n) != asked) {
         return Err(format!("app-{} runs with {:?} places and not with {asked:?}", n + 1, runs(n)));
     }

@@ -77,8 +77,8 @@ impl World {
     }
 
     /// Whether machine `n` keeps a departed member's data for the operator, because that data was given up.
-    pub fn is_kept_for_a_person(&self, n: usize) -> bool {
-        let given_up = |life| self.cluster().is_some_and(|cluster| cluster.is_abandoned(life));
+    pub fn is_kept_for_operator(&self, n: usize) -> bool {
+        let given_up = |incarnation| self.cluster().is_some_and(|cluster| cluster.is_abandoned(incarnation));
         let departed = self.cluster().is_some_and(|cluster| cluster.departed.contains_key(&member_id(n)));
         let machine = &self.machines[n];
         let kept = !machine.disk.kept.is_empty() || machine.data().is_some_and(|data| given_up(data.incarnation));

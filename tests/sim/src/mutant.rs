@@ -66,8 +66,8 @@ impl Mutant {
     }
 
     /// Reads every mutant in a directory, sorted by name.
-    pub fn all(folder: &Path) -> Result<Vec<Self>, String> {
-        let entries = std::fs::read_dir(folder).map_err(|why| format!("{}: {why}", folder.display()))?;
+    pub fn all(directory: &Path) -> Result<Vec<Self>, String> {
+        let entries = std::fs::read_dir(directory).map_err(|why| format!("{}: {why}", directory.display()))?;
         let mut files: Vec<_> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
         files.sort();
         let read = |path: &std::path::PathBuf| {

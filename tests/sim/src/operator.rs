@@ -45,7 +45,7 @@ impl World {
         let n = self.newest_controller().ok_or("no node is the controller now")?;
         let revision = self.raft.record(n).clusters.get(&CLUSTER).map(|cluster| cluster.revision);
         let revision = revision.ok_or("there is no cluster")?;
-        self.propose_by_hand(n, Command::ChangeCluster { at, cluster: CLUSTER, revision, change });
+        self.propose_as_operator(n, Command::ChangeCluster { at, cluster: CLUSTER, revision, change });
         Ok(())
     }
 
@@ -60,11 +60,11 @@ impl World {
     /// Proposes a command to the Raft leader, if there is one.
     pub fn propose(&mut self, command: Command) {
         if let Some(n) = self.newest_controller() {
-            self.propose_by_hand(n, command);
+            self.propose_as_operator(n, command);
         }
     }
 
-    fn propose_by_hand(&mut self, n: usize, command: Command) {
+    fn propose_as_operator(&mut self, n: usize, command: Command) {
         self.serial += 1;
         self.tickets.insert(self.serial, (usize::MAX, 0));
         self.raft.propose(n, self.serial, command);
@@ -77,7 +77,7 @@ impl World {
         let at = WallTime(self.now.as_millis() as i64);
         let recovery = RecoveryId::from_u128(u128::from(self.serial) + 1);
         let lost = lost.iter().map(|node| node_id(*node)).collect();
-        self.propose_by_hand(
+        self.propose_as_operator(
             n,
             Command::RecoverQuorum { at, recovery, node: node_id(n), by: "a person".into(), lost, skips_events: true },
         );
@@ -128,7 +128,7 @@ impl World {
 
     /// The member to which the operator switches over if a finding asks for that. `None` without such a finding, or if no member could
     /// lead.
-    pub fn next_leader_by_hand(&self) -> Option<MemberId> {
+    pub fn manual_switchover_target(&self) -> Option<MemberId> {
         let says = |finding: &String| finding.contains("have another member lead with `pgstead cluster switchover");
         self.findings.iter().find(|finding| says(finding))?;
         let (n, cluster) = (self.controller()?, self.cluster()?);
@@ -168,8 +168,8 @@ pub fn course(world: &mut World) -> Result<(), String> {
         world.run_for(pause)?;
     }
     match world.rng.below(4) {
-        0 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::KillNode { node, heard: true })),
-        1 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::KillNode { node, heard: false })),
+        0 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::KillNode { node, closes_connections: true })),
+        1 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::KillNode { node, closes_connections: false })),
         2 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::Freeze(node))),
         // The worst case: the two members are partitioned off together, and keep serving clients on their side.
         _ => {

@@ -5,7 +5,7 @@ use crate::faults::Fault;
 use crate::invariants::Window;
 use crate::machine::SyncNames;
 use crate::rng::Rng;
-use crate::run::{Course, heal, play, settle, shape};
+use crate::run::{RunResult, heal, play, settle, shape};
 use crate::world::{Event, World, member_id};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::settings::{Overrides, OverridesSeen};
@@ -54,7 +54,7 @@ impl World {
     }
 }
 
-pub fn run_overrides_seed(seed: u64) -> Course {
+pub fn run_overrides_seed(seed: u64) -> RunResult {
     let mut rng = Rng::new(seed ^ 0xA17E);
     let (members, sync_replicas) = shape(seed);
     let members = members.max(2);
@@ -93,7 +93,7 @@ fn lose_the_only_copy(world: &mut World, rng: &mut Rng, leader: usize) {
     }
     let dies = rng.ms(20, 2000);
     if rng.chance(50) {
-        world.after(dies, Event::Fault(Fault::KillNode { node: leader, heard: rng.chance(50) }));
+        world.after(dies, Event::Fault(Fault::KillNode { node: leader, closes_connections: rng.chance(50) }));
         world.after(dies + rng.ms(2000, 15_000), Event::Fault(Fault::StartNode(leader)));
     } else if rng.chance(50) {
         world.after(dies, Event::Fault(Fault::KillPostmaster(leader)));

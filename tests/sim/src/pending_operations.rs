@@ -4,7 +4,7 @@
 use crate::faults::Fault;
 use crate::invariants::final_state;
 use crate::rng::Rng;
-use crate::run::{Course, play, settle};
+use crate::run::{RunResult, play, settle};
 use crate::world::{CLUSTER, World, member_id};
 use pgstead_types::WallTime;
 use pgstead_types::record::{ClusterChange, ClusterRecord, Deleted, OperationState, Standing};
@@ -58,7 +58,7 @@ const OPERATIONS: [Operation; 15] = [
 
 /// The seeds go through the operations in rounds. In the first round both standbys are lost, in the second a new member is lost as
 /// well, and in the third only one standby is lost.
-pub fn run_pending_seed(seed: u64) -> Course {
+pub fn run_pending_seed(seed: u64) -> RunResult {
     let mut rng = Rng::new(seed ^ 0x9E4D);
     let spec = ClusterSpec { replace_after: ReplaceAfter(Some(rng.ms(10_000, 20_000))), ..ClusterSpec::named("app") };
     let mut world = World::of(seed, spec, NODES);
@@ -76,8 +76,8 @@ fn course(world: &mut World, first: Operation, round: u64) -> Result<(), String>
         lost.truncate(1);
     }
     for n in &lost {
-        let heard = world.rng.chance(60);
-        world.lose_host(*n, heard);
+        let closes_connections = world.rng.chance(60);
+        world.lose_host(*n, closes_connections);
     }
     // Wait until the remaining nodes have elected a controller.
     world.run_for(Duration::from_secs(6))?;
@@ -119,8 +119,8 @@ fn start(world: &mut World, operation: Operation, lost: usize) -> Result<(), Str
         }
         Operation::Available => world.inflict(Fault::ChangeSpec { needed: 1, durability: Durability::Available }),
         Operation::Cascade => world.inflict(Fault::ChangeCascade(Cascade::Zone)),
-        Operation::Settings => world.ask_places(150, false),
-        Operation::SettingsWithRestart => world.ask_places(200, true),
+        Operation::Settings => world.ask_max_connections(150, false),
+        Operation::SettingsWithRestart => world.ask_max_connections(200, true),
         Operation::FewerMembers => _ = world.ask_members(2, Some(1)),
         Operation::MoreMembers => _ = world.ask_members(4, None),
         Operation::Restart => world.inflict(Fault::Restart),
@@ -135,7 +135,7 @@ fn start(world: &mut World, operation: Operation, lost: usize) -> Result<(), Str
         Operation::RollBack => {
             world.inflict(Fault::RollBack);
             world.run_for(Duration::from_secs(40))?;
-            world.inflict(Fault::KeepAsItIs);
+            world.inflict(Fault::UndoRollback);
         }
         Operation::DeleteAndUndelete => delete_and_undelete(world)?,
     }

@@ -2,9 +2,9 @@
 //! postmaster until the guard kills them.
 
 use crate::faults::FaultKind;
-use crate::machine::{Mode, Receiver, Run, Sender, SyncNames, Told};
-use crate::wal::LogRecord;
-use crate::world::{Event, Inner, World};
+use crate::machine::{Mode, Receiver, Run, Sender, SyncNames, StandbyConfig};
+use crate::wal::WalRecord;
+use crate::world::{Event, PostgresEvent, World};
 use pgstead_types::report::{ClientAccess, Upstream};
 use pgstead_types::{Epoch, Incarnation, Lsn, Position};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,9 +23,9 @@ pub enum Message {
     },
     Accepted,
     Refused,
-    Log {
+    Wal {
         from: usize,
-        records: Vec<LogRecord>,
+        records: Vec<WalRecord>,
     },
     /// The standby's feedback: how far it has flushed and replayed.
     Flushed {
@@ -44,7 +44,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
 
 impl World {
-    fn inner(&mut self, delay: Duration, node: usize, what: Inner) {
+    fn inner(&mut self, delay: Duration, node: usize, what: PostgresEvent) {
         if let Some(run) = self.machines[node].run.as_ref().map(|run| run.id) {
             self.after(delay, Event::Postgres { node, run, what });
         }
@@ -64,7 +64,7 @@ impl World {
     pub fn start_postgres(&mut self, n: usize, access: ClientAccess, alone: bool) -> bool {
         self.serial += 1;
         let id = self.serial;
-        let places = self.places_at_start(n);
+        let max_connections = self.max_connections_at_start(n);
         let machine = &mut self.machines[n];
         let Some(data) = machine.disk.data.as_mut().filter(|data| data.complete) else { return false };
         if machine.run.is_some() {
@@ -75,8 +75,8 @@ impl World {
         }
         // History files beyond the target timeline are placeholders from promotions that did not happen, and are removed.
         let own = data.wal.timeline(data.wal.len());
-        let goes_for = own.max(data.told);
-        data.history_files.retain(|n| *n <= goes_for);
+        let recovery_target = own.max(data.newest_history);
+        data.history_files.retain(|n| *n <= recovery_target);
         // Postgres syncs the whole data directory before crash recovery.
         data.flushed = data.wal.len();
         data.clean = None;
@@ -93,15 +93,15 @@ impl World {
             flushing: None,
             lease: None,
             upstream: None,
-            wanted: Told::default(),
-            seen: Told::default(),
+            wanted: StandbyConfig::default(),
+            seen: StandbyConfig::default(),
             pending: false,
             certificate: false,
             receiver: None,
             replayed: 0,
-            places,
+            max_connections,
             recovered: false,
-            goes_for,
+            recovery_target,
             relaying: None,
             serving: None,
             target_timeline: None,
@@ -114,8 +114,8 @@ impl World {
             waits: VecDeque::new(),
         });
         let start = self.rng.ms(20, 150);
-        self.inner(start, n, Inner::Consistent);
-        self.inner(KEEP_ALIVE, n, Inner::KeepAlive);
+        self.inner(start, n, PostgresEvent::Consistent);
+        self.inner(KEEP_ALIVE, n, PostgresEvent::KeepAlive);
         true
     }
 
@@ -127,7 +127,7 @@ impl World {
         }
         run.postmaster = false;
         let guard = if self.rng.chance(20) { self.rng.ms(500, 2500) } else { self.rng.ms(1, 40) };
-        self.inner(guard, n, Inner::Fenced);
+        self.inner(guard, n, PostgresEvent::Fenced);
         self.touch(n);
     }
 
@@ -136,7 +136,7 @@ impl World {
         let Some(run) = self.machines[n].run.as_mut() else { return };
         run.postmaster = false;
         let gone = self.rng.ms(1, 6);
-        self.inner(gone, n, Inner::Fenced);
+        self.inner(gone, n, PostgresEvent::Fenced);
     }
 
     /// Postgres exits with a PANIC, because a write to the WAL has failed.
@@ -152,7 +152,7 @@ impl World {
     pub(crate) fn hold_if_hung(&mut self, event: Event) -> Option<Event> {
         let node = match &event {
             // WAL senders keep sending keepalives while backends hang, and the guard keeps working too.
-            Event::Postgres { what: Inner::Fenced | Inner::LeaseOver | Inner::KeepAlive, .. } => return Some(event),
+            Event::Postgres { what: PostgresEvent::Fenced | PostgresEvent::LeaseOver | PostgresEvent::KeepAlive, .. } => return Some(event),
             Event::Postgres { node, .. } => *node,
             Event::Wire { to, .. } | Event::ToPostgres { to, .. } => *to,
             _ => return Some(event),
@@ -203,7 +203,7 @@ impl World {
         let lost = data.flushed < data.wal.len();
         data.lose_after(0);
         if lost {
-            self.count_fault(FaultKind::UnsyncedLogLost);
+            self.count_fault(FaultKind::UnsyncedWalLost);
         }
     }
 
@@ -223,49 +223,49 @@ impl World {
         if run.flushing.is_none() && data.flushed < data.wal.len() {
             let upto = data.wal.len();
             run.flushing = Some(upto);
-            self.inner(took, n, Inner::Flushed { upto });
+            self.inner(took, n, PostgresEvent::Flushed { upto });
         }
     }
 
-    pub fn on_postgres(&mut self, n: usize, id: u64, what: Inner) {
+    pub fn on_postgres(&mut self, n: usize, id: u64, what: PostgresEvent) {
         if self.machines[n].run.as_ref().is_none_or(|run| run.id != id) {
             return;
         }
         match what {
-            Inner::Consistent => {
+            PostgresEvent::Consistent => {
                 if let Some(run) = self.machines[n].run.as_mut() {
                     run.mode = Mode::Standby;
                 }
                 let rest = if self.rng.chance(30) { self.rng.ms(200, 1500) } else { self.rng.ms(1, 60) };
-                self.inner(rest, n, Inner::Recovered);
+                self.inner(rest, n, PostgresEvent::Recovered);
                 self.touch(n);
             }
-            Inner::Recovered => {
+            PostgresEvent::Recovered => {
                 if let Some((run, data)) = self.machines[n].live() {
                     run.recovered = true;
                     run.replayed = data.wal.len();
                 }
                 self.touch(n);
             }
-            Inner::StartReceiver => self.start_receiver(n),
-            Inner::EndReceiver { connection } => {
+            PostgresEvent::StartReceiver => self.start_receiver(n),
+            PostgresEvent::EndReceiver { connection } => {
                 let current = self.machines[n].run.as_ref().and_then(|run| run.receiver.as_ref());
                 if current.is_some_and(|receiver| receiver.connection == connection) {
                     self.end_receiver(n);
                 }
             }
-            Inner::Flushed { upto } => self.on_flushed(n, upto),
-            Inner::Replay => {
+            PostgresEvent::Flushed { upto } => self.on_flushed(n, upto),
+            PostgresEvent::Replay => {
                 if let Some((run, data)) = self.machines[n].live() {
-                    run.replayed = data.wal.replays(run.replayed, data.flushed, run.places);
+                    run.replayed = data.wal.replays(run.replayed, data.flushed, run.max_connections);
                 }
             }
-            Inner::KeepAlive => self.keep_alive(n),
-            Inner::PromotionBegins => self.begin_promotion(n),
-            Inner::PromotionEnds => self.end_promotion(n),
-            Inner::StopTick => self.go_on_stopping(n),
-            Inner::Fenced => self.end_processes(n),
-            Inner::LeaseOver => self.on_lease_over(n),
+            PostgresEvent::KeepAlive => self.keep_alive(n),
+            PostgresEvent::PromotionBegins => self.begin_promotion(n),
+            PostgresEvent::PromotionEnds => self.end_promotion(n),
+            PostgresEvent::StopTick => self.continue_stopping(n),
+            PostgresEvent::Fenced => self.end_processes(n),
+            PostgresEvent::LeaseOver => self.on_lease_over(n),
         }
     }
 
@@ -275,7 +275,7 @@ impl World {
     pub(crate) fn begin_to_follow(&mut self, n: usize, upstream: Upstream) {
         if let Some(run) = self.machines[n].run.as_mut() {
             run.certificate = true;
-            run.tell(Told { upstream: Some(upstream), relays: None });
+            run.write_config(StandbyConfig { upstream: Some(upstream), relays: None });
         }
     }
 
@@ -284,10 +284,10 @@ impl World {
         if let Some(run) = self.machines[n].run.as_mut() {
             run.upstream = Some(upstream);
             run.slots.clear();
-            run.note_told();
+            run.note_config_loaded();
         }
         let delay = self.rng.ms(1, RETRY_MS);
-        self.inner(delay, n, Inner::StartReceiver);
+        self.inner(delay, n, PostgresEvent::StartReceiver);
     }
 
     fn start_receiver(&mut self, n: usize) {
@@ -305,7 +305,7 @@ impl World {
         {
             return;
         }
-        run.receiver = Some(Receiver { connection, upstream, streaming: false, heard: now, started: now });
+        run.receiver = Some(Receiver { connection, upstream, streaming: false, last_message_at: now, started: now });
         let message = Message::Connect {
             incarnation: data.incarnation,
             epoch: upstream.epoch,
@@ -330,7 +330,7 @@ impl World {
         }
         if again {
             let delay = self.rng.ms(20, RETRY_MS);
-            self.inner(delay, n, Inner::StartReceiver);
+            self.inner(delay, n, PostgresEvent::StartReceiver);
         }
         self.touch(n);
     }
@@ -340,7 +340,7 @@ impl World {
         let Some(receiver) = self.machines[n].run.as_ref().and_then(|run| run.receiver.as_ref()) else { return };
         let connection = receiver.connection;
         let delay = self.rng.ms(1, 150);
-        self.inner(delay, n, Inner::EndReceiver { connection });
+        self.inner(delay, n, PostgresEvent::EndReceiver { connection });
     }
 
     fn on_flushed(&mut self, n: usize, upto: usize) {
@@ -361,7 +361,7 @@ impl World {
                 self.send(n, to, connection, Message::Flushed { flushed, replayed });
             }
             let lag = self.rng.ms(1, 40);
-            self.inner(lag, n, Inner::Replay);
+            self.inner(lag, n, PostgresEvent::Replay);
             // A relay forwards the WAL that it has flushed.
             self.stream(n);
         }
@@ -377,7 +377,7 @@ impl World {
         for (connection, sender) in &mut run.senders {
             if sender.sent < data.flushed {
                 let records = data.wal.records()[sender.sent..data.flushed].to_vec();
-                out.push((sender.to, *connection, Message::Log { from: sender.sent, records }));
+                out.push((sender.to, *connection, Message::Wal { from: sender.sent, records }));
                 sender.sent = data.flushed;
             }
         }
@@ -403,7 +403,7 @@ impl World {
                     self.touch(to);
                 }
             }
-            Message::Flushed { flushed, replayed } => self.on_word(to, connection, flushed, replayed),
+            Message::Flushed { flushed, replayed } => self.on_feedback(to, connection, flushed, replayed),
             Message::Closed => {
                 let Some(run) = self.machines[to].run.as_mut() else { return };
                 if run.senders.remove(&connection).is_some() {
@@ -457,11 +457,11 @@ impl World {
         if standby.receiver.as_ref().is_none_or(|receiver| receiver.connection != connection) {
             return false;
         }
-        if !leads.contains(&standby.goes_for) {
+        if !leads.contains(&standby.recovery_target) {
             return false;
         }
-        standby.goes_for = newest;
-        theirs.told = newest;
+        standby.recovery_target = newest;
+        theirs.newest_history = newest;
         theirs.history_files.insert(newest);
         let theirs = self.machines[from].disk.data.as_ref().map(|data| data.wal.clone()).unwrap_or_default();
         let Some((run, data)) = self.machines[n].live() else { return false };
@@ -480,13 +480,13 @@ impl World {
             sent: have,
             flushed: None,
             replayed: None,
-            heard: now,
+            last_message_at: now,
         };
         run.senders.insert(connection, sender);
         true
     }
 
-    fn on_word(&mut self, n: usize, connection: u64, flushed: Lsn, replayed: Lsn) {
+    fn on_feedback(&mut self, n: usize, connection: u64, flushed: Lsn, replayed: Lsn) {
         let now = self.own(n);
         let Some((run, data)) = self.machines[n].live() else { return };
         let Some(sender) = run.senders.get_mut(&connection) else { return };
@@ -496,7 +496,7 @@ impl World {
             }
             Mode::Recovering | Mode::Standby => false,
         };
-        sender.heard = now;
+        sender.last_message_at = now;
         sender.flushed = Some(sender.flushed.map_or(flushed, |at| at.max(flushed)));
         sender.replayed = Some(replayed);
         // Postgres shows a WAL sender as `streaming` once it has sent all WAL, even if the standby has not flushed it.
@@ -515,9 +515,9 @@ impl World {
         let Some(receiver) = run.receiver.as_mut().filter(|receiver| receiver.connection == connection) else {
             return;
         };
-        receiver.heard = now;
+        receiver.last_message_at = now;
         let upstream = receiver.upstream;
-        let word = Message::Flushed { flushed: data.flushed_lsn(), replayed: data.wal.lsn(run.replayed) };
+        let feedback = Message::Flushed { flushed: data.flushed_lsn(), replayed: data.wal.lsn(run.replayed) };
         match message {
             Message::Accepted => {
                 receiver.streaming = true;
@@ -527,7 +527,7 @@ impl World {
                 self.end_receiver(n);
                 return;
             }
-            Message::Log { from, records } => {
+            Message::Wal { from, records } => {
                 if from != data.wal.len() {
                     // A WAL receiver never writes past a gap. It disconnects instead.
                     self.end_receiver(n);
@@ -541,7 +541,7 @@ impl World {
             _ => {}
         }
         if let Some(to) = self.member_at(upstream) {
-            self.send(n, to, connection, word);
+            self.send(n, to, connection, feedback);
         }
     }
 
@@ -552,7 +552,7 @@ impl World {
         let late: Vec<u64> = run
             .senders
             .iter()
-            .filter(|(_, sender)| now.since(sender.heard) > TIMEOUT && !run.hung)
+            .filter(|(_, sender)| now.since(sender.last_message_at) > TIMEOUT && !run.hung)
             .map(|(connection, _)| *connection)
             .collect();
         for connection in &late {
@@ -561,7 +561,7 @@ impl World {
         let alive: Vec<(usize, u64)> = run.senders.iter().map(|(c, sender)| (sender.to, *c)).collect();
         let silent = run.receiver.as_ref().is_some_and(|receiver| {
             let limit = if receiver.streaming { TIMEOUT } else { CONNECT_TIMEOUT };
-            now.since(if receiver.streaming { receiver.heard } else { receiver.started }) > limit
+            now.since(if receiver.streaming { receiver.last_message_at } else { receiver.started }) > limit
         });
         for (to, connection) in alive {
             self.send(n, to, connection, Message::KeepAlive);
@@ -572,6 +572,6 @@ impl World {
         if !late.is_empty() {
             self.touch(n);
         }
-        self.inner(self.machines[n].clock.lasts(KEEP_ALIVE), n, Inner::KeepAlive);
+        self.inner(self.machines[n].clock.lasts(KEEP_ALIVE), n, PostgresEvent::KeepAlive);
     }
 }

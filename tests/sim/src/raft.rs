@@ -74,7 +74,7 @@ impl Wire {
         self.0.lock().expect("nothing panics while it holds this")
     }
     /// Draws the fate of one Raft message: its delay, whether it is lost, and whether it is duplicated.
-    fn weather(&self) -> (Duration, bool, bool) {
+    fn draw_message_fate(&self) -> (Duration, bool, bool) {
         let mut shared = self.lock();
         let (loss, late_ms) = (shared.loss, shared.late_ms);
         match shared.luck.as_mut().filter(|_| loss > 0 || late_ms > 0) {
@@ -103,12 +103,12 @@ impl Wire {
 }
 
 /// The Raft transport for one run of a node. After the node is killed it delivers nothing, even if its tasks keep running.
-struct Plug {
+struct NodeTransport {
     wire: Wire,
-    life: u64,
+    generation: u64,
 }
 
-impl Transport for Plug {
+impl Transport for NodeTransport {
     fn call(
         &self,
         to: NodeId,
@@ -116,11 +116,11 @@ impl Transport for Plug {
         rpc: RaftRpc,
         _: Duration,
     ) -> BoxFuture<'static, Result<RaftReply, TransportError>> {
-        let (wire, life, from) = (self.wire.clone(), self.life, rpc.from);
+        let (wire, generation, from) = (self.wire.clone(), self.generation, rpc.from);
         async move {
             let lost = || TransportError { why: format!("no way to node {to}") };
             let pass = async |a: NodeId, b: NodeId| {
-                let (late, gone, twice) = wire.weather();
+                let (late, gone, twice) = wire.draw_message_fate();
                 SimRuntime::sleep(WAY + late).await;
                 if gone {
                     return Err(lost());
@@ -130,14 +130,14 @@ impl Transport for Plug {
                     SimRuntime::sleep(Duration::from_millis(20)).await;
                 }
                 let shared = wire.lock();
-                let sender_lives = shared.peers.get(&from).is_some_and(|(held, _)| *held == life);
-                if sender_lives && !shared.silent && !shared.cut.contains(&(a, b)) { Ok(twice) } else { Err(lost()) }
+                let sender_is_alive = shared.peers.get(&from).is_some_and(|(held, _)| *held == generation);
+                if sender_is_alive && !shared.silent && !shared.cut.contains(&(a, b)) { Ok(twice) } else { Err(lost()) }
             };
             let twice = pass(from, to).await?;
             let peer = wire.lock().peers.get(&to).map(|(_, peer)| peer.clone()).ok_or_else(lost)?;
             if twice {
                 // The duplicate arrives later, and its answer is discarded.
-                let (again, peer, (late, _, _)) = (rpc.clone(), peer.clone(), wire.weather());
+                let (again, peer, (late, _, _)) = (rpc.clone(), peer.clone(), wire.draw_message_fate());
                 drop(SimRuntime::spawn(async move {
                     SimRuntime::sleep(late).await;
                     peer.handle(again).await;
@@ -159,7 +159,7 @@ pub struct Raft {
     nodes: Vec<Option<Node>>,
     /// The last record that each dead node had applied.
     last: Vec<Arc<Record>>,
-    lives: u64,
+    generations: u64,
 }
 
 impl Raft {
@@ -171,7 +171,7 @@ impl Raft {
             media: (0..count).map(|_| Medium::default()).collect(),
             nodes: vec![None; count],
             last: (0..count).map(|_| Arc::default()).collect(),
-            lives: 0,
+            generations: 0,
         };
         raft.wire.lock().luck = Some(Rng::new(seed ^ 0xA17));
         for n in 0..count {
@@ -193,15 +193,15 @@ impl Raft {
     }
 
     fn open(&mut self, n: usize) {
-        self.lives += 1;
-        let life = self.lives;
+        self.generations += 1;
+        let generation = self.generations;
         let wire = self.wire.clone();
         let options = OpenOptions {
             node: node_id(n),
             deployment: DEPLOYMENT,
             store: StoreAt::Backend { name: format!("medium {n}"), backend: Box::new(self.media[n].clone()) },
             flush: Flush::Inline,
-            transport: Arc::new(Plug { wire: wire.clone(), life }),
+            transport: Arc::new(NodeTransport { wire: wire.clone(), generation }),
             timing: TIMING,
             log: LogPolicy { snapshot_every: 60, keep: 20 },
         };
@@ -221,7 +221,7 @@ impl Raft {
             }));
             node
         });
-        self.wire.lock().peers.insert(node_id(n), (life, node.clone()));
+        self.wire.lock().peers.insert(node_id(n), (generation, node.clone()));
         self.nodes[n] = Some(node);
     }
 
@@ -230,7 +230,7 @@ impl Raft {
         let Some(node) = self.nodes[n].take() else { return };
         self.last[n] = node.record();
         self.wire.lock().peers.remove(&node_id(n));
-        self.media[n] = self.media[n].after_power_cut(Survives::SomeSectors(self.lives));
+        self.media[n] = self.media[n].after_power_cut(Survives::SomeSectors(self.generations));
         // The instance can no longer write or send. It is stopped only to free its memory.
         self.runtime.block_on(async move { drop(SimRuntime::spawn(async move { node.stop().await })) });
     }
@@ -247,7 +247,7 @@ impl Raft {
         self.wire.lock().frozen.remove(&node_id(n));
     }
     /// Sets the percentage of Raft messages that are lost and duplicated, and their maximum delay.
-    pub fn set_weather(&mut self, loss: u64, late_ms: u64) {
+    pub fn set_message_faults(&mut self, loss: u64, late_ms: u64) {
         let mut shared = self.wire.lock();
         (shared.loss, shared.late_ms) = (loss, late_ms);
     }

@@ -4,7 +4,7 @@
 use crate::faults::Fault;
 use crate::invariants::unsettled;
 use crate::rng::Rng;
-use crate::run::{Course, heal, play, settle};
+use crate::run::{RunResult, heal, play, settle};
 use crate::world::{World, node_id};
 use pgstead_types::record::ClusterChange;
 use pgstead_types::spec::{ClusterSpec, Durability};
@@ -46,7 +46,7 @@ impl World {
     }
 }
 
-pub fn run_region_seed(seed: u64) -> Course {
+pub fn run_region_seed(seed: u64) -> RunResult {
     let mut rng = Rng::new(seed ^ 0x4E61);
     let survive = if rng.chance(70) { Survive::Region } else { Survive::Zone };
     let spec = ClusterSpec { members: 4 + rng.below(3) as u8, survive, ..ClusterSpec::named("app") };
@@ -128,7 +128,7 @@ fn lose_area(world: &mut World, survive: Survive) -> Result<(), String> {
     for &node in &area {
         let outside = (0..NODES).filter(|other| !area.contains(other));
         let faults: Vec<Fault> = match how {
-            0 | 1 => vec![Fault::KillNode { node, heard: how == 0 }],
+            0 | 1 => vec![Fault::KillNode { node, closes_connections: how == 0 }],
             2 => vec![Fault::Freeze(node)],
             3 => outside.flat_map(|other| [Fault::Cut(node, other), Fault::Cut(other, node)]).collect(),
             _ => outside.map(|other| Fault::CutPostgres(node, other)).collect(),

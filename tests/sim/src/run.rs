@@ -20,7 +20,7 @@ const HEAL: Duration = Duration::from_secs(180);
 /// How often the operator repeats a request. A request is lost if there is no Raft leader, or if that leader dies.
 const ASKED_MAX: usize = 20;
 
-pub struct Course {
+pub struct RunResult {
     pub seed: u64,
     pub members: usize,
     pub transcript: Vec<String>,
@@ -46,7 +46,7 @@ fn is_asynchronous(seed: u64, members: usize) -> bool {
     members > 1 && Rng::new(seed ^ 0xA5).below(10) < 2
 }
 
-pub fn run_seed(seed: u64) -> Course {
+pub fn run_seed(seed: u64) -> RunResult {
     let (members, needed) = shape(seed);
     let mut spec = ClusterSpec { members: members as u8, sync_replicas: needed, ..ClusterSpec::named("app") };
     if is_asynchronous(seed, members) {
@@ -77,7 +77,7 @@ fn draw_cascade_times(world: &mut World, times: &mut Rng) {
 }
 
 /// Runs a seed with more nodes than members, in which the operator keeps changing the number of members.
-pub fn run_moving_seed(seed: u64) -> Course {
+pub fn run_moving_seed(seed: u64) -> RunResult {
     let mut rng = Rng::new(seed ^ 0x30_7E);
     let (members, nodes) = (1 + rng.below(5) as usize, 5 + rng.below(3) as usize);
     let mut spec = ClusterSpec { members: members as u8, ..ClusterSpec::named("app") };
@@ -96,7 +96,7 @@ pub(crate) fn play(
     members: usize,
     mut world: World,
     run: impl Fn(&mut World) -> Result<(), String>,
-) -> Course {
+) -> RunResult {
     let failure = match catch_unwind(AssertUnwindSafe(|| run(&mut world))) {
         Ok(ended) => ended.err(),
         Err(panic) => Some(format!("panicked: {}", text_of(&*panic))),
@@ -104,7 +104,7 @@ pub(crate) fn play(
     let acknowledged = world.acknowledged_rows().count();
     let (epochs, changed_leader) = (world.checks.noted_epoch.0, world.checks.changed_leader);
     let World { transcript, counts, .. } = world;
-    Course { seed, members, transcript, counts, acknowledged, epochs, changed_leader, failure }
+    RunResult { seed, members, transcript, counts, acknowledged, epochs, changed_leader, failure }
 }
 
 fn text_of(panic: &(dyn std::any::Any + Send)) -> String {
@@ -119,9 +119,9 @@ pub(crate) fn heal(world: &mut World) -> Result<(), String> {
         stay(world)?;
     }
     let end = world.now + HEAL;
-    let waits = |world: &World| unsettled(world).is_none() || world.next_leader_by_hand().is_some();
+    let waits = |world: &World| unsettled(world).is_none() || world.manual_switchover_target().is_some();
     if world.run_until(end, waits)?
-        && let Some(to) = world.next_leader_by_hand()
+        && let Some(to) = world.manual_switchover_target()
     {
         world.switch_over(to);
     }
@@ -147,7 +147,7 @@ pub(crate) fn heal(world: &mut World) -> Result<(), String> {
 fn stay(world: &mut World) -> Result<(), String> {
     for _ in 0..ASKED_MAX {
         world.run_for(Duration::from_secs(5))?;
-        if !world.keep_as_it_is() {
+        if !world.undo_rollback() {
             return Ok(());
         }
     }

@@ -129,7 +129,7 @@ fn request(world: &mut World, change: ClusterChange) -> Result<(), String> {
 }
 
 /// Resolves a script's name for a machine: `n2`, `app-2`, `leader`, `controller`, or `standby` (the first member that does not lead).
-fn who(world: &World, text: &str) -> Result<usize, String> {
+fn resolve_machine(world: &World, text: &str) -> Result<usize, String> {
     let leader = world.leader().ok_or_else(|| "nobody leads now".to_string());
     let number = |text: &str| text.parse::<usize>().ok().and_then(|n| n.checked_sub(1));
     match text {
@@ -162,7 +162,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         ["run", span] => world.run_for(time(span)?),
         ["write", count] => write(world, count.parse().map_err(|_| "expected a number of rows")?, None),
         ["write", count, "from", node] => {
-            let home = who(world, node)?;
+            let home = resolve_machine(world, node)?;
             write(world, count.parse().map_err(|_| "expected a number of rows")?, Some(home))
         }
         // A client writes in the background while the script continues.
@@ -171,7 +171,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             Ok(())
         }
         ["begin", "writing", "from", node] => {
-            let home = who(world, node)?;
+            let home = resolve_machine(world, node)?;
             world.add_client(Some(home), u64::MAX);
             Ok(())
         }
@@ -179,12 +179,12 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.clients.iter_mut().for_each(|client| client.to_write = 0);
             world.run_for(Duration::from_secs(2))
         }
-        ["kill", "node", node] => fault(world, node, |node| Fault::KillNode { node, heard: true }),
-        ["power", "off", node] => fault(world, node, |node| Fault::KillNode { node, heard: false }),
+        ["kill", "node", node] => fault(world, node, |node| Fault::KillNode { node, closes_connections: true }),
+        ["power", "off", node] => fault(world, node, |node| Fault::KillNode { node, closes_connections: false }),
         ["restart", "node", node] | ["power", "on", node] => fault(world, node, Fault::StartNode),
         ["power", "off", "the", area, "of", node] => {
-            for node in world.lost_with(who(world, node)?, area.parse()?) {
-                world.inflict(Fault::KillNode { node, heard: false });
+            for node in world.lost_with(resolve_machine(world, node)?, area.parse()?) {
+                world.inflict(Fault::KillNode { node, closes_connections: false });
             }
             Ok(())
         }
@@ -194,7 +194,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         }
         ["kill", "all", "nodes"] => {
             for node in 0..world.machines.len() {
-                world.inflict(Fault::KillNode { node, heard: true });
+                world.inflict(Fault::KillNode { node, closes_connections: true });
             }
             Ok(())
         }
@@ -218,20 +218,20 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         ["suspend", node] => fault(world, node, Fault::Freeze),
         ["resume", node] => fault(world, node, Fault::Thaw),
         ["freeze", "node", node, "for", span] => {
-            let node = who(world, node)?;
+            let node = resolve_machine(world, node)?;
             world.inflict(Fault::Freeze(node));
             let span = time(span)?;
             world.after(span, crate::world::Event::Fault(Fault::Thaw(node)));
             Ok(())
         }
         ["cut", a, "from", b] => {
-            let (a, b) = (who(world, a)?, who(world, b)?);
+            let (a, b) = (resolve_machine(world, a)?, resolve_machine(world, b)?);
             world.inflict(Fault::Cut(a, b));
             world.inflict(Fault::Cut(b, a));
             Ok(())
         }
         ["cut", "leader", "from", "its", "standbys", "in", "postgres"] => {
-            let leader = who(world, "leader")?;
+            let leader = resolve_machine(world, "leader")?;
             for n in (0..world.members).filter(|n| *n != leader) {
                 // Only replication is cut. The daemons can still communicate.
                 world.cut_postgres.insert((leader, n));
@@ -248,7 +248,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.resend_stalled();
             Ok(())
         }
-        ["remove", "old", "log", "of", member] => fault(world, member, Fault::RemoveLog),
+        ["remove", "old", "log", "of", member] => fault(world, member, Fault::RemoveWal),
         ["corrupt", "data", "of", member] => fault(world, member, Fault::Corrupt),
         ["lose", "the", "quorum"] => {
             world.inflict(Fault::LoseQuorum);
@@ -261,7 +261,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         // `cut off` isolates the whole node. `cut daemon` cuts only its link to the controller's node, so its other standbys still stream.
         ["cut", "off", node] => fault(world, node, Fault::CutOff),
         ["cut", "daemon", "of", node, "from", "the", "controller"] => {
-            let node = who(world, node)?;
+            let node = resolve_machine(world, node)?;
             let controller = world.controller().ok_or("no node is the controller now")?;
             world.inflict(Fault::Cut(node, controller));
             world.inflict(Fault::Cut(controller, node));
@@ -288,10 +288,10 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             if !world.run_until(end, reached)? {
                 return Err(format!("the phase {name} was not reached in 60 s"));
             }
-            fault(world, "leader", |node| Fault::KillNode { node, heard: true })
+            fault(world, "leader", |node| Fault::KillNode { node, closes_connections: true })
         }
         ["kill", "postgres", "of", member, "once", "it", "is", "a", "primary"] => {
-            let member = who(world, member)?;
+            let member = resolve_machine(world, member)?;
             let end = world.now + Duration::from_secs(60);
             let promoted = |world: &World| world.machines[member].run.as_ref().is_some_and(|run| run.is_primary());
             if !world.run_until(end, promoted)? {
@@ -334,7 +334,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         }
         // A lost host stays down when the other faults end.
         ["lose", "host", node] => {
-            let node = who(world, node)?;
+            let node = resolve_machine(world, node)?;
             world.lose_host(node, true);
             Ok(())
         }
@@ -343,11 +343,11 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             Ok(())
         }
         ["drain", node] => {
-            let node = who(world, node)?;
+            let node = resolve_machine(world, node)?;
             world.drain(node)
         }
         ["move", member] => {
-            let from = who(world, member)?;
+            let from = resolve_machine(world, member)?;
             world.move_member(from)
         }
         // Runs the rest of the command as soon as a member is marked as leaving.
@@ -386,7 +386,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             run(world, &rest.join(" "))
         }
         ["once", "a", "step", "of", node, "has", "failed", rest @ ..] => {
-            let node = who(world, node)?;
+            let node = resolve_machine(world, node)?;
             let end = world.now + Duration::from_secs(60);
             let failed = |world: &World| world.machines[node].daemon.as_ref().is_some_and(|d| d.failed.is_some());
             if !world.run_until(end, failed)? {
@@ -405,18 +405,18 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             request(world, change)
         }
         ["force", member] => {
-            let member = who(world, member)?;
+            let member = resolve_machine(world, member)?;
             // A refused failover appears in the transcript, and does not fail the script.
             let _ = world.force(member);
             Ok(())
         }
         // Recovers the record from a survivor's copy, giving up these nodes.
         ["recover", "record", "lost", nodes @ ..] => {
-            let lost = nodes.iter().map(|node| who(world, node)).collect::<Result<Vec<_>, _>>()?;
+            let lost = nodes.iter().map(|node| resolve_machine(world, node)).collect::<Result<Vec<_>, _>>()?;
             world.recover_record(&lost)
         }
         ["schedule", "switchover", "to", member, "from", from, "until", until] => {
-            let member = who(world, member)?;
+            let member = resolve_machine(world, member)?;
             world.schedule(Some(member), time(from)?, time(until)?)
         }
         ["cancel", "switchover"] => world.cancel(),
@@ -430,7 +430,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
 }
 
 fn fault(world: &mut World, whom: &str, fault: impl Fn(usize) -> Fault) -> Result<(), String> {
-    let whom = who(world, whom)?;
+    let whom = resolve_machine(world, whom)?;
     world.inflict(fault(whom));
     Ok(())
 }
@@ -477,8 +477,8 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
         // The recorded sync set with its `k`, such as `1 of app-2+app-3`.
         "set" => match world.cluster().and_then(|cluster| cluster.config()) {
             Some(config) => {
-                let names = config.sync_set.members.iter().filter_map(|life| {
-                    (0..world.machines.len()).find(|n| member_id(*n) == life.member).map(World::member_name)
+                let names = config.sync_set.members.iter().filter_map(|incarnation| {
+                    (0..world.machines.len()).find(|n| member_id(*n) == incarnation.member).map(World::member_name)
                 });
                 let names: Vec<String> = names.collect();
                 format!(
@@ -512,14 +512,14 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
         }
         // A key such as `upstream-of-app-4` gives the member's recorded relay, or the leader if it has none.
         _ if key.starts_with("upstream-of-") => {
-            let n = who(world, &key["upstream-of-".len()..])?;
+            let n = resolve_machine(world, &key["upstream-of-".len()..])?;
             let relay = world.cluster().and_then(|cluster| cluster.relay_of(member_id(n)));
             let relay = relay.and_then(|relay| (0..world.machines.len()).find(|m| member_id(*m) == relay));
             relay.or(world.leader()).map_or("none".to_string(), World::member_name)
         }
         // A key such as `incarnation-of-app-2` gives the member's incarnation number.
         _ if key.starts_with("incarnation-of-") => {
-            let n = who(world, &key["incarnation-of-".len()..])?;
+            let n = resolve_machine(world, &key["incarnation-of-".len()..])?;
             let member = world.cluster().and_then(|cluster| cluster.members.get(&member_id(n)));
             member.map_or(0, |member| member.incarnation).to_string()
         }

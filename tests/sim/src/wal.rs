@@ -5,14 +5,14 @@ use pgstead_types::{Lsn, Position, Timeline};
 
 /// One WAL record. It begins where the previous record ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogRecord {
+pub struct WalRecord {
     pub end: u64,
     pub timeline: u32,
-    pub what: What,
+    pub what: WalContent,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum What {
+pub enum WalContent {
     /// The WAL that `initdb` writes.
     Made,
     /// The commit of a client's numbered row.
@@ -20,7 +20,7 @@ pub enum What {
     /// A large amount of WAL from a transaction that never commits.
     Bulk,
     /// The primary's `max_connections` from this record on.
-    Places(u64),
+    MaxConnections(u64),
     EndOfRecovery,
     Checkpoint,
     ShutdownCheckpoint,
@@ -32,12 +32,12 @@ const BULK_BYTES: u64 = 0x10_0000;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Wal {
-    records: Vec<LogRecord>,
+    records: Vec<WalRecord>,
 }
 
 impl Wal {
     pub fn made() -> Self {
-        Self { records: vec![LogRecord { end: BEGIN + BYTES, timeline: 1, what: What::Made }] }
+        Self { records: vec![WalRecord { end: BEGIN + BYTES, timeline: 1, what: WalContent::Made }] }
     }
     pub fn len(&self) -> usize {
         self.records.len()
@@ -45,7 +45,7 @@ impl Wal {
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
-    pub fn records(&self) -> &[LogRecord] {
+    pub fn records(&self) -> &[WalRecord] {
         &self.records
     }
     /// The LSN at which the first `count` records end.
@@ -59,13 +59,13 @@ impl Wal {
         Position { timeline: Timeline(self.timeline(count)), lsn: self.lsn(count) }
     }
     /// Appends a record, and returns the LSN of its end.
-    pub fn write(&mut self, timeline: u32, what: What) -> Lsn {
-        let bytes = if what == What::Bulk { BULK_BYTES } else { BYTES };
+    pub fn write(&mut self, timeline: u32, what: WalContent) -> Lsn {
+        let bytes = if what == WalContent::Bulk { BULK_BYTES } else { BYTES };
         let end = self.lsn(self.len()).0 + bytes;
-        self.records.push(LogRecord { end, timeline, what });
+        self.records.push(WalRecord { end, timeline, what });
         Lsn(end)
     }
-    pub fn extend(&mut self, more: &[LogRecord]) {
+    pub fn extend(&mut self, more: &[WalRecord]) {
         self.records.extend_from_slice(more);
     }
     pub fn truncate(&mut self, count: usize) {
@@ -87,7 +87,7 @@ impl Wal {
     }
     pub fn rows(&self, count: usize) -> impl Iterator<Item = u64> + '_ {
         self.records[..count.min(self.len())].iter().filter_map(|record| match record.what {
-            What::Row(row) => Some(row),
+            WalContent::Row(row) => Some(row),
             _ => None,
         })
     }

@@ -65,7 +65,7 @@ pub enum Event {
     Postgres {
         node: usize,
         run: u64,
-        what: Inner,
+        what: PostgresEvent,
     },
     Client {
         client: usize,
@@ -97,7 +97,7 @@ pub enum Event {
 }
 
 /// An event inside one simulated Postgres.
-pub enum Inner {
+pub enum PostgresEvent {
     Consistent,
     Recovered,
     StartReceiver,
@@ -119,7 +119,7 @@ pub enum Inner {
 
 impl Event {
     /// The machine on which the event happens. The event is deferred while that machine is frozen.
-    fn place(&self) -> Option<usize> {
+    fn machine(&self) -> Option<usize> {
         match self {
             Event::Probe { node, .. }
             | Event::Heartbeat { node, .. }
@@ -300,7 +300,7 @@ impl World {
         *self.counts.entry(what.into()).or_default() += 1;
     }
     pub fn count_fault(&mut self, kind: FaultKind) {
-        self.count(crate::tally::of_fault(kind));
+        self.count(crate::coverage::of_fault(kind));
     }
     /// The current reading of a node's own clock.
     pub fn own(&self, node: usize) -> Tick {
@@ -352,7 +352,7 @@ impl World {
     }
 
     fn handle(&mut self, event: Event) {
-        if let Some(machine) = event.place().and_then(|n| self.machines.get_mut(n))
+        if let Some(machine) = event.machine().and_then(|n| self.machines.get_mut(n))
             && machine.frozen
         {
             machine.deferred.push(event);
@@ -397,7 +397,7 @@ impl World {
             }
         }
         self.note_epoch();
-        self.tell_events();
+        self.transcribe_events();
         for (ticket, confirmed) in self.raft.take_confirmed() {
             self.on_confirmed(ticket, confirmed);
         }
@@ -408,7 +408,7 @@ impl World {
             if self.machines[n].frozen {
                 continue;
             }
-            self.look_at_leadership(n);
+            self.update_controller(n);
             self.touch(n);
         }
     }
@@ -424,7 +424,7 @@ impl World {
         };
         if let Some(reason) = reason.filter(|_| epoch > self.checks.noted_epoch) {
             self.checks.noted_epoch = epoch;
-            self.count(crate::tally::of_change(reason));
+            self.count(crate::coverage::of_change(reason));
         }
         if let Leadership::Confirmed { leader } = leadership {
             let first = *self.checks.first_leader.get_or_insert(leader);
@@ -433,7 +433,7 @@ impl World {
     }
 
     /// Writes the record's new events to the transcript.
-    fn tell_events(&mut self) {
+    fn transcribe_events(&mut self) {
         let new: Vec<(String, String)> = self
             .record
             .events
@@ -457,7 +457,7 @@ impl World {
         }
         self.machines[n].frozen = false;
         self.raft.thaw(n);
-        self.end_what_outlived_its_lease(n);
+        self.enforce_lease_after_thaw(n);
         for event in std::mem::take(&mut self.machines[n].deferred) {
             self.at(self.now, event);
         }
@@ -466,7 +466,7 @@ impl World {
         if let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) {
             controller.observed.since = now;
         }
-        self.look_at_leadership(n);
+        self.update_controller(n);
         self.touch(n);
     }
 }

@@ -6,13 +6,13 @@ use std::path::Path;
 
 #[test]
 fn every_scenario_goes_as_it_is_written() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let bless = std::env::var_os("PGSTEAD_BLESS").is_some();
     let only = std::env::var("PGSTEAD_SCENARIO").ok();
-    let mut files: Vec<_> = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut files: Vec<_> = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|path| path.extension().is_some_and(|end| end == "txt"));
     files.sort();
-    assert!(files.len() > 10, "the scenarios are in {}", folder.display());
+    assert!(files.len() > 10, "the scenarios are in {}", directory.display());
     let mut failures = Vec::new();
     for path in files {
         let name = path.file_stem().unwrap().to_string_lossy().to_string();

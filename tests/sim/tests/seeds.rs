@@ -2,12 +2,12 @@
 
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::overrides::run_overrides_seed;
-use pgstead_sim::pending::run_pending_seed;
-use pgstead_sim::places::run_settings_seed;
+use pgstead_sim::pending_operations::run_pending_seed;
+use pgstead_sim::max_connections::run_settings_seed;
 use pgstead_sim::regions::run_region_seed;
-use pgstead_sim::run::{Course, run_moving_seed, run_seed};
+use pgstead_sim::run::{RunResult, run_moving_seed, run_seed};
 
-fn hold(kind: &str, run: fn(u64) -> Course, seeds: impl Iterator<Item = u64>) {
+fn hold(kind: &str, run: fn(u64) -> RunResult, seeds: impl Iterator<Item = u64>) {
     let failed: Vec<String> =
         seeds.map(run).filter_map(|course| course.failure.map(|why| format!("seed {}: {why}", course.seed))).collect();
     let look = format!("cargo run -p pgstead-sim --bin sim -- {kind} --seeds 1 --verbose --start <seed>");
@@ -56,7 +56,7 @@ fn the_same_seed_gives_the_same_transcript() {
 
 /// Some or all standbys are lost for good, one after another.
 #[test]
-fn clusters_replace_whoever_is_lost_for_good() {
+fn clusters_replace_members_that_are_lost_for_good() {
     hold("--lost", run_lost_seed, 1..=40);
 }
 

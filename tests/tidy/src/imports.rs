@@ -8,7 +8,7 @@ use syn::{Item, UseTree, Visibility};
 
 type Segments = Vec<String>;
 
-/// For each module, such as `judged/health`, the modules that it uses. The crate's root is the empty text.
+/// For each module, such as `assessments/health`, the modules that it uses. The crate's root is the empty text.
 pub type Imports = BTreeMap<String, BTreeSet<String>>;
 
 /// Re-exports in a row.
@@ -44,7 +44,7 @@ pub fn of_crate(read: &dyn Fn(&str) -> Option<String>) -> Imports {
     modules.iter().map(used).collect()
 }
 
-/// The imports between the siblings of each directory. A folder is one node, such as `judged/`, and stands for all files in it.
+/// The imports between the siblings of each directory. A folder is one node, such as `assessments/`, and stands for all files in it.
 /// Inside a folder, its `mod.rs` is a sibling of the other files, and has the folder's name without the slash.
 pub fn between_siblings(imports: &Imports) -> Imports {
     let node = |path: &[&str], depth: usize| {

@@ -11,15 +11,15 @@ const SEVERITIES: [&str; 3] = ["error", "warning", "info"];
 
 /// Codes that are not named in the call itself: the file, what stands before them there, and the severity that they get.
 const HELPERS: [(&str, &str, &str); 3] = [
-    ("manager/core/src/situations/forced.rs", "refuse(", "error"),
+    ("manager/core/src/situations/forced_failover.rs", "refuse(", "error"),
     ("manager/core/src/situations/switchover_check.rs", "block(", "error"),
     ("manager/types/src/report/member_trouble.rs", "=>", "error"),
 ];
 
 /// What stands in place of a code where it is handed on: `HELPERS` reads these codes where they are named.
 const HANDED_ON: [(&str, &str); 3] = [
-    ("manager/core/src/situations/forced.rs", "code,"),
-    ("manager/core/src/judged/health.rs", "trouble.code(),"),
+    ("manager/core/src/situations/forced_failover.rs", "code,"),
+    ("manager/core/src/assessments/health.rs", "trouble.code(),"),
     ("manager/core/src/situations/switchover_check.rs", "code,"),
 ];
 
@@ -126,7 +126,7 @@ fn every_finding_is_read_however_it_is_written() {
     let expected = [("a_b", "error"), ("c", "warning"), ("d", "error")].map(|(code, of)| (code.to_string(), of));
     assert_eq!(found, expected);
     assert!(
-        emitted("manager/core/src/judged/slots.rs", text).is_err(),
+        emitted("manager/core/src/assessments/slots.rs", text).is_err(),
         "nobody is known to name the code that is handed on"
     );
     let mut faults = Vec::new();

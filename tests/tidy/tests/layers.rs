@@ -6,7 +6,7 @@ use std::path::Path;
 
 /// From the bottom. A module may use its own layer and those below.
 const CORE: &[&[&str]] =
-    &[&["quorum", "timeouts", "observed"], &["plan", "memory"], &["judged"], &["situations", "placement"], &["decide"]];
+    &[&["quorum", "timeouts", "observed"], &["plan", "memory"], &["assessments"], &["situations", "placement"], &["decide"]];
 
 const DAEMON: &[&[&str]] = &[
     &["error_chain", "printing", "stop", "pki"],

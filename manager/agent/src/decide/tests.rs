@@ -16,24 +16,24 @@ use pgstead_types::{
 };
 use std::collections::BTreeSet;
 
-mod aside;
-mod data;
+mod kept_aside;
+mod data_directory;
 mod promises;
-mod seeds;
+mod fork_seeds;
 
 pub(crate) const A: MemberId = MemberId::from_u128(1);
 pub(crate) const B: MemberId = MemberId::from_u128(2);
 pub(crate) const C: MemberId = MemberId::from_u128(3);
 pub(crate) const FORK: u64 = 500;
 
-pub(crate) fn life(member: MemberId, number: u32) -> Incarnation {
+pub(crate) fn incarnation(member: MemberId, number: u32) -> Incarnation {
     Incarnation { member, number }
 }
 pub(crate) fn at(timeline: u32, lsn: u64) -> Position {
     Position { timeline: Timeline(timeline), lsn: Lsn(lsn) }
 }
 pub(crate) fn others(all: &[MemberId]) -> BTreeSet<Incarnation> {
-    all.iter().map(|member| life(*member, 1)).collect()
+    all.iter().map(|member| incarnation(*member, 1)).collect()
 }
 
 /// A confirmed cluster in epoch 2. A leads on timeline 3, which forked from timeline 2 at LSN 500. B and C are its sync set.
@@ -72,7 +72,7 @@ pub(crate) fn record() -> ClusterRecord {
         leadership: Leadership::Confirmed { leader: A },
         configs: vec![EpochConfig {
             epoch: Epoch(2),
-            leader: life(A, 1),
+            leader: incarnation(A, 1),
             timeline: Timeline(3),
             start: at(2, FORK),
             sync_set: SyncSet { members: others(&[B, C]), needed: 1 },
@@ -120,7 +120,7 @@ fn chosen() -> ClusterRecord {
     let mut record = ClusterRecord { epoch: Epoch(3), leadership: Leadership::Chosen { leader: B }, ..record() };
     record.configs.push(EpochConfig {
         epoch: Epoch(3),
-        leader: life(B, 1),
+        leader: incarnation(B, 1),
         timeline: Timeline(4),
         start: at(3, 900),
         sync_set: SyncSet { members: others(&[C]), needed: 1 },
@@ -133,7 +133,7 @@ fn chosen() -> ClusterRecord {
 }
 
 pub(crate) fn seen(member: MemberId, promised: u64, postgres: PostgresSeen) -> MemberReport {
-    let identity = DataIdentity { incarnation: life(member, 1), system_identifier: "7".into(), postgres_major: 15 };
+    let identity = DataIdentity { incarnation: incarnation(member, 1), system_identifier: "7".into(), postgres_major: 15 };
     MemberReport {
         cluster: ClusterId::from_u128(1),
         member,
@@ -195,8 +195,8 @@ pub(crate) fn primary_seen() -> PrimarySeen {
 /// The report of leader A, with a WAL sender for each of the `streaming` members.
 pub(crate) fn leads(streaming: &[MemberId]) -> MemberReport {
     let sender = |member: &MemberId| SenderSeen {
-        name: life(*member, 1).to_string(),
-        incarnation: Some(life(*member, 1)),
+        name: incarnation(*member, 1).to_string(),
+        incarnation: Some(incarnation(*member, 1)),
         streaming: true,
         flushed: Some(Lsn(900)),
         replayed: Some(Lsn(900)),
@@ -264,12 +264,12 @@ fn a_leader_that_acknowledges_alone_lets_clients_in_only_under_a_lease() {
 // --- leading
 
 #[test]
-fn the_chosen_one_promotes_only_after_its_promise_and_without_a_receiver() {
+fn the_chosen_leader_is_promoted_only_after_its_promise_and_without_a_receiver() {
     let mut seen = seen(B, 3, standby(Some((A, 2)), Some(at(3, 900))));
     assert_eq!(step(&chosen(), &seen), Some(Step::CutUpstream));
     seen.postgres = standby(None, Some(at(3, 900)));
     assert_eq!(step(&chosen(), &seen), Some(Step::AnswerPromise));
-    seen.answer = Some(PromiseAnswer { epoch: Epoch(3), incarnation: life(B, 1), position: at(3, 900) });
+    seen.answer = Some(PromiseAnswer { epoch: Epoch(3), incarnation: incarnation(B, 1), position: at(3, 900) });
     let Some(Action::Promote { epoch, timeline, sync_set, admitted }) = decide(&chosen(), B, &seen).action else {
         panic!("expected a promotion")
     };
@@ -320,7 +320,7 @@ fn the_set_in_postgres_follows_the_record_before_clients_are_let_in() {
 }
 
 #[test]
-fn no_sync_set_is_loaded_by_an_older_record_than_one_was_before() {
+fn no_sync_set_is_loaded_from_an_older_revision_than_the_last() {
     let loaded = |epoch, revision| MemberReport {
         set_by: Some(SetBy { epoch: Epoch(epoch), revision }),
         ..seen(
@@ -341,7 +341,7 @@ fn no_sync_set_is_loaded_by_an_older_record_than_one_was_before() {
 }
 
 #[test]
-fn a_change_to_what_is_loaded_already_is_carried_out_by_the_record_that_has_it() {
+fn a_change_to_the_loaded_set_is_still_applied_under_its_own_revision() {
     let set = SyncSet { members: others(&[B]), needed: 1 };
     let primary = PrimarySeen { sync_set: Some(set.clone()), ..primary_seen() };
     let mut record = record();
@@ -370,7 +370,7 @@ fn a_switchover_checkpoints_holds_and_stops_in_its_own_epoch_only() {
 }
 
 #[test]
-fn a_database_is_made_once_in_the_life_of_a_cluster() {
+fn a_cluster_runs_initdb_only_once() {
     let mut new = ClusterRecord { system_identifier: None, history: vec![], ..record() };
     new.leadership = Leadership::Chosen { leader: A };
     let mut empty = seen(A, 0, DOWN);
@@ -411,7 +411,7 @@ fn a_standby_follows_the_leader_of_the_epoch_and_no_two_at_once() {
 }
 
 #[test]
-fn a_log_beyond_the_fork_does_not_follow() {
+fn a_standby_with_wal_beyond_the_fork_point_does_not_follow() {
     let diverged = seen(B, 2, standby(None, Some(at(2, FORK + 1))));
     assert_eq!((step(&record(), &diverged), codes(&record(), &diverged)), (None, vec!["diverged".to_string()]));
     assert_eq!(step(&record(), &seen(B, 2, standby(None, Some(at(2, FORK))))), Some(Step::Follow));
@@ -437,7 +437,7 @@ fn a_member_that_hangs_is_ended_where_another_leads() {
 }
 
 #[test]
-fn a_leader_that_acknowledges_alone_admits_nobody_before_its_lease_counts() {
+fn a_leader_that_commits_alone_admits_no_standby_without_a_lease() {
     let mut record = record();
     record.configs[0].sync_set = SyncSet::default();
     let seen = |lease: Option<u64>, admitted: &[MemberId]| {

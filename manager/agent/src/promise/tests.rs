@@ -2,7 +2,7 @@
 
 use crate::action::Action;
 use crate::decide::decide;
-use crate::decide::tests::{A, B, C, alone, at, life, seen, standby, step};
+use crate::decide::tests::{A, B, C, alone, at, incarnation, seen, standby, step};
 use pgstead_types::record::{ClusterRecord, EpochReason, Leadership, LogFetch};
 use pgstead_types::report::{MemberReport, PostgresSeen};
 use pgstead_types::{Epoch, Step};
@@ -12,7 +12,7 @@ fn fetching() -> ClusterRecord {
     let mut open = alone();
     open.epoch = Epoch(3);
     open.leadership = Leadership::Electing { reason: EpochReason::NodeLost, preferred: None };
-    open.fetch = Some(LogFetch { epoch: Epoch(3), from: life(B, 1), to: life(C, 1), upto: at(3, 900) });
+    open.fetch = Some(LogFetch { epoch: Epoch(3), from: incarnation(B, 1), to: incarnation(C, 1), upto: at(3, 900) });
     open
 }
 fn fetch() -> Option<Action> {
@@ -20,7 +20,7 @@ fn fetch() -> Option<Action> {
 }
 
 #[test]
-fn a_promiser_fetches_what_the_record_says_it_lacks_once() {
+fn a_candidate_fetches_the_ordered_wal_once() {
     let with = |record: &ClusterRecord, member, postgres, fetched| {
         let report = MemberReport { fetched, ..seen(member, 3, postgres) };
         decide(record, member, &report).action
@@ -35,13 +35,13 @@ fn a_promiser_fetches_what_the_record_says_it_lacks_once() {
     let down = with(&fetching(), C, PostgresSeen::Down { clean: None }, Some(Epoch(3)));
     assert!(matches!(down, Some(Action::StartStandby { .. })), "{down:?}");
     assert_eq!(with(&fetching(), B, behind(), None), answers, "it is not the one");
-    let mut anew = fetching();
-    anew.members.get_mut(&C).unwrap().incarnation = 2;
-    assert_eq!(with(&anew, C, behind(), None), None, "an order for an earlier life");
+    let mut rebuilt = fetching();
+    rebuilt.members.get_mut(&C).unwrap().incarnation = 2;
+    assert_eq!(with(&rebuilt, C, behind(), None), None, "an order for an earlier life");
 }
 
 #[test]
-fn what_is_fetched_comes_after_the_promise_and_the_cut() {
+fn wal_is_fetched_after_the_promise_is_saved_and_the_receiver_is_gone() {
     let report = seen(C, 2, standby(Some((A, 2)), Some(at(3, 700))));
     assert_eq!(step(&fetching(), &report), Some(Step::SavePromise));
     let report = seen(C, 3, standby(Some((A, 2)), Some(at(3, 700))));
@@ -49,7 +49,7 @@ fn what_is_fetched_comes_after_the_promise_and_the_cut() {
 }
 
 #[test]
-fn nobody_fetches_when_the_leader_is_chosen() {
+fn no_wal_is_fetched_after_the_leader_is_chosen() {
     let mut chosen = fetching();
     chosen.leadership = Leadership::Chosen { leader: B };
     let report = seen(C, 3, standby(None, Some(at(3, 700))));

@@ -2,7 +2,7 @@
 
 use crate::action::Action;
 use crate::decide::decide;
-use crate::decide::tests::{A, B, C, FORK, alone, at, leads, life, others, primary_seen, seen, standby, step};
+use crate::decide::tests::{A, B, C, FORK, alone, at, leads, incarnation, others, primary_seen, seen, standby, step};
 use crate::lease::{may_refuse, refusals_needed};
 use pgstead_types::lease::LeaseTimes;
 use pgstead_types::record::{ClusterRecord, EpochReason, Leadership, SyncSet};
@@ -14,10 +14,10 @@ use pgstead_types::{Epoch, MemberId, Step};
 fn cascaded() -> ClusterRecord {
     let mut record = alone();
     record.spec.cascade = Cascade::Zone;
-    record.upstreams = [(life(C, 1), life(B, 1))].into();
+    record.upstreams = [(incarnation(C, 1), incarnation(B, 1))].into();
     record
 }
-fn told(member: MemberId, upstream: Upstream, relays_to: &[MemberId]) -> MemberReport {
+fn streaming_from(member: MemberId, upstream: Upstream, relays_to: &[MemberId]) -> MemberReport {
     let mut report = seen(member, upstream.epoch.0, standby(Some((A, 2)), Some(at(3, 900))));
     if let PostgresSeen::Standby(standby) = &mut report.postgres {
         standby.upstream = Some(upstream);
@@ -31,12 +31,12 @@ const FROM_B: Upstream = Upstream { leader: A, epoch: Epoch(2), relay: Some(B) }
 
 #[test]
 fn a_member_changes_its_upstream_by_cutting_the_old_one_first() {
-    assert_eq!(step(&cascaded(), &told(C, FROM_A, &[])), Some(Step::CutUpstream));
+    assert_eq!(step(&cascaded(), &streaming_from(C, FROM_A, &[])), Some(Step::CutUpstream));
     let mut report = seen(C, 2, standby(None, Some(at(3, 900))));
     assert_eq!(decide(&cascaded(), C, &report).action, Some(Action::Follow { of: FROM_B }));
-    assert_eq!(step(&cascaded(), &told(C, FROM_B, &[])), None, "settled");
+    assert_eq!(step(&cascaded(), &streaming_from(C, FROM_B, &[])), None, "settled");
     // The record no longer names a relay, so C disconnects from B and follows the leader.
-    assert_eq!(step(&alone(), &told(C, FROM_B, &[])), Some(Step::CutUpstream));
+    assert_eq!(step(&alone(), &streaming_from(C, FROM_B, &[])), Some(Step::CutUpstream));
     assert_eq!(decide(&alone(), C, &report).action, Some(Action::Follow { of: FROM_A }));
     // A standby whose WAL has diverged from the leader's history does not stream from a relay either.
     report.postgres = standby(None, Some(at(2, FORK + 1)));
@@ -44,17 +44,17 @@ fn a_member_changes_its_upstream_by_cutting_the_old_one_first() {
 }
 
 #[test]
-fn a_relay_admits_whom_the_record_names_while_it_streams_from_the_leader_itself() {
+fn a_relay_admits_its_recorded_standbys_while_it_streams_from_the_leader() {
     let relay = |admitted: &[MemberId]| Action::Relay { epoch: Epoch(2), admitted: others(admitted) };
-    assert_eq!(decide(&cascaded(), B, &told(B, FROM_A, &[])).action, Some(relay(&[C])));
-    assert_eq!(step(&cascaded(), &told(B, FROM_A, &[C])), None, "settled");
-    assert_eq!(decide(&alone(), B, &told(B, FROM_A, &[C])).action, Some(relay(&[])));
+    assert_eq!(decide(&cascaded(), B, &streaming_from(B, FROM_A, &[])).action, Some(relay(&[C])));
+    assert_eq!(step(&cascaded(), &streaming_from(B, FROM_A, &[C])), None, "settled");
+    assert_eq!(decide(&alone(), B, &streaming_from(B, FROM_A, &[C])).action, Some(relay(&[])));
     let lost = seen(B, 2, standby(None, Some(at(3, 900))));
     assert_eq!(step(&cascaded(), &lost), Some(Step::Follow), "what it has to pass on comes first");
 }
 
 #[test]
-fn what_was_cut_half_way_is_cut_again_also_where_the_order_is_taken_back() {
+fn an_interrupted_disconnect_is_finished_even_if_the_order_is_withdrawn() {
     let with = |unfinished: Unfinished, mut report: MemberReport| {
         if let PostgresSeen::Standby(standby) = &mut report.postgres {
             standby.unfinished = Some(unfinished);
@@ -63,22 +63,22 @@ fn what_was_cut_half_way_is_cut_again_also_where_the_order_is_taken_back() {
     };
     // C had begun to disconnect from leader A in order to follow relay B. Now the record sends it back to A.
     for receives in [true, false] {
-        let mut report = with(Unfinished::Cut, told(C, FROM_A, &[]));
+        let mut report = with(Unfinished::Cut, streaming_from(C, FROM_A, &[]));
         if let PostgresSeen::Standby(standby) = &mut report.postgres {
             standby.receiver = standby.receiver.filter(|_| receives);
         }
         assert_eq!(decide(&alone(), C, &report).action, Some(Action::CutUpstream), "receives: {receives}");
     }
-    let begun = with(Unfinished::Follow, told(C, FROM_B, &[]));
+    let begun = with(Unfinished::Follow, streaming_from(C, FROM_B, &[]));
     assert_eq!(decide(&cascaded(), C, &begun).action, Some(Action::Follow { of: FROM_B }));
     assert_eq!(decide(&alone(), C, &begun).action, Some(Action::CutUpstream), "another order meanwhile");
 }
 
 #[test]
-fn what_a_relay_has_begun_to_admit_and_the_slots_that_it_lacks_are_looked_at_again() {
+fn a_relay_finishes_an_interrupted_admission_and_recreates_missing_slots() {
     let relay = |admitted: &[MemberId]| Some(Action::Relay { epoch: Epoch(2), admitted: others(admitted) });
     let with = |relays_to: &[MemberId], change: fn(&mut StandbySeen)| {
-        let mut report = told(B, FROM_A, relays_to);
+        let mut report = streaming_from(B, FROM_A, relays_to);
         if let PostgresSeen::Standby(standby) = &mut report.postgres {
             change(standby);
         }
@@ -95,11 +95,11 @@ fn what_a_relay_has_begun_to_admit_and_the_slots_that_it_lacks_are_looked_at_aga
 }
 
 #[test]
-fn a_newer_epoch_ends_what_a_relay_passes_on_and_what_is_fed() {
+fn a_newer_epoch_disconnects_relays_and_cascaded_standbys() {
     let mut open = ClusterRecord { upstreams: cascaded().upstreams, ..alone() };
     open.epoch = Epoch(3);
     open.leadership = Leadership::Electing { reason: EpochReason::PostgresEnded, preferred: None };
-    for report in [told(B, FROM_A, &[C]), told(C, FROM_B, &[])] {
+    for report in [streaming_from(B, FROM_A, &[C]), streaming_from(C, FROM_B, &[])] {
         assert_eq!(step(&open, &report), Some(Step::SavePromise));
         let promised = MemberReport { promised: Epoch(3), ..report };
         assert_eq!(step(&open, &promised), Some(Step::CutUpstream));
@@ -107,7 +107,7 @@ fn a_newer_epoch_ends_what_a_relay_passes_on_and_what_is_fed() {
 }
 
 #[test]
-fn a_leader_keeps_no_log_for_a_member_that_another_one_feeds() {
+fn a_leader_keeps_no_slot_for_a_cascaded_standby() {
     let mut primary = PrimarySeen {
         sync_set: Some(SyncSet::default()),
         admitted: others(&[B]),
@@ -128,13 +128,13 @@ fn a_leader_keeps_no_log_for_a_member_that_another_one_feeds() {
 }
 
 #[test]
-fn a_fed_member_refuses_elections_for_the_leader_of_its_epoch() {
+fn a_cascaded_standby_refuses_elections_for_the_leader_of_its_epoch() {
     let asked = refusals_needed(&cascaded(), &leads(&[B])).unwrap();
     assert_eq!((asked.ask.clone(), asked.enough), ([B, C].into(), 2));
     let asked = asked.request(&cascaded(), C, LeaseTimes::default());
-    assert_eq!(may_refuse(Some(&cascaded()), &told(C, FROM_B, &[]), &asked), Ok(()));
+    assert_eq!(may_refuse(Some(&cascaded()), &streaming_from(C, FROM_B, &[]), &asked), Ok(()));
     let older = Upstream { epoch: Epoch(1), ..FROM_B };
-    let mut report = told(C, older, &[]);
+    let mut report = streaming_from(C, older, &[]);
     report.promised = Epoch(2);
     assert!(may_refuse(Some(&cascaded()), &report, &asked).is_err());
 }

@@ -1,8 +1,8 @@
 //! Chooses the new leader, which is the candidate with the greatest timeline and LSN on disk, and its first sync set.
 
 use super::lease;
-use super::promising::Promises;
-use crate::quorum::{Missing, electable_but};
+use super::promises::Promises;
+use crate::quorum::{Missing, electable_except};
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochConfig, PossibleLoss, SyncSet};
 use pgstead_types::report::PromiseAnswer;
 use pgstead_types::spec::Durability;
@@ -25,41 +25,41 @@ pub(crate) fn rank(
     over: &BTreeSet<Epoch>,
 ) -> Result<PromiseAnswer, Option<Missing>> {
     let all: BTreeSet<Incarnation> = promises.keys().copied().collect();
-    electable_but(&cluster.configs, &all, over)?;
+    electable_except(&cluster.configs, &all, over)?;
     let suspect = cluster.configs.last().map(|config| config.leader);
-    let acknowledged_alone = lease::acknowledged_alone(cluster).is_some();
-    let suspect_wanted = acknowledged_alone || suspect.is_some_and(|life| preferred == Some(life.member));
-    let is_suspect = |life: &Incarnation| Some(*life) == suspect && !suspect_wanted;
-    let is_unfit = |life: &Incarnation| unfit.contains(&life.member);
+    let acknowledged_alone = lease::asynchronous_config(cluster).is_some();
+    let suspect_wanted = acknowledged_alone || suspect.is_some_and(|incarnation| preferred == Some(incarnation.member));
+    let is_suspect = |incarnation: &Incarnation| Some(*incarnation) == suspect && !suspect_wanted;
+    let is_unfit = |incarnation: &Incarnation| unfit.contains(&incarnation.member);
     let without = |passed_over: &dyn Fn(&Incarnation) -> bool| -> BTreeSet<Incarnation> {
-        all.iter().copied().filter(|life| !passed_over(life)).collect()
+        all.iter().copied().filter(|incarnation| !passed_over(incarnation)).collect()
     };
     // Leaving members are not passed over after an asynchronous leader: they may have commits that no other member has.
-    let leaves = |life: &Incarnation| cluster.is_leaving(life.member);
-    let passes_leaving = |life: &Incarnation| leaves(life) && !acknowledged_alone;
+    let leaves = |incarnation: &Incarnation| cluster.is_leaving(incarnation.member);
+    let passes_leaving = |incarnation: &Incarnation| leaves(incarnation) && !acknowledged_alone;
     let fields = [
-        without(&|life| is_suspect(life) || is_unfit(life) || passes_leaving(life)),
-        without(&|life| is_suspect(life) || is_unfit(life)),
+        without(&|incarnation| is_suspect(incarnation) || is_unfit(incarnation) || passes_leaving(incarnation)),
+        without(&|incarnation| is_suspect(incarnation) || is_unfit(incarnation)),
         without(&is_unfit),
         without(&is_suspect),
     ];
     // A fork's standby that has only its seed may promise, since it has acknowledged nothing. It must not lead: its data predates the fork.
     let may_lead =
-        |life: &&Incarnation| promises.get(life).is_some_and(|answer| !cluster.precedes_fork(**life, answer.position));
+        |incarnation: &&Incarnation| promises.get(incarnation).is_some_and(|answer| !cluster.precedes_fork(**incarnation, answer.position));
     // A recovered record may lack the last configuration and cannot tell which promises are enough, so no candidate is passed over.
     let others = fields.iter().filter(|_| cluster.recovering().is_none());
     let field = { others }
-        .find(|field| field.iter().any(|life| may_lead(&life)) && electable_but(&cluster.configs, field, over).is_ok());
+        .find(|field| field.iter().any(|incarnation| may_lead(&incarnation)) && electable_except(&cluster.configs, field, over).is_ok());
     let field = field.unwrap_or(&all);
     let best = field
         .iter()
         .filter(may_lead)
-        .filter_map(|life| promises.get(life))
+        .filter_map(|incarnation| promises.get(incarnation))
         // Among equal positions, prefer a member that is healthy, is not leaving, and was not the last chosen leader.
         .max_by_key(|answer| {
-            let life = &answer.incarnation;
-            let shared = lease::shared(cluster, answer.position);
-            (shared, answer.position, !is_unfit(life), !leaves(life), Some(*life) != suspect)
+            let incarnation = &answer.incarnation;
+            let shared = lease::shared_position(cluster, answer.position);
+            (shared, answer.position, !is_unfit(incarnation), !leaves(incarnation), Some(*incarnation) != suspect)
         })
         .ok_or(None)?;
     // A healthy member with the same position replaces an unfit winner, even if the unfit member's promise is needed.
@@ -68,7 +68,7 @@ pub(crate) fn rank(
     // The preferred member wins only if it has as much WAL as the best candidate.
     let wanted = field
         .iter()
-        .filter_map(|life| promises.get(life))
+        .filter_map(|incarnation| promises.get(incarnation))
         .find(|answer| Some(answer.incarnation.member) == preferred && answer.position == best.position)
         .filter(|answer| !is_unfit(&answer.incarnation));
     Ok(*wanted.unwrap_or(fit))
@@ -99,8 +99,8 @@ pub(crate) fn choice(
     // The spec's `k` applies after an asynchronous leader, and after a degraded set was made strict.
     let waits_again = |config: &&EpochConfig| config.degraded && cluster.spec.durability == Durability::Strict;
     let last = cluster.configs.last().filter(|config| !config.asynchronous && !waits_again(config));
-    let here = u8::try_from(members.len()).unwrap_or(u8::MAX);
-    let needed = cluster.spec.needed().min(last.map_or(u8::MAX, |config| config.sync_set.needed.max(here)));
+    let reachable = u8::try_from(members.len()).unwrap_or(u8::MAX);
+    let needed = cluster.spec.needed().min(last.map_or(u8::MAX, |config| config.sync_set.needed.max(reachable)));
     if needed == 0 {
         members.clear();
     }
@@ -110,14 +110,14 @@ pub(crate) fn choice(
             if members.contains(&member.current()) || neighbours.contains(&member.id) {
                 continue;
             }
-            let mut life = member.current();
+            let mut incarnation = member.current();
             // A candidate whose WAL has diverged from the new leader's could never follow it, and is rebuilt too.
             // The new leader has every acknowledged commit that this candidate has.
-            if must_rebuild.contains(&member.id) || promises.contains_key(&life) {
-                life.number = cluster.next_incarnation(member);
+            if must_rebuild.contains(&member.id) || promises.contains_key(&incarnation) {
+                incarnation.number = cluster.next_incarnation(member);
                 rebuild.push(member.id);
             }
-            members.insert(life);
+            members.insert(incarnation);
         }
     }
     let newest = cluster.last_timeline.max(chosen.position.timeline);

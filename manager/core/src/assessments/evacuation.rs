@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The reason why all members must move off a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Emptied {
+pub enum Evacuation {
     Drained,
     /// The node has not reported for the duration `silent`.
     Lost {
@@ -21,12 +21,12 @@ pub enum Emptied {
     },
 }
 
-pub fn emptied(node: &NodeRecord, observed: &Observed, policy: &Policy) -> Option<Emptied> {
+pub fn evacuation_reason(node: &NodeRecord, observed: &Observed, policy: &Policy) -> Option<Evacuation> {
     match node.service {
-        NodeService::Draining => Some(Emptied::Drained),
+        NodeService::Draining => Some(Evacuation::Drained),
         // A cordoned node is not treated as lost: the operator knows about it and expects it back.
         NodeService::Cordoned => None,
-        NodeService::Open => silence(node.id, observed, policy).map(|silent| Emptied::Lost { silent }),
+        NodeService::Open => silence(node.id, observed, policy).map(|silent| Evacuation::Lost { silent }),
     }
 }
 
@@ -34,11 +34,11 @@ pub fn emptied(node: &NodeRecord, observed: &Observed, policy: &Policy) -> Optio
 pub fn may_leave(
     cluster: &ClusterRecord,
     member: &MemberRecord,
-    why: Emptied,
+    why: Evacuation,
     observed: &Observed,
     policy: &Policy,
 ) -> bool {
-    if let Emptied::Lost { .. } = why {
+    if let Evacuation::Lost { .. } = why {
         // A lost leader is replaced by an election instead. A cluster's only member cannot be replaced.
         let silent = standby_silence(cluster, member, observed, policy);
         let replaced = cluster.spec.replace_after.0.zip(silent).is_some_and(|(after, silent)| silent >= after);
@@ -95,12 +95,12 @@ fn standby_silence(
     policy: &Policy,
 ) -> Option<Duration> {
     let leads = cluster.leadership.leader() == Some(member.id);
-    silence(member.node, observed, policy).filter(|_| !leads && !is_fed(cluster, member, observed))
+    silence(member.node, observed, policy).filter(|_| !leads && !is_streaming(cluster, member, observed))
 }
 
 /// Whether a move is still copying the new member that will replace `member`.
 pub fn is_being_copied(cluster: &ClusterRecord, member: &MemberRecord) -> bool {
-    let counts = |life| cluster.config().is_some_and(|config| config.sync_set.members.contains(&life));
+    let counts = |incarnation| cluster.config().is_some_and(|config| config.sync_set.members.contains(&incarnation));
     let new = cluster.moves().find(|moving| moving.member == member.id).and_then(|it| cluster.members.get(&it.to));
     // A successor in the leader's zone never joins the sync set. Its copy is done when the old member is marked as leaving.
     new.is_some_and(|new| !counts(new.current())) && !cluster.is_leaving(member.id)
@@ -108,19 +108,19 @@ pub fn is_being_copied(cluster: &ClusterRecord, member: &MemberRecord) -> bool {
 
 /// How long a node has not reported. `None` while its reports arrive.
 fn silence(node: NodeId, observed: &Observed, policy: &Policy) -> Option<Duration> {
-    let heard = match observed.nodes.get(&node) {
-        Some(seen) if seen.connection == Connection::Open && observed.now.since(seen.heard) < policy.suspicion => {
+    let reported_at = match observed.nodes.get(&node) {
+        Some(seen) if seen.connection == Connection::Open && observed.now.since(seen.reported_at) < policy.suspicion => {
             return None;
         }
         // Silence counts only from this controller's election, because it received no reports before.
-        Some(seen) => seen.heard.max(observed.elected),
+        Some(seen) => seen.reported_at.max(observed.elected),
         None => observed.elected,
     };
-    Some(observed.now.since(heard))
+    Some(observed.now.since(reported_at))
 }
 
 /// Whether the standby's Postgres may still stream although its daemon is unreachable. True if the leader's report does not tell.
-fn is_fed(cluster: &ClusterRecord, member: &MemberRecord, observed: &Observed) -> bool {
+fn is_streaming(cluster: &ClusterRecord, member: &MemberRecord, observed: &Observed) -> bool {
     let leader = cluster.leader().and_then(|leader| observed.last(cluster, leader.id));
     let Some(primary) = leader.and_then(|report| report.as_primary()) else { return true };
     let streams = |sender: &SenderSeen| sender.incarnation == Some(member.current()) && sender.streaming;
@@ -145,12 +145,12 @@ mod tests {
         });
         all.with_primary(|primary| {
             let lost = [member("b"), member("c")];
-            primary.senders.retain(|sender| sender.incarnation.is_none_or(|life| !lost.contains(&life.member)));
+            primary.senders.retain(|sender| sender.incarnation.is_none_or(|incarnation| !lost.contains(&incarnation.member)));
         })
         .gone("b")
         .gone("c")
     }
-    fn may(world: &World, name: &str, why: Emptied) -> bool {
+    fn may(world: &World, name: &str, why: Evacuation) -> bool {
         may_leave(&world.record, &world.record.members[&member(name)], why, &world.observed, &world.policy)
     }
 
@@ -158,17 +158,17 @@ mod tests {
     fn a_second_lost_member_is_replaced_while_the_first_one_is() {
         let after = world().record.spec.replace_after.0.unwrap();
         let lost = two_lost().later(after);
-        let why = Emptied::Lost { silent: after };
-        assert!(may(&lost, "c", why) && may(&lost, "c", Emptied::Drained));
+        let why = Evacuation::Lost { silent: after };
+        assert!(may(&lost, "c", why) && may(&lost, "c", Evacuation::Drained));
         assert!(!may(&lost, "b", why), "it is being replaced");
         assert!(!may(&two_lost(), "c", why), "it may come back");
         // Reachable members move one at a time.
         let here = lost.returned("c").later(Duration::ZERO);
-        assert!(!may(&here, "c", Emptied::Drained));
+        assert!(!may(&here, "c", Evacuation::Drained));
         let free = here.recorded(|record| {
             record.moving = None;
             record.spec.members = 4;
         });
-        assert!(may(&free, "c", Emptied::Drained));
+        assert!(may(&free, "c", Evacuation::Drained));
     }
 }

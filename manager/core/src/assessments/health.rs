@@ -27,7 +27,7 @@ pub(crate) fn unfit(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<Me
 
 /// Whether the member is reachable, has the data of its current incarnation, and has no fault that speaks against leading.
 /// Unreadable or missing data is not healthy, although no fault is reported for it.
-pub(crate) fn is_well(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> bool {
+pub(crate) fn is_healthy(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> bool {
     let current = cluster.members.get(&member).map(MemberRecord::current);
     observed.fresh(cluster, member, policy).is_some_and(|report| report.incarnation() == current)
         && !troubles(cluster, observed, member).any(Trouble::disqualifies_as_leader)
@@ -49,7 +49,7 @@ pub(crate) fn wants_other_data(cluster: &ClusterRecord, observed: &Observed, mem
 }
 
 /// Returns a reason for a rebuild if the leader has removed the WAL that a reachable standby must stream next.
-pub(crate) fn lacks_log(
+pub(crate) fn lacks_wal(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -84,7 +84,7 @@ pub(crate) fn no_good_source(
         let text = format!(
             "{} needs a rebuild but is left untouched: the leader has pages with wrong checksums{}",
             member.name,
-            who_takes_over(cluster)
+            switchover_advice(cluster)
         );
         Finding::error("no_good_source", text).on_cluster(cluster.id).on_member(member.id)
     })
@@ -106,14 +106,14 @@ pub(crate) fn cannot_be_copied(
         let text = format!(
             "{} cannot be built: the leader has pages with wrong checksums{}",
             member.name,
-            who_takes_over(cluster)
+            switchover_advice(cluster)
         );
         Finding::error("no_good_source", text).on_cluster(cluster.id).on_member(member.id)
     })
 }
 
 /// Advice for the findings of an asynchronous cluster, whose corrupt leader stays until the operator requests a switchover.
-fn who_takes_over(cluster: &ClusterRecord) -> String {
+fn switchover_advice(cluster: &ClusterRecord) -> String {
     match lease::is_asynchronous(cluster) {
         true => format!(
             "; in an asynchronous cluster nobody takes over by itself: have another member lead with `pgstead cluster switchover {}`",
@@ -127,7 +127,7 @@ fn who_takes_over(cluster: &ClusterRecord) -> String {
 pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Finding> {
     let about = |member: &MemberRecord, trouble: &Trouble| {
         let leads = cluster.leadership.leader() == Some(member.id) && matches!(trouble, Trouble::Corrupted { .. });
-        let next = if leads { who_takes_over(cluster) } else { String::new() };
+        let next = if leads { switchover_advice(cluster) } else { String::new() };
         let text = format!("{}: {trouble}{next}", member.name);
         Finding::error(trouble.code(), text).on_cluster(cluster.id).on_member(member.id).on_node(member.node)
     };

@@ -1,10 +1,10 @@
 //! Whether a leader is cut off from its standbys, and whether one of them could lead instead.
 
 use super::health;
-use super::promising::could_promise;
+use super::promises::could_promise;
 use super::rebuild::why_rebuild;
 use super::streaming::CAUGHT_UP;
-use crate::observed::{Observed, hears};
+use crate::observed::{Observed, remaining_contact};
 use crate::quorum::electable;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, MemberRecord, SyncSet};
@@ -14,22 +14,22 @@ use std::collections::BTreeSet;
 
 /// The reachable standbys of `set` that were told to stream from this leader and receive nothing, including those still connecting.
 /// The standbys' reports decide this, because the leader's WAL senders notice a broken connection late.
-pub(crate) fn deaf<'a>(
+pub(crate) fn disconnected_standbys<'a>(
     cluster: &'a ClusterRecord,
     observed: &Observed,
     policy: &Policy,
     leader: MemberId,
     set: &'a SyncSet,
 ) -> impl Iterator<Item = &'a MemberRecord> {
-    let told = Upstream::of(leader, cluster.epoch);
-    let is_deaf = move |standby: &StandbySeen, member: MemberId| {
+    let upstream = Upstream::of(leader, cluster.epoch);
+    let is_disconnected = move |standby: &StandbySeen, member: MemberId| {
         let age = observed.report_age(cluster, member);
-        standby.upstream == Some(told) && !is_replaying(standby) && hears(standby, told, age, policy).is_none()
+        standby.upstream == Some(upstream) && !is_replaying(standby) && remaining_contact(standby, upstream, age, policy).is_none()
     };
-    let members = set.members.iter().filter_map(|life| cluster.members.get(&life.member));
+    let members = set.members.iter().filter_map(|incarnation| cluster.members.get(&incarnation.member));
     members.filter(move |member| {
         let standby = observed.fresh(cluster, member.id, policy).and_then(|report| report.as_standby());
-        standby.is_some_and(|standby| is_deaf(standby, member.id))
+        standby.is_some_and(|standby| is_disconnected(standby, member.id))
     })
 }
 
@@ -39,7 +39,7 @@ fn is_replaying(standby: &StandbySeen) -> bool {
 }
 
 /// The sync set that Postgres has loaded. It can lag behind the record, and only the loaded set acknowledges commits.
-pub(crate) fn counted<'a>(cluster: &'a ClusterRecord, primary: &'a PrimarySeen) -> Option<&'a SyncSet> {
+pub(crate) fn loaded_sync_set<'a>(cluster: &'a ClusterRecord, primary: &'a PrimarySeen) -> Option<&'a SyncSet> {
     Some(primary.sync_set.as_ref().unwrap_or(cluster.config()?.loaded()))
 }
 
@@ -57,22 +57,22 @@ pub(crate) fn another_could_lead(
     leader: MemberId,
 ) -> bool {
     let unfit = health::unfit(cluster, observed);
-    let is_other = |life: &Incarnation| life.member != leader && !unfit.contains(&life.member);
+    let is_other = |incarnation: &Incarnation| incarnation.member != leader && !unfit.contains(&incarnation.member);
     let others: BTreeSet<Incarnation> = could_promise(cluster, observed, policy).into_iter().filter(is_other).collect();
-    let tried = |life: &Incarnation| cluster.configs.iter().any(|config| config.leader.member == life.member);
+    let tried = |incarnation: &Incarnation| cluster.configs.iter().any(|config| config.leader.member == incarnation.member);
     cluster.configs.len() <= cluster.members.len()
-        && others.iter().any(|life| !tried(life))
+        && others.iter().any(|incarnation| !tried(incarnation))
         && electable(&cluster.configs, &others).is_ok()
 }
 
-pub(crate) fn well_and_deaf(
+pub(crate) fn count_healthy_disconnected(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
     leader: MemberId,
     set: &SyncSet,
 ) -> usize {
-    deaf(cluster, observed, policy, leader, set)
+    disconnected_standbys(cluster, observed, policy, leader, set)
         .filter(|member| why_rebuild(cluster, observed, policy, member).is_none())
         .count()
 }

@@ -1,7 +1,7 @@
 //! Decides whether the leader is lost: its Postgres has exited or hangs, its node is disconnected or silent, or its standbys cannot
 //! reach it. Only an exit that its own node reports needs no standby as a witness.
 
-use super::{lease, reach};
+use super::{lease, leader_isolation};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence, witnesses};
 use crate::timeouts::Policy;
@@ -38,7 +38,7 @@ pub(crate) fn leader_seen<'a>(
         };
     };
     let name = &member.name;
-    let heard = witnesses(cluster, observed, policy, leader);
+    let standbys = witnesses(cluster, observed, policy, leader);
     let about = |finding: Finding| finding.on_cluster(cluster.id).on_member(leader).on_node(member.node);
     let presence = observed.presence(member.node, policy);
     if presence != Presence::Fresh {
@@ -56,22 +56,22 @@ pub(crate) fn leader_seen<'a>(
                 Presence::Silent { .. } => (EpochReason::NodeSilent, "is silent"),
                 _ => (EpochReason::NodeLost, "has closed its connections"),
             };
-            if heard.hearing > 0 && !only_neighbours_hear(cluster, observed, policy, leader) {
+            if standbys.connected > 0 && !only_neighbours_are_connected(cluster, observed, policy, leader) {
                 let text = format!(
                     "the node of leader {name} {what}, but {} of its standbys hear its Postgres: no failover; look at its daemon",
-                    heard.hearing
+                    standbys.connected
                 );
-                let until = heard.next.map(|left| observed.now + left);
+                let until = standbys.next.map(|left| observed.now + left);
                 return LeaderSeen::Unsure { until, finding: about(Finding::warning("daemon_unreachable", text)) };
             }
-            if heard.deaf == 0 {
+            if standbys.disconnected == 0 {
                 let text = format!(
                     "the node of leader {name} {what}, and no standby is here to say whether its Postgres runs"
                 );
                 return LeaderSeen::Unsure { until: None, finding: about(Finding::error("no_witness", text)) };
             }
             let text =
-                format!("the node of leader {name} {what}, and {} standbys hear nothing of its Postgres", heard.deaf);
+                format!("the node of leader {name} {what}, and {} standbys hear nothing of its Postgres", standbys.disconnected);
             return LeaderSeen::Lost { reason, finding: about(Finding::error("leader_lost", text)) };
         }
     }
@@ -83,7 +83,7 @@ pub(crate) fn leader_seen<'a>(
         PostgresSeen::Primary(primary) if primary.epoch == Some(cluster.epoch) => {
             memory.hung = None;
             lease::note_flushed(cluster, primary, memory);
-            cut(cluster, observed, policy, memory, leader, primary)
+            check_isolation(cluster, observed, policy, memory, leader, primary)
         }
         PostgresSeen::Primary(_) | PostgresSeen::Standby(_) | PostgresSeen::Down { .. } | PostgresSeen::Starting => {
             let text = format!("the Postgres of leader {name} has ended");
@@ -92,7 +92,7 @@ pub(crate) fn leader_seen<'a>(
                 finding: about(Finding::error("leader_ended", text)),
             }
         }
-        PostgresSeen::Unresponsive { why } if heard.hearing == 0 && heard.deaf > 0 => {
+        PostgresSeen::Unresponsive { why } if standbys.connected == 0 && standbys.disconnected > 0 => {
             let text = format!("the Postgres of leader {name} does not answer ({why}) and no standby hears from it");
             LeaderSeen::Lost {
                 reason: EpochReason::PostgresEnded,
@@ -106,27 +106,27 @@ pub(crate) fn leader_seen<'a>(
             let until = since + policy.hung_patience;
             let text = format!("the Postgres of leader {name} does not answer its node: {why}");
             // Any reachable standby that could take over is enough here, even a cascaded one that is no witness.
-            if observed.now >= until && heard.hearing + heard.mute > 0 {
+            if observed.now >= until && standbys.connected + standbys.inconclusive > 0 {
                 let finding = about(Finding::error("leader_hung", text));
                 return LeaderSeen::Lost { reason: EpochReason::PostgresHung, finding };
             }
             // After the timeout, and with no standby in contact, only a new report can change this result. No timer is needed.
             let patience = (until > observed.now).then_some(until);
-            let next = heard.next.map(|left| observed.now + left).into_iter().chain(patience).min();
+            let next = standbys.next.map(|left| observed.now + left).into_iter().chain(patience).min();
             LeaderSeen::Unsure { until: next, finding: about(Finding::warning("leader_unresponsive", text)) }
         }
     }
 }
 
 /// Whether the whole sync set has lost the leader while it has neighbours. Their contact is useless, because they do not acknowledge.
-fn only_neighbours_hear(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> bool {
+fn only_neighbours_are_connected(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> bool {
     let set = cluster.config().map(|config| &config.sync_set).filter(|set| set.needed > 0);
     !observed.neighbours(cluster, leader).is_empty()
-        && set.is_some_and(|set| reach::deaf(cluster, observed, policy, leader, set).count() == set.members.len())
+        && set.is_some_and(|set| leader_isolation::disconnected_standbys(cluster, observed, policy, leader, set).count() == set.members.len())
 }
 
 /// Treats a running leader as lost if its reachable standbys cannot connect to it. A failover is preferred to degraded durability.
-fn cut<'a>(
+fn check_isolation<'a>(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -138,20 +138,20 @@ fn cut<'a>(
     if !cluster.is_confirmed() {
         return LeaderSeen::Runs(primary);
     }
-    let Some(set) = reach::counted(cluster, primary) else { return LeaderSeen::Runs(primary) };
-    let deaf = reach::deaf(cluster, observed, policy, leader, set).count();
+    let Some(set) = leader_isolation::loaded_sync_set(cluster, primary) else { return LeaderSeen::Runs(primary) };
+    let disconnected = leader_isolation::disconnected_standbys(cluster, observed, policy, leader, set).count();
     // Commits can still be acknowledged unless `n - k + 1` standbys are disconnected.
-    if set.needed == 0 || deaf < set.promises_needed() {
+    if set.needed == 0 || disconnected < set.promises_needed() {
         memory.cut = None;
         return LeaderSeen::Runs(primary);
     }
     let since = *memory.cut.get_or_insert(observed.now);
     let until = since + policy.cut_patience;
     // If no other member can be elected, a new epoch would only stop the replication that still works.
-    if observed.now >= until && !reach::another_could_lead(cluster, observed, policy, leader) {
+    if observed.now >= until && !leader_isolation::another_could_lead(cluster, observed, policy, leader) {
         return LeaderSeen::Runs(primary);
     }
-    let finding = reach::finding(cluster, leader);
+    let finding = leader_isolation::finding(cluster, leader);
     if observed.now >= until {
         LeaderSeen::Lost { reason: EpochReason::CutFromStandbys, finding }
     } else {

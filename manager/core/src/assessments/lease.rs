@@ -5,11 +5,11 @@
 //! That lease therefore ends no later than the last grant made before this controller saw the epoch open. A new controller does not
 //! know its predecessors' grants, and waits for the longest time that they could last.
 
-use super::promising;
-use super::promising::Promises;
+use super::promises;
+use super::promises::Promises;
 use crate::memory::Memory;
 use crate::observed::Observed;
-use crate::quorum::{Missing, electable_but};
+use crate::quorum::{Missing, electable_except};
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, EpochConfig, EpochReason, Leadership, PossibleLoss};
 use pgstead_types::report::{DataSeen, PostgresSeen, PrimarySeen, PromiseAnswer};
@@ -46,7 +46,7 @@ pub(crate) fn leases(cluster: &ClusterRecord, observed: &Observed, policy: &Poli
         if may_acknowledge {
             let node = cluster.members.get(&config.leader.member).map(|member| member.node);
             let until = memory.lease_until.get_or_insert_with(|| observed.lease_end(node, policy));
-            if is_out(cluster, observed, config) {
+            if has_stopped_for_good(cluster, observed, config) {
                 // Remember that the old leader has stopped. Later reports of a starting Postgres must not undo this.
                 *until = observed.now.min(*until);
             }
@@ -65,7 +65,7 @@ pub(crate) fn leases(cluster: &ClusterRecord, observed: &Observed, policy: &Poli
 /// Whether the old leader's node has reported that its primary has stopped for good. Either no process of that primary is left and
 /// the member has promised the open epoch or a newer one, or its data and all its processes are gone.
 /// Refused connections are no proof: a primary refuses them during shutdown, while its last backends still commit.
-fn is_out(cluster: &ClusterRecord, observed: &Observed, config: &EpochConfig) -> bool {
+fn has_stopped_for_good(cluster: &ClusterRecord, observed: &Observed, config: &EpochConfig) -> bool {
     let Some(report) = observed.last(cluster, config.leader.member) else { return false };
     let ended = match &report.postgres {
         PostgresSeen::Down { .. } | PostgresSeen::Standby(_) => true,
@@ -77,38 +77,38 @@ fn is_out(cluster: &ClusterRecord, observed: &Observed, config: &EpochConfig) ->
 }
 
 /// Whether the promises of `here` could elect a leader in a new epoch, at the latest when all leases have expired.
-pub(crate) fn has_prospect(cluster: &ClusterRecord, here: &BTreeSet<Incarnation>) -> Result<(), Option<Missing>> {
+pub(crate) fn could_elect(cluster: &ClusterRecord, reachable: &BTreeSet<Incarnation>) -> Result<(), Option<Missing>> {
     let all = cluster.configs.iter().filter(|config| config.asynchronous).map(|config| config.epoch).collect();
-    electable_but(&cluster.configs, here, &all)
+    electable_except(&cluster.configs, reachable, &all)
 }
 
 /// The last confirmed configuration, if it is asynchronous. Its leader may have acknowledged commits that no standby has.
-pub(crate) fn acknowledged_alone(cluster: &ClusterRecord) -> Option<&EpochConfig> {
+pub(crate) fn asynchronous_config(cluster: &ClusterRecord) -> Option<&EpochConfig> {
     cluster.configs.first().filter(|config| config.asynchronous)
 }
 
 /// How far WAL that ends at `position` matches the asynchronous leader's WAL, according to the recorded history. Only that part can
 /// hold acknowledged commits. Without an asynchronous leader, this is `position` itself.
-pub(crate) fn shared(cluster: &ClusterRecord, position: Position) -> Position {
-    let Some(config) = acknowledged_alone(cluster) else { return position };
-    let its_log = Position { timeline: config.timeline, lsn: Lsn(u64::MAX) };
+pub(crate) fn shared_position(cluster: &ClusterRecord, position: Position) -> Position {
+    let Some(config) = asynchronous_config(cluster) else { return position };
+    let leader_wal = Position { timeline: config.timeline, lsn: Lsn(u64::MAX) };
     // The leader was elected at this position. Its WAL may have ended inside a record, so its timeline may fork slightly earlier.
     let at_its_start = position.timeline == config.start.timeline && position.lsn <= config.start.lsn;
-    if at_its_start || cluster.is_prefix(position, its_log) {
+    if at_its_start || cluster.is_prefix(position, leader_wal) {
         return position;
     }
     let ancestors = cluster.ancestry(position.timeline);
     let shared = ancestors.iter().map(|(timeline, lsn)| Position { timeline: *timeline, lsn: *lsn });
-    shared.filter(|at| cluster.is_prefix(*at, its_log)).max().unwrap_or_default()
+    shared.filter(|at| cluster.is_prefix(*at, leader_wal)).max().unwrap_or_default()
 }
 
 /// Whether WAL at `position` diverged before the asynchronous leader took over, and so lacks all commits since.
 /// False for the timeline of a later chosen leader, and before the asynchronous leader's promotion is recorded.
-fn is_astray(cluster: &ClusterRecord, position: Position) -> bool {
-    let Some(config) = acknowledged_alone(cluster).filter(|_| cluster.recovering().is_none()) else { return false };
+fn is_on_abandoned_timeline(cluster: &ClusterRecord, position: Position) -> bool {
+    let Some(config) = asynchronous_config(cluster).filter(|_| cluster.recovering().is_none()) else { return false };
     let has_led = cluster.history.iter().any(|entry| entry.timeline == config.timeline);
     let was_chosen = cluster.configs.iter().any(|later| later.timeline == position.timeline);
-    let shared = shared(cluster, position);
+    let shared = shared_position(cluster, position);
     has_led && !was_chosen && shared != position && shared.timeline != config.timeline
 }
 
@@ -123,11 +123,11 @@ pub(crate) fn awaits_better(
 ) -> Option<(Tick, Finding)> {
     let away = cluster.members.values().filter(|member| !promises.contains_key(&member.current()));
     let away: Vec<&str> = away.map(|member| member.name.as_str()).collect();
-    if away.is_empty() || !is_astray(cluster, chosen.position) {
+    if away.is_empty() || !is_on_abandoned_timeline(cluster, chosen.position) {
         return None;
     }
     let name = cluster.members.get(&chosen.incarnation.member).map_or("?", |member| member.name.as_str());
-    let until = since + policy.astray_patience;
+    let until = since + policy.abandoned_wal_patience;
     let text = format!(
         "{name} could be elected, but its WAL diverged before the last leader took over, so everything committed \
          since would be lost. Bring back {}, which may have it; in {} s {name} leads without those commits",
@@ -151,7 +151,7 @@ pub(crate) fn possible_loss(
     promises: &Promises,
     chosen: PromiseAnswer,
 ) -> Option<PossibleLoss> {
-    let config = acknowledged_alone(cluster)?;
+    let config = asynchronous_config(cluster)?;
     if chosen.incarnation == config.leader {
         return None;
     }
@@ -176,9 +176,9 @@ pub(crate) fn possible_loss(
 /// that no standby has, and no failure justifies losing them.
 pub(crate) fn stopped_leader(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Incarnation> {
     let comes_back = matches!(cluster.leadership, Leadership::Electing { reason: EpochReason::Undeleted, .. });
-    let leader = acknowledged_alone(cluster).filter(|_| comes_back)?.leader;
+    let leader = asynchronous_config(cluster).filter(|_| comes_back)?.leader;
     let is_member = cluster.members.get(&leader.member).is_some_and(|member| member.current() == leader);
-    (is_member && promising::has_lost_data(cluster, observed, policy, leader.member).is_none()).then_some(leader)
+    (is_member && promises::has_lost_data(cluster, observed, policy, leader.member).is_none()).then_some(leader)
 }
 
 pub(crate) fn awaits_stopped(cluster: &ClusterRecord, leader: Incarnation) -> Finding {
@@ -200,13 +200,13 @@ pub(crate) fn awaits_old_leader(
     promises: &Promises,
     since: Tick,
 ) -> Option<Tick> {
-    let leader = acknowledged_alone(cluster)?.leader;
+    let leader = asynchronous_config(cluster)?.leader;
     if promises.contains_key(&leader) {
         return None;
     }
-    let here = observed.fresh(cluster, leader.member, policy)?.incarnation() == Some(leader);
+    let reachable = observed.fresh(cluster, leader.member, policy)?.incarnation() == Some(leader);
     let until = since + policy.preferred_patience;
-    (here && observed.now < until).then_some(until)
+    (reachable && observed.now < until).then_some(until)
 }
 
 /// The finding for an election that has enough promises and waits for the old leader's lease to expire.

@@ -14,8 +14,8 @@ fn of_node(observed: &Observed, node: NodeId) -> Option<&SoftwareSeen> {
 }
 
 /// The software that the cluster uses, from the report with the newest epoch. That is the previous leader's until the new one has checked.
-pub(crate) fn used<'a>(told: impl Iterator<Item = &'a SoftwareSeen>, cluster: ClusterId) -> Option<&'a SoftwareUsed> {
-    told.filter_map(|seen| seen.used.get(&cluster)).max_by_key(|used| used.epoch)
+pub(crate) fn used<'a>(reports: impl Iterator<Item = &'a SoftwareSeen>, cluster: ClusterId) -> Option<&'a SoftwareUsed> {
+    reports.filter_map(|seen| seen.used.get(&cluster)).max_by_key(|used| used.epoch)
 }
 
 fn lacks(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Vec<Lacking> {
@@ -39,7 +39,7 @@ pub(crate) fn passed_over(cluster: &ClusterRecord, observed: &Observed) -> BTree
 /// The members that an election passes over if the other promises are enough. After an asynchronous leader, missing software is
 /// ignored: the member may have the only copy of acknowledged commits, which matters more than an extension.
 pub(crate) fn not_elected(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
-    match lease::acknowledged_alone(cluster) {
+    match lease::asynchronous_config(cluster) {
         Some(_) => health::unfit(cluster, observed),
         None => passed_over(cluster, observed),
     }
@@ -51,8 +51,8 @@ pub(crate) fn named(cluster: &ClusterRecord, observed: &Observed, member: Member
 }
 
 pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Vec<Finding> {
-    let here = |node| observed.presence(node, policy) == Presence::Fresh;
-    let members = cluster.members.values().filter(|member| here(member.node));
+    let reachable = |node| observed.presence(node, policy) == Presence::Fresh;
+    let members = cluster.members.values().filter(|member| reachable(member.node));
     let about = members.filter_map(|member| {
         let text = format!(
             "the host of {} lacks software that the cluster uses: {}. Queries or logins that need it fail there, \
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_lacks_something_is_not_elected_where_another_can_be_and_is_where_none_can() {
+    fn a_member_that_lacks_software_is_elected_only_if_no_other_can_be() {
         let electing = || lacking_on_b().electing(EpochReason::PostgresEnded, None).gone("a");
         let chosen = |mut world: World| {
             let patience = world.policy.promise_patience;
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switchover_goes_to_another_one_or_says_what_is_missing() {
+    fn a_switchover_prefers_another_target_or_names_the_missing_software() {
         let world = lacking_on_b();
         assert_eq!(closest_standby(&world.record, &world.observed, &world.policy), Some(member("c")));
         let check = check_switchover(&world.record, &world.observed, &world.policy, Some(member("b")));

@@ -13,16 +13,16 @@ pub(crate) type Promises = BTreeMap<Incarnation, PromiseAnswer>;
 
 /// The members that would promise now: they are reachable, have their current data, and do not refuse elections.
 pub(crate) fn could_promise(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> BTreeSet<Incarnation> {
-    let refuses = |life: &Incarnation| {
-        observed.fresh(cluster, life.member, policy).is_some_and(|report| report.refusing.is_some())
+    let refuses = |incarnation: &Incarnation| {
+        observed.fresh(cluster, incarnation.member, policy).is_some_and(|report| report.refusing.is_some())
     };
-    here_with_data(cluster, observed, policy).into_iter().filter(|life| !refuses(life)).collect()
+    reachable_with_data(cluster, observed, policy).into_iter().filter(|incarnation| !refuses(incarnation)).collect()
 }
 
 /// The reachable members that have their current data. Those that refuse elections are included: they promise when the refusal expires.
-pub(crate) fn here_with_data(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> BTreeSet<Incarnation> {
-    let has_data = |life: &Incarnation| {
-        observed.fresh(cluster, life.member, policy).is_some_and(|report| report.incarnation() == Some(*life))
+pub(crate) fn reachable_with_data(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> BTreeSet<Incarnation> {
+    let has_data = |incarnation: &Incarnation| {
+        observed.fresh(cluster, incarnation.member, policy).is_some_and(|report| report.incarnation() == Some(*incarnation))
     };
     cluster.members.values().map(|member| member.current()).filter(has_data).collect()
 }
@@ -50,8 +50,8 @@ pub(crate) fn has_lost_data(
 }
 
 pub(crate) fn missing_finding(cluster: &ClusterRecord, missing: Option<Missing>) -> Finding {
-    let name = |life: &Incarnation| {
-        cluster.members.get(&life.member).map_or_else(|| life.to_string(), |member| member.name.clone())
+    let name = |incarnation: &Incarnation| {
+        cluster.members.get(&incarnation.member).map_or_else(|| incarnation.to_string(), |member| member.name.clone())
     };
     let text = match missing {
         None if cluster.configs.is_empty() => {

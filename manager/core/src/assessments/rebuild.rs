@@ -1,7 +1,7 @@
 //! Decides whether a member needs a new copy of the data, and gives the reason.
 
-use super::promising::has_lost_data;
-use super::{health, recovered};
+use super::promises::has_lost_data;
+use super::{health, recovered_record};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
@@ -16,14 +16,14 @@ pub(crate) fn why_rebuild(
     if has_lost_data(cluster, observed, policy, member.id).is_some() {
         return Some("its data is gone".to_string());
     }
-    if recovered::unknown_life(cluster, observed, policy, member).is_some() {
+    if recovered_record::unknown_incarnation(cluster, observed, policy, member).is_some() {
         return Some("its data is a copy that the recovered record does not know".to_string());
     }
     let report = observed.fresh(cluster, member.id, policy)?;
     if report.incarnation() != Some(member.current()) {
         return None;
     }
-    if let Some(why) = health::lacks_log(cluster, observed, policy, member.id) {
+    if let Some(why) = health::lacks_wal(cluster, observed, policy, member.id) {
         return Some(why);
     }
     if let Some(why) = health::wants_other_data(cluster, observed, member.id) {

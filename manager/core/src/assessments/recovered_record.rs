@@ -28,7 +28,7 @@ pub(crate) fn waits_for(
     let absent: Vec<&str> = left
         .into_iter()
         .filter(|member| !promised.contains(&member.current()))
-        .filter(|member| led_alone(cluster, member) || !has_nothing(cluster, observed, policy, member))
+        .filter(|member| led_alone(cluster, member) || !has_no_current_data(cluster, observed, policy, member))
         .map(|member| member.name.as_str())
         .collect();
     let by_hand = "bring them back, or give up what they alone may have with a forced failover";
@@ -57,7 +57,7 @@ fn led_alone(cluster: &ClusterRecord, member: &MemberRecord) -> bool {
 
 /// Whether a fresh report shows that the member has no data of its recorded incarnation, so that its promise is not needed.
 /// An older incarnation has left every sync set before it was replaced.
-fn has_nothing(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: &MemberRecord) -> bool {
+fn has_no_current_data(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: &MemberRecord) -> bool {
     observed.fresh(cluster, member.id, policy).is_some_and(|report| match &report.data {
         DataSeen::Absent | DataSeen::Partial => true,
         DataSeen::Present(identity) => identity.incarnation.number < member.incarnation,
@@ -70,13 +70,13 @@ fn has_nothing(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, me
 pub(crate) fn adoption(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<ClusterChange> {
     let recovered = cluster.recovering()?;
     let left = cluster.members.values().filter(|member| !recovered.lost.contains(&member.node));
-    left.filter_map(|member| Some((member.id, unknown_life(cluster, observed, policy, member)?)))
+    left.filter_map(|member| Some((member.id, unknown_incarnation(cluster, observed, policy, member)?)))
         .map(|(member, incarnation)| ClusterChange::AdoptIncarnation { member, incarnation })
         .next()
 }
 
 /// The incarnation number of a member's data, if it is higher than the recovered record knows.
-pub(crate) fn unknown_life(
+pub(crate) fn unknown_incarnation(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -143,10 +143,10 @@ mod tests {
     }
 
     #[test]
-    fn everyone_who_is_left_has_to_promise() {
+    fn every_remaining_member_has_to_promise() {
         // Without the recovery, the promise of leader a alone would be enough.
         let mut world = recovered(three(), &[]);
-        assert_eq!(chosen(&mut world), Some(life("a", 1)));
+        assert_eq!(chosen(&mut world), Some(incarnation("a", 1)));
         let mut world = recovered(three(), &[]).gone("c");
         assert_eq!((chosen(&mut world), world.findings()), (None, vec!["promise_missing".to_string()]));
         assert!(
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_member_lost_only_a_person_elects() {
+    fn with_a_member_lost_only_a_forced_failover_elects() {
         // Lost entries may have made b a leader that committed without a standby.
         for lost in [&["b"][..], &["a", "b"], &["b", "c"]] {
             let left = ["a", "b", "c"].into_iter().find(|name| !lost.contains(name)).unwrap();
@@ -174,24 +174,24 @@ mod tests {
         world.observed.elected = world.observed.now;
         assert_eq!((chosen(&mut world), world.findings()), (None, vec!["lease_runs".to_string()]));
         let mut world = world.later(12 * second);
-        assert_eq!(chosen(&mut world), Some(life("a", 1)));
+        assert_eq!(chosen(&mut world), Some(incarnation("a", 1)));
     }
 
     #[test]
-    fn the_longest_log_leads_though_the_known_set_would_pass_it_over() {
+    fn the_longest_wal_leads_although_the_known_set_would_pass_it_over() {
         let world = recovered(three(), &[]);
         let epoch = world.record.epoch.0;
         // The old leader has more WAL. In a configuration that the record has lost, that WAL may have been acknowledged.
         let mut world = world.promised("a", epoch, at(2, END + 50));
-        assert_eq!(chosen(&mut world), Some(life("a", 1)));
+        assert_eq!(chosen(&mut world), Some(incarnation("a", 1)));
     }
 
     #[test]
-    fn a_life_that_only_lost_entries_knew_is_adopted_and_counts_as_itself() {
+    fn an_incarnation_that_only_lost_entries_knew_is_adopted_and_counts_as_itself() {
         let mut world = recovered(three(), &[]).report("c", |report| holds(report, 3));
         let change = world.decide_and_apply().unwrap();
         assert_eq!(change, Some(ClusterChange::AdoptIncarnation { member: member("c"), incarnation: 3 }));
-        assert_eq!(chosen(&mut world), Some(life("a", 1)));
+        assert_eq!(chosen(&mut world), Some(incarnation("a", 1)));
         // With a lost, no leader is elected. The third incarnation of c cannot promise for commits that its first one acknowledged.
         let world = recovered(three(), &["a"]).report("c", |report| holds(report, 3));
         let mut world = world;
@@ -200,28 +200,28 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_one_whose_data_was_given_up_before() {
+    fn the_election_does_not_wait_for_a_member_whose_data_was_given_up_before() {
         let world = three().recorded(|record| {
             record.members.get_mut(&member("c")).unwrap().incarnation = 2;
-            record.configs[0].sync_set.members.remove(&life("c", 1));
+            record.configs[0].sync_set.members.remove(&incarnation("c", 1));
         });
         let mut world = recovered(world, &[]);
-        assert_eq!(chosen(&mut world), Some(life("a", 1)));
+        assert_eq!(chosen(&mut world), Some(incarnation("a", 1)));
         let absent = |report: &mut MemberReport| report.data = DataSeen::Absent;
         let world = three().recorded(|record| {
-            record.configs[0].sync_set.members.remove(&life("c", 1));
+            record.configs[0].sync_set.members.remove(&incarnation("c", 1));
         });
         let mut world = recovered(world.report("c", absent), &[]).report("c", |report| report.data = DataSeen::Absent);
-        assert_eq!(chosen(&mut world), Some(life("a", 1)));
+        assert_eq!(chosen(&mut world), Some(incarnation("a", 1)));
     }
 
     #[test]
-    fn one_that_was_to_acknowledge_alone_is_waited_for_though_its_data_is_gone() {
+    fn a_leader_that_committed_alone_is_awaited_although_its_data_is_gone() {
         let world = || {
             three().recorded(|record| {
                 let first = record.configs[0].clone();
                 let second =
-                    EpochConfig { epoch: Epoch(2), leader: life("b", 1), sync_set: SyncSet::default(), ..first };
+                    EpochConfig { epoch: Epoch(2), leader: incarnation("b", 1), sync_set: SyncSet::default(), ..first };
                 record.configs.push(second);
                 record.epoch = Epoch(2);
             })
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_chosen_since_speaks_for_everybody() {
+    fn the_promise_of_a_leader_chosen_after_the_recovery_is_enough() {
         let mut world = recovered(three(), &[]);
         world.decide_and_apply().unwrap();
         let epoch = world.record.epoch;
@@ -245,7 +245,7 @@ mod tests {
             record.leadership = Leadership::Electing { reason: EpochReason::PromotionFailed, preferred: None };
         });
         world = answers(world, "a");
-        assert_eq!(chosen(&mut world), Some(life("a", 1)));
+        assert_eq!(chosen(&mut world), Some(incarnation("a", 1)));
     }
 
     #[test]
@@ -260,16 +260,16 @@ mod tests {
         let mut world = answers(world, "a").later(std::time::Duration::from_secs(3));
         world.decide_and_apply().unwrap();
         assert_eq!(world.record.members[&member("c")].incarnation, 1001);
-        assert!(world.record.is_abandoned(life("c", 3)) && !world.record.is_abandoned(life("a", 1)));
+        assert!(world.record.is_abandoned(incarnation("c", 3)) && !world.record.is_abandoned(incarnation("a", 1)));
     }
 
     #[test]
-    fn data_of_an_unknown_life_is_made_anew_once_somebody_leads() {
+    fn data_of_an_unknown_incarnation_is_rebuilt_once_there_is_a_leader() {
         let ended = |record: &mut pgstead_types::record::ClusterRecord| {
             let config = record.configs.last().cloned().unwrap();
             record.configs = vec![EpochConfig {
                 epoch: record.epoch,
-                sync_set: SyncSet { members: [life("b", 1)].into(), needed: 1 },
+                sync_set: SyncSet { members: [incarnation("b", 1)].into(), needed: 1 },
                 ..config
             }];
             record.leadership = Leadership::Confirmed { leader: member("a") };

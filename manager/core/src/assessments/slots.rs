@@ -13,10 +13,10 @@ use pgstead_types::{Bytes, Finding, MemberId};
 const NEAR_PERCENT: u64 = 70;
 
 /// A slot gets a warning when it blocks vacuum for this many transactions: hours on a busy cluster, and far from wraparound.
-const ROWS_AGE_LONG: u32 = 10_000_000;
+const XMIN_AGE_WARNING: u32 = 10_000_000;
 
 /// The first major version of Postgres that synchronises logical slots to standbys itself.
-const KEEPS_SLOTS: u16 = 17;
+const SLOT_SYNC_MAJOR: u16 = 17;
 
 /// All findings about the replication slots of the leader and its standbys.
 pub(crate) fn findings(
@@ -32,20 +32,20 @@ pub(crate) fn findings(
     };
     let about = |slot: &SlotSeen| {
         if slot.lost {
-            return vec![lost(cluster, seen, slot)];
+            return vec![lost_finding(cluster, seen, slot)];
         }
-        let kept = near(cluster, seen, slot).into_iter().chain(holds_rows(cluster, slot)).chain(ahead(slot));
-        kept.chain(stays_behind(cluster, observed, policy, leader, slot)).collect()
+        let kept = budget_finding(cluster, seen, slot).into_iter().chain(xmin_finding(cluster, slot)).chain(ahead_finding(slot));
+        kept.chain(failover_finding(cluster, observed, policy, leader, slot)).collect()
     };
-    let place = |finding: Finding| finding.on_cluster(cluster.id).on_member(leader);
-    let of_slots = seen.slots.iter().flat_map(about).chain(crowded(cluster, observed, policy, seen, leader));
+    let on_leader = |finding: Finding| finding.on_cluster(cluster.id).on_member(leader);
+    let of_slots = seen.slots.iter().flat_map(about).chain(limit_findings(cluster, observed, policy, seen, leader));
     let of_members =
-        cluster.members.values().flat_map(|member| of_member(cluster, observed, policy, seen, leader, member));
-    of_slots.map(place).chain(of_members).collect()
+        cluster.members.values().flat_map(|member| member_findings(cluster, observed, policy, seen, leader, member));
+    of_slots.map(on_leader).chain(of_members).collect()
 }
 
 /// Warns when users' slots or consumers come close to using up the slots and WAL senders that members need.
-fn crowded(
+fn limit_findings(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -85,7 +85,7 @@ fn crowded(
 }
 
 /// The findings about one member: slots that only this standby has, and a restart that logical replication still needs.
-fn of_member(
+fn member_findings(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -112,9 +112,9 @@ fn of_member(
     let all_listed = leading.slots.len() >= usize::try_from(leading.total).unwrap_or(usize::MAX);
     let own = seen.slots.iter().filter(|slot| member.id != leader && slot.is_standbys_own() && !slot.active);
     for slot in own.filter(|slot| !slot.failover || (all_listed && !has_it(slot))) {
-        let what = described(slot);
+        let what = describe(slot);
         let advice = match cluster.postgres_major {
-            KEEPS_SLOTS.. => {
+            SLOT_SYNC_MAJOR.. => {
                 format!("switch over to {0} if its consumer still needs it, or drop it on {0}", member.name)
             }
             // Before Postgres 17, a switchover would drop this slot, because the leader may have removed rows that it needs.
@@ -134,12 +134,12 @@ fn of_member(
 }
 
 /// Warns of a slot that has kept vacuum from removing dead rows for a long time. This bloats tables on every member.
-fn holds_rows(cluster: &ClusterRecord, slot: &SlotSeen) -> Option<Finding> {
+fn xmin_finding(cluster: &ClusterRecord, slot: &SlotSeen) -> Option<Finding> {
     // The age is rounded down, so that the finding's text does not change with every report.
-    let age = slot.rows_age.filter(|age| *age >= ROWS_AGE_LONG)? / ROWS_AGE_LONG * ROWS_AGE_LONG;
-    let whose = match slot.member_incarnation().and_then(|life| cluster.members.get(&life.member)) {
+    let age = slot.rows_age.filter(|age| *age >= XMIN_AGE_WARNING)? / XMIN_AGE_WARNING * XMIN_AGE_WARNING;
+    let whose = match slot.member_incarnation().and_then(|incarnation| cluster.members.get(&incarnation.member)) {
         Some(member) => format!("the slot of {}", member.name),
-        None => described(slot),
+        None => describe(slot),
     };
     let text = format!(
         "{whose} retains rows that were deleted over {age} transactions ago: tables bloat until its consumer goes \
@@ -149,7 +149,7 @@ fn holds_rows(cluster: &ClusterRecord, slot: &SlotSeen) -> Option<Finding> {
 }
 
 /// The finding for a logical slot that would not survive a failover, because at least one standby has no usable copy.
-fn stays_behind(
+fn failover_finding(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -159,8 +159,8 @@ fn stays_behind(
     if slot.kind != SlotKind::Logical || slot.temporary || cluster.members.len() < 2 {
         return None;
     }
-    let what = described(slot);
-    let by_postgres = cluster.postgres_major >= KEEPS_SLOTS;
+    let what = describe(slot);
+    let by_postgres = cluster.postgres_major >= SLOT_SYNC_MAJOR;
     if !slot.failover && by_postgres {
         let text = format!(
             "{what} will not be there after a change of leader: it was made without failover => true; make it so \
@@ -245,21 +245,21 @@ pub(crate) fn waits_for_copies(
     let looked = of(member).is_some();
     // Before Postgres 17, slots are copied when a standby starts. From 17 on, they are copied continuously.
     let comes = |slot: &SlotSeen| match cluster.postgres_major {
-        KEEPS_SLOTS.. => cluster.relay_of(member).is_none() && !has_copy(cluster, observed, policy, member, slot),
+        SLOT_SYNC_MAJOR.. => cluster.relay_of(member).is_none() && !has_copy(cluster, observed, policy, member, slot),
         _ => has_incomplete(cluster, observed, policy, member, &slot.name),
     };
-    kept(of(leader)).any(|slot| !looked || comes(slot))
+    failover_slots(of(leader)).any(|slot| !looked || comes(slot))
 }
 
 /// The leader's logical slots that are meant to survive a failover.
-fn kept(seen: Option<&SlotsSeen>) -> impl Iterator<Item = &SlotSeen> {
+fn failover_slots(seen: Option<&SlotsSeen>) -> impl Iterator<Item = &SlotSeen> {
     let is_kept = |slot: &&SlotSeen| slot.kind == SlotKind::Logical && slot.failover && !slot.lost && !slot.temporary;
     seen.into_iter().flat_map(|seen| &seen.slots).filter(is_kept)
 }
 
 /// Whether restarting `member` again would copy a logical slot that it lacks. This is allowed once per cluster restart, so that
 /// a user who keeps creating slots cannot prolong the restart forever.
-pub(crate) fn copies_by_another_start(
+pub(crate) fn needs_restart_to_copy(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -271,21 +271,21 @@ pub(crate) fn copies_by_another_start(
     let of = |member: MemberId| observed.fresh(cluster, member, policy).and_then(|report| report.slots.as_ref());
     let can_copy = |seen: &SlotsSeen| seen.version.is_some_and(|version| can_copy_slots(version).is_ok());
     let (Some(leading), Some(own)) = (of(leader), of(member.id)) else { return false };
-    let copies = cluster.postgres_major < KEEPS_SLOTS && cluster.relay_of(member.id).is_none();
+    let copies = cluster.postgres_major < SLOT_SYNC_MAJOR && cluster.relay_of(member.id).is_none();
     let lacks = |slot: &SlotSeen| own.slots.iter().all(|copy| copy.name != slot.name);
-    if !copies || !can_copy(leading) || !can_copy(own) || !kept(Some(leading)).any(lacks) {
+    if !copies || !can_copy(leading) || !can_copy(own) || !failover_slots(Some(leading)).any(lacks) {
         return false;
     }
     let now = StartedAgain { restart, restarts: member.restarts };
     *again.insert(again.filter(|held| held.restart == restart).unwrap_or(now)) == now
 }
 
-fn ahead(slot: &SlotSeen) -> Option<Finding> {
+fn ahead_finding(slot: &SlotSeen) -> Option<Finding> {
     let text = format!(
         "the consumer of {} was sent changes that this leader does not have. They were lost in a leader change \
          before any standby had them, and were never acknowledged. The consumer must start over with another slot; \
          drop this one",
-        described(slot)
+        describe(slot)
     );
     (slot.kind == SlotKind::Logical && slot.ahead).then(|| Finding::error("consumer_ahead", text))
 }
@@ -332,12 +332,12 @@ fn percent(slot: &SlotSeen, budget: Bytes) -> Option<u64> {
     Some(u64::try_from(u128::from(slot.retained?.0) * 100 / u128::from(budget.0.max(1))).unwrap_or(u64::MAX))
 }
 
-fn near(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Option<Finding> {
+fn budget_finding(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Option<Finding> {
     let budget = seen.budget?;
     // The percentage is rounded down to tens, so that the finding's text does not change with every report.
     let percent =
         percent(slot, budget).filter(|_| budget.0 > 0).filter(|percent| *percent >= NEAR_PERCENT)?.min(100) / 10 * 10;
-    let (whose, outcome) = match slot.member_incarnation().and_then(|life| cluster.members.get(&life.member)) {
+    let (whose, outcome) = match slot.member_incarnation().and_then(|incarnation| cluster.members.get(&incarnation.member)) {
         Some(member) => {
             (format!("the slot of {}", member.name), format!("{0} is rebuilt; bring {0} back", member.name))
         }
@@ -346,7 +346,7 @@ fn near(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Option<Fi
             "the backups will have a gap; bring the repository back".to_string(),
         ),
         None => (
-            described(slot),
+            describe(slot),
             "its consumer must start over; resume the consumer, or drop the slot if it is not needed".to_string(),
         ),
     };
@@ -361,10 +361,10 @@ fn near(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Option<Fi
     Some(Finding::warning("slot_near_budget", text))
 }
 
-fn lost(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Finding {
+fn lost_finding(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Finding {
     let budget =
         seen.budget.map_or_else(String::new, |budget| format!(" A slot may keep {budget} of WAL (slot_wal_budget)."));
-    let text = match slot.member_incarnation().and_then(|life| cluster.members.get(&life.member)) {
+    let text = match slot.member_incarnation().and_then(|incarnation| cluster.members.get(&incarnation.member)) {
         Some(member) => format!(
             "the slot of {} has lost WAL that it needs: the slot is recreated, and {0} is rebuilt if it lacks that \
              WAL.{budget}",
@@ -376,13 +376,13 @@ fn lost(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Finding {
         None => format!(
             "{} has lost WAL or rows that it needs and cannot be used any more: its consumer must create a new slot \
              and copy its data again; then drop this slot.{budget}",
-            described(slot)
+            describe(slot)
         ),
     };
     Finding::error("slot_lost", text)
 }
 
-fn described(slot: &SlotSeen) -> String {
+fn describe(slot: &SlotSeen) -> String {
     match (slot.kind, &slot.database) {
         (SlotKind::Logical, Some(database)) => format!("the logical slot {} of database {database}", slot.name),
         (SlotKind::Logical, None) => format!("the logical slot {}", slot.name),

@@ -8,7 +8,7 @@ use pgstead_types::{Bytes, Incarnation, Lsn, MemberId};
 
 /// Whether a member receives the current leader's WAL from its recorded upstream. The leader's report decides for a direct standby,
 /// and the member's own report for a cascaded one.
-pub(crate) fn is_fed(
+pub(crate) fn is_streaming(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -26,8 +26,8 @@ pub(crate) fn is_fed(
 
 pub(crate) fn receives(cluster: &ClusterRecord, standby: &StandbySeen, relay: Option<MemberId>) -> bool {
     let Some(leader) = cluster.leadership.leader() else { return false };
-    let told = Upstream { leader, epoch: cluster.epoch, relay };
-    standby.upstream == Some(told) && standby.receiver.is_some_and(|receiver| receiver.streaming)
+    let expected = Upstream { leader, epoch: cluster.epoch, relay };
+    standby.upstream == Some(expected) && standby.receiver.is_some_and(|receiver| receiver.streaming)
 }
 
 pub(crate) fn streams(primary: &PrimarySeen, member: &MemberRecord) -> bool {
@@ -36,22 +36,22 @@ pub(crate) fn streams(primary: &PrimarySeen, member: &MemberRecord) -> bool {
 
 /// The number of standbys in the recorded sync set that stream from the leader.
 pub(crate) fn acknowledging(primary: &PrimarySeen, config: &EpochConfig) -> usize {
-    let streams = |life: &&Incarnation| primary.senders.iter().any(|s| s.incarnation == Some(**life) && s.streaming);
+    let streams = |incarnation: &&Incarnation| primary.senders.iter().any(|s| s.incarnation == Some(**incarnation) && s.streaming);
     config.sync_set.members.iter().filter(streams).count()
 }
 
 /// A standby counts as caught up if its flush LSN is within this distance of the leader's.
 pub(crate) const CAUGHT_UP: Bytes = Bytes(1 << 20);
 
-pub(crate) fn flushed_past(primary: &PrimarySeen, life: Incarnation, lsn: Lsn) -> bool {
+pub(crate) fn flushed_past(primary: &PrimarySeen, incarnation: Incarnation, lsn: Lsn) -> bool {
     primary.senders.iter().any(|sender| {
-        sender.incarnation == Some(life) && sender.streaming && sender.flushed.is_some_and(|flushed| flushed >= lsn)
+        sender.incarnation == Some(incarnation) && sender.streaming && sender.flushed.is_some_and(|flushed| flushed >= lsn)
     })
 }
 
-pub(crate) fn caught_up(primary: &PrimarySeen, life: Incarnation) -> bool {
+pub(crate) fn caught_up(primary: &PrimarySeen, incarnation: Incarnation) -> bool {
     primary.senders.iter().any(|sender| {
-        sender.incarnation == Some(life)
+        sender.incarnation == Some(incarnation)
             && sender.streaming
             && sender.flushed.is_some_and(|flushed| primary.flushed.bytes_since(flushed) <= CAUGHT_UP)
     })

@@ -24,7 +24,7 @@ pub(crate) fn has_arrived(
 pub(crate) fn counts_neighbours(cluster: &ClusterRecord, observed: &Observed) -> bool {
     cluster.config().is_some_and(|config| {
         let neighbours = observed.neighbours(cluster, config.leader.member);
-        config.sync_set.members.iter().any(|life| neighbours.contains(&life.member))
+        config.sync_set.members.iter().any(|incarnation| neighbours.contains(&incarnation.member))
     })
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn finding(cluster: &ClusterRecord, observed: &Observed) -> Option<Fi
 }
 
 /// Advice to append to a finding if the cluster waits for standbys, and `survive` may keep reachable ones from counting.
-pub(crate) fn way_out(cluster: &ClusterRecord) -> String {
+pub(crate) fn survive_advice(cluster: &ClusterRecord) -> String {
     let (name, survive) = (&cluster.spec.name, cluster.spec.survive);
     match survive.is_host() {
         true => String::new(),

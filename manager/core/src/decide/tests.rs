@@ -9,9 +9,9 @@ use pgstead_types::{Epoch, Incarnation, Lsn, Timeline};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-mod choice;
-mod planned;
-mod survival;
+mod election;
+mod planned_operations;
+mod zone_survival;
 
 fn three() -> World {
     world().leader("a").standby("b", lag(0)).standby("c", lag(0))
@@ -45,26 +45,26 @@ fn the_same_question_has_the_same_answer() {
 // --- is the leader lost?
 
 #[test]
-fn the_guards_word_that_postgres_ended_needs_no_witness() {
+fn the_guards_report_that_postgres_exited_needs_no_witness() {
     assert_eq!(begins(&three().down("a", None).decide()), Some(EpochReason::PostgresEnded));
 }
 
 #[test]
-fn a_closed_connection_needs_a_standby_that_hears_nothing() {
+fn a_closed_connection_needs_a_disconnected_standby_as_witness() {
     assert_eq!(three().gone("a").findings(), ["daemon_unreachable"]);
-    assert_eq!(begins(&three().gone("a").deaf("b").deaf("c").decide()), Some(EpochReason::NodeLost));
+    assert_eq!(begins(&three().gone("a").disconnected("b").disconnected("c").decide()), Some(EpochReason::NodeLost));
 }
 
 #[test]
 fn silence_needs_its_time_and_a_witness() {
-    let silent = |ms| three().deaf("b").deaf("c").silent("a", Duration::from_millis(ms)).decide();
+    let silent = |ms| three().disconnected("b").disconnected("c").silent("a", Duration::from_millis(ms)).decide();
     assert_eq!(begins(&silent(1500)), None);
     assert_eq!(begins(&silent(1700)), Some(EpochReason::NodeSilent));
     assert_eq!(begins(&three().silent("a", Duration::from_secs(9)).decide()), None);
 }
 
 #[test]
-fn a_new_controller_believes_nothing_of_nodes_that_it_has_not_heard() {
+fn a_new_controller_concludes_nothing_before_nodes_have_reported() {
     let mut world = three();
     world.observed.nodes.clear();
     world.observed.since = world.observed.now;
@@ -73,22 +73,22 @@ fn a_new_controller_believes_nothing_of_nodes_that_it_has_not_heard() {
 }
 
 #[test]
-fn nobody_left_to_ask_is_no_proof() {
+fn without_a_witness_the_leader_does_not_count_as_lost() {
     assert_eq!(three().gone("a").gone("b").gone("c").findings(), ["no_witness"]);
 }
 
 #[test]
-fn a_leader_that_its_standbys_cannot_hear_is_replaced_after_a_while() {
-    let mut world = three().deaf("b").deaf("c");
+fn a_leader_that_its_standbys_cannot_reach_is_replaced_after_a_while() {
+    let mut world = three().disconnected("b").disconnected("c");
     assert_eq!(world.findings()[0], "cut_from_standbys");
     let mut world = world.later(Duration::from_secs(6));
     assert_eq!(begins(&world.decide()), Some(EpochReason::CutFromStandbys));
 }
 
 #[test]
-fn a_leader_whom_nobody_can_follow_is_not_replaced_though_nobody_reaches_it() {
+fn an_isolated_leader_stays_if_no_other_member_can_be_elected() {
     // The recorded sync set is empty while Postgres is to count B and C. Only the leader's own promise can elect a successor.
-    let mut world = three().deaf("b").deaf("c").recorded(|record| {
+    let mut world = three().disconnected("b").disconnected("c").recorded(|record| {
         record.configs[0].sync_set = SyncSet::default();
         record.configs[0].target = Some(SetChange { set: set(&["b", "c"], 1), revision: record.revision });
     });
@@ -97,7 +97,7 @@ fn a_leader_whom_nobody_can_follow_is_not_replaced_though_nobody_reaches_it() {
 }
 
 #[test]
-fn a_receiver_that_is_still_connecting_hears_nothing() {
+fn a_receiver_that_is_still_connecting_counts_as_disconnected() {
     let connecting = |world: World, name: &str| {
         world.on_standby(name, |standby| {
             standby.receiver = Some(pgstead_types::report::ReceiverSeen { streaming: false, silent_ms: 0 });
@@ -108,9 +108,9 @@ fn a_receiver_that_is_still_connecting_hears_nothing() {
 }
 
 #[test]
-fn who_is_cut_off_is_counted_in_the_set_that_postgres_has_loaded() {
+fn disconnected_standbys_are_counted_in_the_set_that_postgres_has_loaded() {
     // Standby d is in the recorded set but not loaded. Both loaded standbys are disconnected, so no commit is acknowledged.
-    let world = three().standby("d", lag(0)).deaf("b").deaf("c");
+    let world = three().standby("d", lag(0)).disconnected("b").disconnected("c");
     let mut world = world.with_primary(|primary| primary.sync_set = Some(set(&["b", "c"], 1)));
     assert_eq!(world.findings()[0], "cut_from_standbys");
     let mut world = world.with_primary(|primary| primary.sync_set = Some(set(&["b", "c", "d"], 1)));
@@ -118,17 +118,17 @@ fn who_is_cut_off_is_counted_in_the_set_that_postgres_has_loaded() {
 }
 
 #[test]
-fn one_standby_that_hears_the_leader_keeps_it() {
-    let mut world = three().deaf("b").later(Duration::from_secs(6));
+fn one_connected_standby_keeps_the_leader() {
+    let mut world = three().disconnected("b").later(Duration::from_secs(6));
     assert_eq!(begins(&world.decide()), None);
 }
 
 // --- electing
 
 #[test]
-fn no_epoch_is_opened_without_a_prospect() {
-    assert_eq!(begins(&three().gone("a").deaf("b").gone("c").decide()), None);
-    assert!(three().gone("a").deaf("b").gone("c").findings().contains(&"promise_missing".to_string()));
+fn no_epoch_is_opened_if_its_election_cannot_succeed() {
+    assert_eq!(begins(&three().gone("a").disconnected("b").gone("c").decide()), None);
+    assert!(three().gone("a").disconnected("b").gone("c").findings().contains(&"promise_missing".to_string()));
 }
 
 // --- chosen and promoted
@@ -176,8 +176,8 @@ fn a_first_leader_may_have_spent_its_timeline_too() {
 fn b_promoted(flushed: u64) -> World {
     b_chosen().promotes("b").noted("b").with_primary(|primary| {
         primary.senders.push(SenderSeen {
-            name: life("c", 1).to_string(),
-            incarnation: Some(life("c", 1)),
+            name: incarnation("c", 1).to_string(),
+            incarnation: Some(incarnation("c", 1)),
             streaming: true,
             flushed: Some(Lsn(flushed)),
             replayed: None,
@@ -205,7 +205,7 @@ fn a_set_that_can_never_confirm_is_replaced() {
 }
 
 #[test]
-fn a_set_that_stays_away_gives_way_to_others_that_are_here() {
+fn an_unreachable_set_is_replaced_by_reachable_standbys() {
     // The old leader a is back as a standby. c, the only member of the new sync set, was lost before the confirmation.
     let standby = StandbySeen {
         upstream: None,
@@ -232,7 +232,7 @@ fn a_set_that_stays_away_gives_way_to_others_that_are_here() {
 }
 
 #[test]
-fn a_set_that_stays_away_is_waited_for_while_nobody_could_take_its_place() {
+fn an_unreachable_set_is_awaited_while_no_standby_could_replace_it() {
     let mut world = b_promoted(0).gone("c");
     assert_eq!(begins(&world.decide()), None);
     assert_eq!(begins(&world.later(Duration::from_secs(60)).decide()), None);
@@ -240,9 +240,9 @@ fn a_set_that_stays_away_is_waited_for_while_nobody_could_take_its_place() {
 
 /// b was promoted. Standby c was told to stream from b, but cannot reach it.
 fn b_cut_off() -> World {
-    let told = Upstream::of(member("b"), Epoch(2));
-    let deaf = move |standby: &mut StandbySeen| standby.upstream = Some(told);
-    b_chosen().promotes("b").noted("b").on_standby("c", deaf)
+    let expected = Upstream::of(member("b"), Epoch(2));
+    let disconnected = move |standby: &mut StandbySeen| standby.upstream = Some(expected);
+    b_chosen().promotes("b").noted("b").on_standby("c", disconnected)
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn a_leader_that_its_standbys_cannot_reach_is_replaced_before_it_is_confirmed_to
 }
 
 #[test]
-fn an_unconfirmed_leader_is_left_alone_only_where_nobody_else_could_lead() {
+fn an_unconfirmed_set_degrades_only_if_no_other_member_could_lead() {
     let seconds = Duration::from_secs;
     let available = |world: World| world.recorded(|record| record.spec.durability = Durability::Available);
     let alone = Some(ClusterChange::SetSyncSet { epoch: Epoch(2), set: set(&[], 0) });
@@ -288,7 +288,7 @@ fn an_unconfirmed_leader_is_left_alone_only_where_nobody_else_could_lead() {
 }
 
 #[test]
-fn an_epoch_that_cannot_be_confirmed_gives_way_to_one_that_waits_for_nobody() {
+fn an_epoch_that_cannot_be_confirmed_is_replaced_by_an_asynchronous_one() {
     let asked = |record: &mut ClusterRecord| {
         record.spec.durability = Durability::Asynchronous;
         record.spec.sync_replicas = None;
@@ -298,7 +298,7 @@ fn an_epoch_that_cannot_be_confirmed_gives_way_to_one_that_waits_for_nobody() {
 }
 
 #[test]
-fn broken_and_away_members_of_a_set_are_counted_together() {
+fn broken_and_unreachable_members_of_a_set_are_counted_together() {
     // One standby of the new sync set is unreachable and the other has diverged. Either would be enough, but neither can confirm.
     let diverged = StandbySeen {
         upstream: None,
@@ -322,7 +322,7 @@ fn broken_and_away_members_of_a_set_are_counted_together() {
     // The leader's own promise elects it again. The new sync set names the next incarnation of the diverged standby.
     let mut world = world.promised("b", 3, at(3, END + 100)).promised("a", 3, at(2, END + 50)).gone("c");
     world.decide_and_apply().expect("the record takes it");
-    assert_eq!(world.record.configs.last().unwrap().sync_set.members, [life("a", 2), life("c", 1)].into());
+    assert_eq!(world.record.configs.last().unwrap().sync_set.members, [incarnation("a", 2), incarnation("c", 1)].into());
 }
 
 // --- a confirmed epoch: standbys join and are rebuilt
@@ -338,14 +338,14 @@ fn a_member_that_has_caught_up_counts_from_then_on() {
 }
 
 #[test]
-fn a_diverged_member_outside_the_set_is_made_anew() {
+fn a_diverged_member_outside_the_set_is_rebuilt() {
     let world = three().recorded(|record| record.configs[0].sync_set = set(&["b"], 1));
     let plan = { world }.promised("c", 1, at(1, FORK + 50)).decide();
     assert!(matches!(plan.change, Some(ClusterChange::Rebuild { incarnation: 2, .. })), "{plan:?}");
 }
 
 #[test]
-fn a_member_of_the_set_leaves_it_before_it_forgets() {
+fn a_member_leaves_the_set_before_it_is_rebuilt() {
     // The member leaves the sync set in place if another standby streams. Otherwise it takes a new epoch.
     let leaves = ClusterChange::SetSyncSet { epoch: Epoch(1), set: set(&["b"], 1) };
     assert_eq!(three().lost_data("c").decide().change, Some(leaves));
@@ -353,7 +353,7 @@ fn a_member_of_the_set_leaves_it_before_it_forgets() {
 }
 
 #[test]
-fn a_standby_that_is_away_is_told_and_nothing_is_done() {
+fn an_unreachable_standby_causes_only_a_finding() {
     let away = three().gone("c").with_primary(|primary| primary.senders.truncate(1));
     assert_eq!({ away }.findings(), ["not_streaming"]);
 }
@@ -367,16 +367,16 @@ fn two_senders_of_one_name_are_a_finding() {
 // --- receiving reports
 
 #[test]
-fn a_late_report_of_an_earlier_one_or_an_earlier_session_is_dropped() {
+fn a_report_with_an_old_sequence_number_or_session_is_dropped() {
     let mut world = three();
     let node = *world.observed.nodes.keys().next().unwrap();
     let mut report = world.observed.nodes[&node].report.clone();
     let now = world.observed.now;
-    assert!(!world.observed.hear(report.clone(), now), "the same one again");
+    assert!(!world.observed.receive_report(report.clone(), now), "the same one again");
     (report.session, report.sequence) = (2, 1);
-    assert!(world.observed.hear(report.clone(), now), "a restarted daemon");
+    assert!(world.observed.receive_report(report.clone(), now), "a restarted daemon");
     (report.session, report.sequence) = (1, 99);
-    assert!(!world.observed.hear(report.clone(), now), "from before its restart");
+    assert!(!world.observed.receive_report(report.clone(), now), "from before its restart");
     assert!(!world.observed.closed(node, 1, now) && world.observed.closed(node, 2, now));
     assert!(!world.observed.closed(node, 2, now), "only once");
     assert!(matches!(world.observed.nodes[&node].report.members[0].postgres, PostgresSeen::Primary(_)));

@@ -14,7 +14,7 @@ use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::{ClusterId, Epoch, Incarnation, Lsn, OperationId, Position, Secret, Timeline, VolumeId, WallTime};
 
 use crate::decide::decide;
-use crate::memory::{Memory, SeenWell};
+use crate::memory::{Memory, HealthySince};
 use crate::plan::Plan;
 use std::collections::BTreeSet;
 
@@ -41,14 +41,14 @@ pub(crate) fn member(name: &str) -> MemberId {
 pub(crate) fn node(name: &str) -> NodeId {
     NodeId::from_u128(u128::from(name.as_bytes()[0]))
 }
-pub(crate) fn life(name: &str, number: u32) -> Incarnation {
+pub(crate) fn incarnation(name: &str, number: u32) -> Incarnation {
     Incarnation { member: member(name), number }
 }
 pub(crate) fn at(timeline: u32, lsn: u64) -> Position {
     Position { timeline: Timeline(timeline), lsn: Lsn(lsn) }
 }
 pub(crate) fn set(names: &[&str], needed: u8) -> SyncSet {
-    SyncSet { members: names.iter().map(|name| life(name, 1)).collect(), needed }
+    SyncSet { members: names.iter().map(|name| incarnation(name, 1)).collect(), needed }
 }
 
 pub(crate) fn world() -> World {
@@ -118,8 +118,8 @@ impl World {
         self.record.members.insert(id, held);
         self.record.spec.members += 1;
         // The member has been healthy since time zero.
-        self.memory.well.insert(id, SeenWell { epoch: Epoch(1), session: 1, since: Tick::from_millis(0) });
-        let identity = DataIdentity { incarnation: life(name, 1), system_identifier: "7".into(), postgres_major: 15 };
+        self.memory.healthy.insert(id, HealthySince { epoch: Epoch(1), session: 1, since: Tick::from_millis(0) });
+        let identity = DataIdentity { incarnation: incarnation(name, 1), system_identifier: "7".into(), postgres_major: 15 };
         let report = MemberReport {
             cluster: self.record.id,
             member: id,
@@ -163,7 +163,7 @@ impl World {
             findings: vec![],
         };
         let now = self.observed.now;
-        self.observed.hear(report, now);
+        self.observed.receive_report(report, now);
     }
 
     /// Adds the confirmed leader of epoch 1, on timeline 2.
@@ -183,11 +183,11 @@ impl World {
             senders: Vec::new(),
         };
         self.add(name, PostgresSeen::Primary(primary));
-        self = self.counts_lease(name);
+        self = self.enforces_lease(name);
         self.record.leadership = Leadership::Confirmed { leader: member(name) };
         self.record.configs.push(EpochConfig {
             epoch: Epoch(1),
-            leader: life(name, 1),
+            leader: incarnation(name, 1),
             timeline: Timeline(2),
             start: at(1, FORK),
             sync_set: SyncSet::default(),
@@ -226,7 +226,7 @@ impl World {
     }
 
     /// The member's node reports that its guard enforces a lease.
-    fn counts_lease(self, name: &str) -> Self {
+    fn enforces_lease(self, name: &str) -> Self {
         self.report(name, |report| report.lease = Some(LeaseSeen { remaining_ms: 9000 }))
     }
 
@@ -247,15 +247,15 @@ impl World {
         self.add(name, PostgresSeen::Standby(standby));
         self.record.spec.sync_replicas = Some(1);
         let set = &mut self.record.configs[0].sync_set;
-        set.members.insert(life(name, 1));
+        set.members.insert(incarnation(name, 1));
         set.needed = 1;
         self.with_primary(|primary| {
             let loaded = primary.sync_set.get_or_insert_default();
-            loaded.members.insert(life(name, 1));
+            loaded.members.insert(incarnation(name, 1));
             loaded.needed = 1;
             primary.senders.push(SenderSeen {
-                name: life(name, 1).to_string(),
-                incarnation: Some(life(name, 1)),
+                name: incarnation(name, 1).to_string(),
+                incarnation: Some(incarnation(name, 1)),
                 streaming: true,
                 flushed: Some(Lsn(END - lag)),
                 replayed: Some(Lsn(END - lag)),
@@ -296,15 +296,15 @@ impl World {
     }
     /// The member's node keeps its connection open, but has not reported for `time`.
     pub fn silent(mut self, name: &str, time: Duration) -> Self {
-        let heard = Tick::from_millis(100_000 - time.as_millis() as u64);
-        self.observed.nodes.get_mut(&node(name)).expect("the test has made it").heard = heard;
+        let reported_at = Tick::from_millis(100_000 - time.as_millis() as u64);
+        self.observed.nodes.get_mut(&node(name)).expect("the test has made it").reported_at = reported_at;
         self
     }
     pub fn down(self, name: &str, clean: Option<CleanStop>) -> Self {
         self.report(name, |report| report.postgres = PostgresSeen::Down { clean })
     }
     /// The standby has no WAL receiver, so it receives nothing from the leader.
-    pub fn deaf(self, name: &str) -> Self {
+    pub fn disconnected(self, name: &str) -> Self {
         self.on_standby(name, |standby| standby.receiver = None)
     }
     pub fn on_standby(self, name: &str, change: impl FnOnce(&mut StandbySeen)) -> Self {
@@ -315,7 +315,7 @@ impl World {
     }
     pub fn lost_data(self, name: &str) -> Self {
         self.report(name, |report| {
-            report.data = DataSeen::Lost { incarnation: life(name, 1) };
+            report.data = DataSeen::Lost { incarnation: incarnation(name, 1) };
             report.volume_present = false;
             report.postgres = PostgresSeen::Down { clean: None };
         })
@@ -324,7 +324,7 @@ impl World {
     pub fn promised(self, name: &str, epoch: u64, position: Position) -> Self {
         self.report(name, |report| {
             report.promised = Epoch(epoch);
-            report.answer = Some(PromiseAnswer { epoch: Epoch(epoch), incarnation: life(name, 1), position });
+            report.answer = Some(PromiseAnswer { epoch: Epoch(epoch), incarnation: incarnation(name, 1), position });
             report.postgres = PostgresSeen::Standby(StandbySeen {
                 upstream: None,
                 receiver: None,
@@ -359,7 +359,7 @@ impl World {
         self.record.leadership = Leadership::Chosen { leader: member(name) };
         self.record.last_timeline = Timeline(3);
         let start = at(2, END);
-        let leader = life(name, 1);
+        let leader = incarnation(name, 1);
         let asynchronous = self.record.spec.is_asynchronous();
         self.record.configs.push(EpochConfig {
             epoch: Epoch(2),
@@ -376,7 +376,7 @@ impl World {
     }
     /// The member reports that it runs as the primary of epoch 2.
     pub fn promotes(self, name: &str) -> Self {
-        self.counts_lease(name).report(name, |report| {
+        self.enforces_lease(name).report(name, |report| {
             report.postgres = PostgresSeen::Primary(PrimarySeen {
                 epoch: Some(Epoch(2)),
                 timeline: Timeline(3),
@@ -424,7 +424,7 @@ impl World {
         self.observed.now = self.observed.now + time;
         let now = self.observed.now;
         for seen in self.observed.nodes.values_mut().filter(|seen| seen.connection == Connection::Open) {
-            seen.heard = now;
+            seen.reported_at = now;
         }
         self
     }

@@ -1,6 +1,6 @@
 //! The facts that placement takes from the nodes' last reports: reachability, storage, software and findings.
 
-use crate::judged::software;
+use crate::assessments::missing_software;
 use crate::observed::{Connection, Observed};
 use crate::timeouts::Policy;
 use pgstead_types::report::NodeReport;
@@ -40,8 +40,8 @@ impl Facts {
     /// Collects the facts from the reports that the controller has received by `now`.
     pub fn seen(observed: &Observed, policy: &Policy, now: Tick) -> Self {
         let of = |(node, seen): (&NodeId, &crate::observed::NodeSeen)| {
-            let heard = now.since(seen.heard) < policy.suspicion;
-            (*node, NodeFacts::told(&seen.report, seen.connection == Connection::Open && heard))
+            let is_recent = now.since(seen.is_recent) < policy.suspicion;
+            (*node, NodeFacts::from_report(&seen.report, seen.connection == Connection::Open && is_recent))
         };
         Self(observed.nodes.iter().map(of).collect())
     }
@@ -60,7 +60,7 @@ impl Facts {
 
     /// The extensions, libraries and locales that a cluster is known to use.
     pub(super) fn used(&self, cluster: ClusterId) -> Option<&SoftwareUsed> {
-        software::used(self.0.values().filter_map(|seen| seen.software.as_deref()), cluster)
+        missing_software::used(self.0.values().filter_map(|seen| seen.software.as_deref()), cluster)
     }
 
     pub(super) fn of(&self, node: NodeId) -> NodeFacts {
@@ -69,7 +69,7 @@ impl Facts {
 }
 
 impl NodeFacts {
-    fn told(report: &NodeReport, reachable: bool) -> Self {
+    fn from_report(report: &NodeReport, reachable: bool) -> Self {
         let count = |severity| report.findings.iter().filter(|finding| finding.severity == severity).count();
         Self {
             reachable,

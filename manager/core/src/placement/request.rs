@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 /// The members for which placement must find nodes.
 #[derive(Clone, Copy, Debug)]
-pub enum Who<'a> {
+pub enum PlacementRequest<'a> {
     /// The members of a new cluster.
     New,
     /// The members of a fork. The first stays with its data. The others prefer the nodes in `beside`, which have a seed for them.
@@ -17,16 +17,16 @@ pub enum Who<'a> {
     /// `count` more members for a running cluster.
     More { cluster: &'a ClusterRecord, count: usize },
     /// A replacement for `member`, on node `to` or otherwise on the best node.
-    Instead { cluster: &'a ClusterRecord, member: MemberId, to: Option<NodeId> },
+    Replacement { cluster: &'a ClusterRecord, member: MemberId, to: Option<NodeId> },
     /// An existing member, as if it had no node yet. This only serves to explain its placement.
-    Again { cluster: &'a ClusterRecord, member: MemberId },
+    Existing { cluster: &'a ClusterRecord, member: MemberId },
 }
 
-impl<'a> Who<'a> {
+impl<'a> PlacementRequest<'a> {
     pub(super) fn cluster(&self) -> Option<&'a ClusterRecord> {
         match self {
             Self::New | Self::Restore { .. } | Self::Fork { .. } => None,
-            Self::More { cluster, .. } | Self::Instead { cluster, .. } | Self::Again { cluster, .. } => Some(cluster),
+            Self::More { cluster, .. } | Self::Replacement { cluster, .. } | Self::Existing { cluster, .. } => Some(cluster),
         }
     }
     /// The cluster whose databases the new members will have, and whose software they therefore need.
@@ -40,22 +40,22 @@ impl<'a> Who<'a> {
         match self {
             Self::New | Self::Restore { .. } | Self::Fork { .. } => usize::from(spec.members),
             Self::More { count, .. } => *count,
-            Self::Instead { .. } | Self::Again { .. } => 1,
+            Self::Replacement { .. } | Self::Existing { .. } => 1,
         }
     }
     /// The existing member that is being placed again, and so does not count on its current node.
-    pub(super) fn goes(&self) -> Option<MemberId> {
+    pub(super) fn replaced(&self) -> Option<MemberId> {
         match self {
             Self::New | Self::Restore { .. } | Self::Fork { .. } | Self::More { .. } => None,
-            Self::Instead { member, .. } | Self::Again { member, .. } => Some(*member),
+            Self::Replacement { member, .. } | Self::Existing { member, .. } => Some(*member),
         }
     }
     /// The node on which the first member must be placed, if the request fixes one.
     pub(super) fn forced(&self) -> Option<NodeId> {
         match self {
             Self::Fork { first, .. } => Some(*first),
-            Self::Instead { to, .. } => *to,
-            Self::New | Self::Restore { .. } | Self::More { .. } | Self::Again { .. } => None,
+            Self::Replacement { to, .. } => *to,
+            Self::New | Self::Restore { .. } | Self::More { .. } | Self::Existing { .. } => None,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The hard rules that exclude a node from getting a member, and the errors for too few remaining nodes.
 
-use super::Who;
-use super::facts::Facts;
+use super::PlacementRequest;
+use super::node_facts::Facts;
 use pgstead_types::NodeId;
 use pgstead_types::placement::{Against, Judged, Judgement};
 use pgstead_types::record::{NodeRecord, Record};
@@ -19,12 +19,12 @@ pub enum PlacementError {
          every node)",
         too_few(*.asked, *.found)
     )]
-    TooFewNodes { asked: usize, found: usize, others: Others },
+    TooFewNodes { asked: usize, found: usize, others: ExcludedNodes },
     #[error(
         "{}{others}; add nodes, uncordon some, or ask for fewer members (`pgstead placement explain {cluster}` names every node)",
         too_few(*.asked, *.found)
     )]
-    TooFewMore { cluster: String, asked: usize, found: usize, others: Others },
+    TooFewMore { cluster: String, asked: usize, found: usize, others: ExcludedNodes },
     #[error(
         "the node with the data of the fork is not reachable, or has no Postgres {major}; bring it back, or fork from another member"
     )]
@@ -51,9 +51,9 @@ fn too_few(asked: usize, found: usize) -> String {
 
 /// The number of nodes that each rule excludes, by the rule's code.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Others(pub BTreeMap<&'static str, usize>);
+pub struct ExcludedNodes(pub BTreeMap<&'static str, usize>);
 
-impl std::fmt::Display for Others {
+impl std::fmt::Display for ExcludedNodes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let reason = |code: &str| match code {
             "has_member" => "with a member of this cluster".to_string(),
@@ -89,16 +89,16 @@ pub(super) struct Rules<'a> {
 }
 
 impl<'a> Rules<'a> {
-    pub(super) fn new(facts: &'a Facts, spec: &'a ClusterSpec, who: Who<'_>, major: Option<u16>) -> Self {
-        let own = match who {
-            Who::Again { member, .. } => Some(member),
-            Who::New | Who::Restore { .. } | Who::Fork { .. } | Who::More { .. } | Who::Instead { .. } => None,
+    pub(super) fn new(facts: &'a Facts, spec: &'a ClusterSpec, request: PlacementRequest<'_>, major: Option<u16>) -> Self {
+        let own = match request {
+            PlacementRequest::Existing { member, .. } => Some(member),
+            PlacementRequest::New | PlacementRequest::Restore { .. } | PlacementRequest::Fork { .. } | PlacementRequest::More { .. } | PlacementRequest::Replacement { .. } => None,
         };
-        let data = match who {
-            Who::Fork { first, .. } => Some(first),
-            Who::New | Who::Restore { .. } | Who::More { .. } | Who::Instead { .. } | Who::Again { .. } => None,
+        let data = match request {
+            PlacementRequest::Fork { first, .. } => Some(first),
+            PlacementRequest::New | PlacementRequest::Restore { .. } | PlacementRequest::More { .. } | PlacementRequest::Replacement { .. } | PlacementRequest::Existing { .. } => None,
         };
-        let cluster = who.cluster();
+        let cluster = request.cluster();
         let members = cluster.into_iter().flat_map(|cluster| cluster.members.values());
         let departed = cluster.into_iter().flat_map(|cluster| cluster.departed.values());
         Self {
@@ -108,7 +108,7 @@ impl<'a> Rules<'a> {
             data,
             members: members.filter(|member| Some(member.id) != own).map(|member| member.node).collect(),
             departed: departed.map(|departed| departed.member.node).collect(),
-            used: who
+            used: request
                 .databases_of()
                 .and_then(|of| facts.used(of))
                 .into_iter()
@@ -173,7 +173,7 @@ impl<'a> Rules<'a> {
 
 /// The major versions of Postgres on the nodes that no other rule excludes.
 pub(super) fn majors(record: &Record, facts: &Facts, spec: &ClusterSpec) -> BTreeSet<u16> {
-    let rules = Rules::new(facts, spec, Who::New, None);
+    let rules = Rules::new(facts, spec, PlacementRequest::New, None);
     let here = record.nodes.values().filter(|node| rules.against(node).is_none());
     here.flat_map(|node| node.postgres_majors.iter().copied()).collect()
 }
@@ -191,12 +191,12 @@ impl<'a> ZoneRule<'a> {
     /// `still` is the number of nodes to be chosen after this one.
     pub(super) fn new(
         spec: &'a ClusterSpec,
-        held: &[&'a NodeRecord],
-        passing: &BTreeSet<NodeId>,
+        occupied: &[&'a NodeRecord],
+        vacating: &BTreeSet<NodeId>,
         still: usize,
     ) -> Self {
-        let zones = held.iter().map(|node| (node.region.as_str(), node.zone.as_str())).collect();
-        let lasting = held.iter().filter(|node| !passing.contains(&node.id)).map(|node| node.place()).collect();
+        let zones = occupied.iter().map(|node| (node.region.as_str(), node.zone.as_str())).collect();
+        let lasting = occupied.iter().filter(|node| !vacating.contains(&node.id)).map(|node| node.place()).collect();
         Self { spec, lasting, zones, still }
     }
     pub(super) fn against(&self, node: &NodeRecord) -> Option<Against> {
@@ -211,16 +211,16 @@ impl<'a> ZoneRule<'a> {
 }
 
 /// Builds the error for a placement that found too few nodes.
-pub(super) fn why_refused(record: &Record, judgement: &Judgement, who: Who<'_>, found: usize) -> PlacementError {
+pub(super) fn why_refused(record: &Record, judgement: &Judgement, request: PlacementRequest<'_>, found: usize) -> PlacementError {
     // The version is also unset if other rules excluded every node. Postgres is to blame only if it excluded them all.
     let lacks = |node: &Judged| matches!(node.against, Some(Against::NoPostgres { .. }));
     if judgement.major.is_none() && judgement.nodes.iter().all(lacks) {
         return PlacementError::NoPostgres;
     }
     if found == 0
-        && let Some(forced) = who.forced()
+        && let Some(forced) = request.forced()
     {
-        return why_unfit(record, judgement, who, forced);
+        return why_unfit(record, judgement, request, forced);
     }
     let mut others: BTreeMap<&'static str, usize> = BTreeMap::new();
     for against in judgement.nodes.iter().filter_map(|node| node.against.as_ref()) {
@@ -229,21 +229,21 @@ pub(super) fn why_refused(record: &Record, judgement: &Judgement, who: Who<'_>, 
         }
         *others.entry(against.code()).or_default() += 1;
     }
-    let (asked, others) = (judgement.wanted, Others(others));
-    match who.cluster() {
+    let (asked, others) = (judgement.wanted, ExcludedNodes(others));
+    match request.cluster() {
         Some(cluster) => PlacementError::TooFewMore { cluster: cluster.spec.name.clone(), asked, found, others },
         None => PlacementError::TooFewNodes { asked, found, others },
     }
 }
 
-fn why_unfit(record: &Record, judgement: &Judgement, who: Who<'_>, forced: NodeId) -> PlacementError {
+fn why_unfit(record: &Record, judgement: &Judgement, request: PlacementRequest<'_>, forced: NodeId) -> PlacementError {
     let name = record.nodes.get(&forced).map_or_else(|| forced.to_string(), |node| node.name.clone());
     let against = judgement.of(forced).and_then(|node| node.against.as_ref());
-    match (who, against) {
-        (Who::Fork { major, .. }, None | Some(Against::NotReachable | Against::NoPostgres { .. })) => {
+    match (request, against) {
+        (PlacementRequest::Fork { major, .. }, None | Some(Against::NotReachable | Against::NoPostgres { .. })) => {
             PlacementError::NotThere { major }
         }
-        (Who::Fork { .. }, Some(against)) => {
+        (PlacementRequest::Fork { .. }, Some(against)) => {
             PlacementError::Unfit { node: name, why: format!("{against}, and the fork begins where its data is") }
         }
         (_, Some(against)) => PlacementError::Unfit { node: name, why: against.to_string() },

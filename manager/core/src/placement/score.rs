@@ -1,6 +1,6 @@
 //! Calculates the four terms of a node's placement score, each between 0 and 1000. A missing measurement gets a neutral value.
 
-use super::facts::NodeFacts;
+use super::node_facts::NodeFacts;
 use pgstead_types::placement::{Load, Terms};
 use std::time::Duration;
 
@@ -87,33 +87,33 @@ mod tests {
     }
 
     #[test]
-    fn every_term_is_all_for_a_node_that_is_near_empty_well_and_idle() {
+    fn every_term_is_full_for_a_near_empty_healthy_and_idle_node() {
         let best = Terms { latency: 1000, free: 1000, health: 1000, idle: 1000 };
         assert_eq!(terms(&seen(1000), None, Load::default()), best);
     }
 
     #[test]
-    fn latency_halves_with_twice_the_way_and_what_is_near_is_alike() {
+    fn the_latency_score_halves_with_twice_the_round_trip_beyond_the_threshold() {
         let of = |ms| latency(Duration::from_millis(ms));
         assert_eq!((of(0), of(5), of(10), of(50), of(5_000)), (1000, 1000, 500, 100, 1));
         assert_eq!(latency(Duration::MAX), 0);
     }
 
     #[test]
-    fn free_room_counts_in_steps_and_a_pool_without_size_says_nothing() {
+    fn free_space_counts_in_steps_and_a_pool_without_size_has_no_score() {
         assert_eq!((free(549, 451), free(551, 449), free(0, 0)), (Some(500), Some(550), None));
         assert_eq!((free(u64::MAX, 0), free(1, u64::MAX)), (Some(1000), Some(0)));
     }
 
     #[test]
-    fn health_falls_with_what_is_found_and_not_below_nothing() {
+    fn the_health_score_falls_with_findings_and_not_below_zero() {
         let found = |errors, warnings, troubled| health(&NodeFacts { errors, warnings, troubled, ..seen(0) });
         assert_eq!((found(0, 0, 0), found(1, 0, 0), found(0, 1, 1), found(9, 9, 9)), (1000, 500, 500, 0));
         assert_eq!(found(usize::MAX, usize::MAX, 1), 0);
     }
 
     #[test]
-    fn a_member_more_is_always_worse_also_where_the_disk_is_what_is_short() {
+    fn another_member_always_makes_a_node_busier_even_if_disk_space_is_scarcer() {
         for free in [Some(200), Some(900), None] {
             let shares = (0..20).map(|members| share(free, Load { members, leaders: 0 }));
             assert!(shares.is_sorted_by(|fewer, more| fewer < more), "{free:?}");

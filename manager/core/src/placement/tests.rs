@@ -1,6 +1,6 @@
 //! Tests of placement: examples, and properties that must hold for random sets of nodes.
 
-mod survival;
+mod zone_survival;
 
 use super::{rules, *};
 use pgstead_types::placement::Against;
@@ -121,7 +121,7 @@ impl Nodes {
         Facts::new(self.facts.clone())
     }
     fn place(&self, spec: &ClusterSpec) -> Placed {
-        super::place(&self.record, &self.facts(), spec, Who::New)
+        super::place(&self.record, &self.facts(), spec, PlacementRequest::New)
     }
     /// The numbers of the nodes that a new cluster gets.
     fn new_on(&self, spec: &ClusterSpec) -> Result<Vec<usize>, PlacementError> {
@@ -129,13 +129,13 @@ impl Nodes {
     }
     fn more_on(&self, cluster: ClusterId, count: usize) -> Result<Vec<usize>, PlacementError> {
         let cluster = &self.record.clusters[&cluster];
-        numbers(super::place(&self.record, &self.facts(), &cluster.spec, Who::More { cluster, count }))
+        numbers(super::place(&self.record, &self.facts(), &cluster.spec, PlacementRequest::More { cluster, count }))
     }
     fn instead(&self, cluster: ClusterId, gone: u128, to: Option<usize>) -> Result<Vec<usize>, PlacementError> {
         let cluster = &self.record.clusters[&cluster];
         let member = *cluster.members.keys().nth(gone as usize - 1).unwrap();
-        let who = Who::Instead { cluster, member, to: to.map(id) };
-        numbers(super::place(&self.record, &self.facts(), &cluster.spec, who))
+        let request = PlacementRequest::Replacement { cluster, member, to: to.map(id) };
+        numbers(super::place(&self.record, &self.facts(), &cluster.spec, request))
     }
 }
 
@@ -157,8 +157,8 @@ fn sorted(mut numbers: Vec<usize>) -> Vec<usize> {
     numbers
 }
 
-fn others(counts: &[(&'static str, usize)]) -> rules::Others {
-    rules::Others(counts.iter().copied().collect())
+fn others(counts: &[(&'static str, usize)]) -> rules::ExcludedNodes {
+    rules::ExcludedNodes(counts.iter().copied().collect())
 }
 
 #[test]
@@ -184,8 +184,8 @@ fn more_members_go_where_the_cluster_is_not() {
 fn a_fork_begins_where_its_data_is() {
     let mut all = nodes(&["a", "a", "b", "c"]);
     let fork = |all: &Nodes, members: u8, major: u16| {
-        let who = Who::Fork { of: ClusterId::default(), first: id(2), major, beside: &BTreeSet::new() };
-        numbers(super::place(&all.record, &all.facts(), &spec(members), who))
+        let request = PlacementRequest::Fork { of: ClusterId::default(), first: id(2), major, beside: &BTreeSet::new() };
+        numbers(super::place(&all.record, &all.facts(), &spec(members), request))
     };
     assert_eq!(fork(&all, 3, 15), Ok(vec![2, 3, 4]));
     assert_eq!(fork(&all, 1, 15), Ok(vec![2]));
@@ -198,7 +198,7 @@ fn a_fork_begins_where_its_data_is() {
 }
 
 #[test]
-fn nobody_is_placed_where_what_the_cluster_uses_is_missing() {
+fn no_member_is_placed_on_a_node_that_lacks_the_clusters_software() {
     let host = |extensions: &[&str], used| {
         let extensions = extensions.iter().map(|name| (name.to_string(), "1.0".to_string())).collect();
         let installation = Installation { extensions, ..Installation::default() };
@@ -230,7 +230,7 @@ fn every_hard_rule_is_named_and_the_first_one_counts() {
     let asked = ClusterSpec { regions: ["eu".to_string()].into(), ..named("app", 3) };
     let app = all.cluster(asked, &[5, 6, 7]);
     let cluster = &all.record.clusters[&app];
-    let placed = super::place(&all.record, &all.facts(), &cluster.spec, Who::More { cluster, count: 1 });
+    let placed = super::place(&all.record, &all.facts(), &cluster.spec, PlacementRequest::More { cluster, count: 1 });
     let said = |n: usize| placed.judgement.of(id(n)).unwrap().against.clone();
     assert_eq!(said(1), Some(Against::NotReachable));
     assert_eq!(said(2), Some(Against::OutOfService(NodeService::Draining)));
@@ -254,7 +254,7 @@ fn members_go_where_there_are_pools_of_their_class() {
     let counts = others(&[("no_pool_of_class", 1), ("no_room", 1)]);
     assert_eq!(all.new_on(&nvme(3)), Err(PlacementError::TooFewNodes { asked: 3, found: 2, others: counts }));
     assert!(all.new_on(&spec(4)).is_ok(), "none is asked for, and each node has a first one");
-    let placed = super::place(&all.record, &all.facts(), &nvme(1), Who::New);
+    let placed = super::place(&all.record, &all.facts(), &nvme(1), PlacementRequest::New);
     let judged = |n: usize| placed.judgement.of(id(n)).unwrap();
     let said = judged(4).against.as_ref().unwrap().to_string();
     assert_eq!(said, "it has no pool of class nvme, but of default");
@@ -263,7 +263,7 @@ fn members_go_where_there_are_pools_of_their_class() {
         &all.record,
         &all.facts(),
         &nvme(2),
-        Who::Fork { of: ClusterId::default(), first: id(4), major: 15, beside: &BTreeSet::new() },
+        PlacementRequest::Fork { of: ClusterId::default(), first: id(4), major: 15, beside: &BTreeSet::new() },
     );
     assert_eq!(numbers(fork), Ok(vec![4, 2]), "its first member is where its data is");
 }
@@ -282,7 +282,7 @@ fn a_volume_that_is_larger_than_a_thin_pool_is_not_made_in_it() {
     };
     assert_eq!(sorted(all.new_on(&ClusterSpec { members: 2, ..asked("2GB", None) }).unwrap()), [2, 3]);
     assert_eq!(all.new_on(&asked("2GB", Some("10GB"))).unwrap(), [3]);
-    let refused = super::place(&all.record, &all.facts(), &asked("2GB", None), Who::New).judgement;
+    let refused = super::place(&all.record, &all.facts(), &asked("2GB", None), PlacementRequest::New).judgement;
     let said = refused.of(id(1)).unwrap().against.as_ref().unwrap().to_string();
     assert!(said.contains("has 1.0 GiB, and a volume of"), "{said}");
     // A directory pool accepts a volume of any requested size.
@@ -399,7 +399,7 @@ fn equal_nodes_fill_evenly_and_lead_in_turn() {
 }
 
 #[test]
-fn a_little_less_room_makes_no_difference() {
+fn slightly_less_free_space_makes_no_difference() {
     let mut all = nodes(&["a", "a"]);
     all.cluster(named("other", 1), &[2]);
     all.fact(1).storage = Some(storage(51));
@@ -432,20 +432,20 @@ fn the_version_of_postgres_is_the_one_that_most_have() {
 }
 
 #[test]
-fn a_member_that_stands_well_is_judged_best_where_it_is() {
+fn a_correctly_placed_member_ranks_best_on_its_own_node() {
     let mut all = nodes(&["a", "b", "c", "c"]);
     let app = all.cluster(named("app", 3), &[1, 2, 3]);
     let cluster = &all.record.clusters[&app];
     for (member, record) in &cluster.members {
-        let who = Who::Again { cluster, member: *member };
-        let placed = super::place(&all.record, &all.facts(), &cluster.spec, who);
+        let request = PlacementRequest::Existing { cluster, member: *member };
+        let placed = super::place(&all.record, &all.facts(), &cluster.spec, request);
         let best = placed.judgement.chosen().next().unwrap();
         assert_eq!((best.node, best.load), (record.node, Load::default()), "{}", record.name);
     }
 }
 
 #[test]
-fn of_thousands_of_nodes_each_is_told_of() {
+fn each_of_thousands_of_nodes_is_assessed() {
     let places: Vec<String> = (0..3000).map(|n| format!("r{}/z{}", n % 7, n % 60)).collect();
     let mut all = nodes(&places.iter().map(String::as_str).collect::<Vec<_>>());
     for n in (1..=3000).filter(|n| n % 3 == 0) {
@@ -500,7 +500,7 @@ fn zones(all: &Nodes, on: &[NodeId]) -> usize {
 
 proptest! {
     #[test]
-    fn only_nodes_that_may_are_chosen_each_once_and_every_node_is_told_of(world in any_world()) {
+    fn only_eligible_nodes_are_chosen_each_once_and_every_node_is_assessed(world in any_world()) {
         let (all, members, zones_min, one_region) = world;
         let (all, spec) = (made(&all), asked(members, zones_min, one_region));
         let placed = all.place(&spec);
@@ -512,16 +512,16 @@ proptest! {
         };
         prop_assert_eq!(on.iter().collect::<std::collections::BTreeSet<_>>().len(), usize::from(members));
         for node in &on {
-            let (held, seen) = (&all.record.nodes[node], &all.facts[node]);
-            prop_assert!(seen.reachable && held.service.is_open() && held.postgres_majors.contains(&major));
+            let (recorded, seen) = (&all.record.nodes[node], &all.facts[node]);
+            prop_assert!(seen.reachable && recorded.service.is_open() && recorded.postgres_majors.contains(&major));
             prop_assert!(seen.storage.as_ref().is_none_or(|storage| storage.pool.state == PoolState::Fine));
-            prop_assert!(spec.regions.is_empty() || spec.regions.contains(&held.region));
+            prop_assert!(spec.regions.is_empty() || spec.regions.contains(&recorded.region));
         }
         prop_assert!(zones(&all, &on) >= usize::from(spec.zones_min.unwrap_or(1)));
     }
 
     #[test]
-    fn what_is_chosen_is_the_same_each_time_and_no_zone_is_crowded_while_another_is_free(world in any_world()) {
+    fn placement_is_deterministic_and_crowds_no_zone_while_another_is_free(world in any_world()) {
         let (all, members, zones_min, one_region) = world;
         let (all, spec) = (made(&all), asked(members, zones_min, one_region));
         let placed = all.place(&spec);
@@ -535,7 +535,7 @@ proptest! {
     }
 
     #[test]
-    fn a_node_more_never_makes_it_worse(world in any_world(), more in (0u8..3, 0u8..3, 5u8..12, 20u8..101, 0u16..200)) {
+    fn another_node_never_makes_a_placement_worse(world in any_world(), more in (0u8..3, 0u8..3, 5u8..12, 20u8..101, 0u16..200)) {
         let (few, members, zones_min, one_region) = world;
         let spec = asked(members, zones_min, one_region);
         let many: Vec<_> = few.iter().copied().chain([more]).collect();

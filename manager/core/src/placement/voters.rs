@@ -25,8 +25,8 @@ pub fn voters_to_survive(record: &Record, survive: Survive) -> BTreeSet<NodeId> 
     while voters.len() < count {
         let rank = |node: &&NodeRecord| {
             let here = node.place();
-            let crowd = |by: Survive| places.iter().filter(|place| by.joins(place, &here)).count();
-            (crowd(survive), crowd(survive.min(Survive::Zone)), node.joined_at, node.id)
+            let count_neighbours = |by: Survive| places.iter().filter(|place| by.joins(place, &here)).count();
+            (count_neighbours(survive), count_neighbours(survive.min(Survive::Zone)), node.joined_at, node.id)
         };
         let Some(next) = record.nodes.values().filter(|node| !voters.contains(&node.id)).min_by_key(rank) else {
             break;

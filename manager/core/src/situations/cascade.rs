@@ -4,9 +4,9 @@
 //! for a while. It ends as soon as the relay is unhealthy, and its standbys then stream from the leader again.
 //! Joining and leaving members are neither relays nor cascaded.
 
-use crate::judged::rebuild::why_rebuild;
-use crate::judged::streaming::{caught_up, receives, streams};
-use crate::judged::{health, lease};
+use crate::assessments::rebuild::why_rebuild;
+use crate::assessments::streaming::{caught_up, receives, streams};
+use crate::assessments::{health, lease};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -45,20 +45,20 @@ pub(crate) fn wanted(
             relays.insert(place, relay);
         }
     }
-    let mut fed: Vec<(&MemberRecord, &MemberRecord)> = Vec::new();
+    let mut cascaded: Vec<(&MemberRecord, &MemberRecord)> = Vec::new();
     for (place, relay) in relays {
         let others = view.zones.get(place).into_iter().flatten().filter(|member| member.id != relay.id);
         // A relay whose daemon is unreachable keeps its standbys, but cannot admit new ones.
         // No standby starts to cascade while surplus members are leaving, so that the sync set loses no more members.
-        let may_begin = view.here.contains(&relay.id) && cluster.members_surplus() == 0;
+        let may_begin = view.reachable.contains(&relay.id) && cluster.members_surplus() == 0;
         let is_order = |member: &MemberRecord| cluster.upstreams.get(&member.current()) == Some(&relay.current());
-        let can_be = |member: &&&MemberRecord| view.can_be_fed(member) && (may_begin || is_order(member));
-        fed.extend(others.filter(can_be).map(|member| (*member, relay)));
+        let can_be = |member: &&&MemberRecord| view.can_cascade(member) && (may_begin || is_order(member));
+        cascaded.extend(others.filter(can_be).map(|member| (*member, relay)));
     }
     // Standbys outside the sync set are cascaded first. Within each group, the highest member id goes first.
-    fed.sort_by_key(|(member, _)| (view.counts(member), std::cmp::Reverse(member.id)));
+    cascaded.sort_by_key(|(member, _)| (view.counts(member), std::cmp::Reverse(member.id)));
     let mut wanted: BTreeMap<Incarnation, Incarnation> = BTreeMap::new();
-    for (member, relay) in fed {
+    for (member, relay) in cascaded {
         let spared: BTreeSet<Incarnation> = wanted.keys().copied().chain([member.current()]).collect();
         if view.can_spare(&spared, member) {
             wanted.insert(member.current(), relay.current());
@@ -97,16 +97,16 @@ pub(crate) fn plan(
     let mut plan = Plan::default();
     let Some(config) = cluster.config().filter(|_| may_cascade(cluster, observed)) else { return plan };
     // A standby is cascaded only after it has left both the recorded sync set and the set that Postgres is to load.
-    let counts = |life: &Incarnation| config.sync_set.members.contains(life) || config.loaded().members.contains(life);
+    let counts = |incarnation: &Incarnation| config.sync_set.members.contains(incarnation) || config.loaded().members.contains(incarnation);
     let next: BTreeMap<Incarnation, Incarnation> =
         wanted.iter().filter(|(member, _)| !counts(member)).map(|(member, relay)| (*member, *relay)).collect();
-    let calm_from = calm_from(policy, memory);
-    if next != cluster.upstreams && calm_from.is_some_and(|from| from <= observed.now) {
+    let stable_from = stable_from(policy, memory);
+    if next != cluster.upstreams && stable_from.is_some_and(|from| from <= observed.now) {
         return set(next);
     }
     let memory = &memory.cascade;
     let broken = memory.broken.values().map(|since| *since + policy.cascade_patience);
-    let times = broken.chain(memory.paused.values().map(|pause| pause.until)).chain(calm_from);
+    let times = broken.chain(memory.paused.values().map(|pause| pause.until)).chain(stable_from);
     if let Some(at) = times.filter(|at| *at > observed.now).min() {
         plan = plan.until(at);
     }
@@ -114,7 +114,7 @@ pub(crate) fn plan(
 }
 
 /// The time at which the record will have been unchanged for long enough to start a cascade.
-fn calm_from(policy: &Policy, memory: &Memory) -> Option<Tick> {
+fn stable_from(policy: &Policy, memory: &Memory) -> Option<Tick> {
     memory.phase.map(|(_, since)| since + policy.cascade_after)
 }
 
@@ -153,7 +153,7 @@ pub(crate) fn without_gone_relays(
 
 /// The time from which currently or formerly cascaded standbys count as witnesses against an unreachable leader: the end of its lease.
 /// `None` if there are no such standbys, or the lease has expired.
-pub(crate) fn speak_from(
+pub(crate) fn witnesses_from(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -165,7 +165,7 @@ pub(crate) fn speak_from(
 }
 
 /// The finding for a standby that does not stream from its upstream, which is its relay or the leader.
-pub(crate) fn not_fed(cluster: &ClusterRecord, member: &MemberRecord) -> Finding {
+pub(crate) fn not_streaming_finding(cluster: &ClusterRecord, member: &MemberRecord) -> Finding {
     let name = |id: MemberId| cluster.members.get(&id).map_or("?", |member| member.name.as_str());
     let text = match cluster.relay_of(member.id) {
         Some(relay) => format!("{} does not stream from {}, which is to feed it", member.name, name(relay)),
@@ -186,12 +186,12 @@ struct View<'a> {
     countable: BTreeSet<Incarnation>,
     streaming: BTreeSet<Incarnation>,
     /// The standbys that are cascaded now and can remain so.
-    fed: BTreeSet<MemberId>,
+    cascaded: BTreeSet<MemberId>,
     able: BTreeSet<MemberId>,
-    feedable: BTreeSet<MemberId>,
+    cascadable: BTreeSet<MemberId>,
     /// The standbys whose nodes are reachable.
-    here: BTreeSet<MemberId>,
-    calm: bool,
+    reachable: BTreeSet<MemberId>,
+    is_stable: bool,
 }
 
 impl<'a> View<'a> {
@@ -207,7 +207,7 @@ impl<'a> View<'a> {
         let place = |node: NodeId| observed.places.get(&node);
         let home = place(cluster.members.get(&leader)?.node)?;
         let now = observed.now;
-        let calm = calm_from(policy, memory).is_some_and(|from| from <= now);
+        let is_stable = stable_from(policy, memory).is_some_and(|from| from <= now);
         let kept = policy.cascade_pause * PAUSES_KEPT;
         memory.cascade.paused.retain(|member, pause| cluster.members.contains_key(member) && now < pause.until + kept);
         memory.cascade.broken.retain(|member, _| cluster.members.contains_key(member));
@@ -220,25 +220,25 @@ impl<'a> View<'a> {
             needed: usize::from(config.loaded().needed.max(cluster.spec.needed())),
             countable: BTreeSet::new(),
             streaming: BTreeSet::new(),
-            fed: BTreeSet::new(),
+            cascaded: BTreeSet::new(),
             able: BTreeSet::new(),
-            feedable: BTreeSet::new(),
-            here: BTreeSet::new(),
-            calm,
+            cascadable: BTreeSet::new(),
+            reachable: BTreeSet::new(),
+            is_stable,
         };
         for member in cluster.members.values().filter(|member| member.id != leader) {
-            let (id, life) = (member.id, member.current());
+            let (id, incarnation) = (member.id, member.current());
             let fresh = observed.fresh(cluster, id, policy);
             let standby = fresh.and_then(|report| report.as_standby());
-            let is_well = !unfit.contains(&id) && why_rebuild(cluster, observed, policy, member).is_none();
+            let is_healthy = !unfit.contains(&id) && why_rebuild(cluster, observed, policy, member).is_none();
             let direct = streams(primary, member);
             let receives_direct = direct && standby.is_some_and(|standby| receives(cluster, standby, None));
-            let relay = cluster.upstreams.get(&life).map(|relay| relay.member);
-            let relays = cluster.upstreams.values().any(|by| *by == life);
-            let is_fed = relay.is_some_and(|relay| standby.is_some_and(|s| receives(cluster, s, Some(relay))));
+            let relay = cluster.upstreams.get(&incarnation).map(|relay| relay.member);
+            let relays = cluster.upstreams.values().any(|by| *by == incarnation);
+            let is_streaming = relay.is_some_and(|relay| standby.is_some_and(|s| receives(cluster, s, Some(relay))));
             // Without a fresh report from the standby's node, the leader's WAL senders show whether it streams.
             let has_stream = match (relay, fresh) {
-                (Some(_), _) => is_fed,
+                (Some(_), _) => is_streaming,
                 (None, Some(_)) => receives_direct,
                 (None, None) => direct,
             };
@@ -248,37 +248,37 @@ impl<'a> View<'a> {
             let is_broken = since.is_some_and(|since| now >= since + policy.cascade_patience);
             let paused = memory.cascade.is_paused(id, now);
             if fresh.is_some() {
-                view.here.insert(id);
+                view.reachable.insert(id);
             }
             if direct {
-                view.streaming.insert(life);
+                view.streaming.insert(incarnation);
             }
-            let counts = config.loaded().members.contains(&life);
-            let could = is_well && (caught_up(primary, life) || relay.is_some());
+            let counts = config.loaded().members.contains(&incarnation);
+            let could = is_healthy && (caught_up(primary, incarnation) || relay.is_some());
             if member.standing != Standing::Leaving && (counts || could) && !neighbours.contains(&id) {
-                view.countable.insert(life);
+                view.countable.insert(incarnation);
             }
             // A relay survives a short break of its stream, but not if its Postgres is no longer a standby. If only its daemon is
             // unreachable, it continues while it streams from the leader and some standby streams from it.
-            let feeds = || {
-                let fed = cluster.upstreams.iter().filter(|(_, by)| **by == life).map(|(fed, _)| fed.member);
+            let has_cascaded_standby = || {
+                let cascaded = cluster.upstreams.iter().filter(|(_, by)| **by == incarnation).map(|(cascaded, _)| cascaded.member);
                 let seen = |id| observed.fresh(cluster, id, policy).and_then(|report| report.as_standby());
-                fed.filter_map(seen).any(|standby| receives(cluster, standby, Some(id)))
+                cascaded.filter_map(seen).any(|standby| receives(cluster, standby, Some(id)))
             };
             let is_there = match observed.presence(member.node, policy) {
                 Presence::Fresh => standby.is_some(),
                 Presence::Doubtful { .. } => true,
-                Presence::Gone | Presence::Silent { .. } => direct && feeds(),
+                Presence::Gone | Presence::Silent { .. } => direct && has_cascaded_standby(),
             };
             let relays_on = relays && is_there && !is_broken;
-            if is_well && relay.is_none() && (relays_on || (receives_direct && !paused && caught_up(primary, life))) {
+            if is_healthy && relay.is_none() && (relays_on || (receives_direct && !paused && caught_up(primary, incarnation))) {
                 view.able.insert(id);
             }
-            if relay.is_some() && is_well && !is_broken {
-                view.fed.insert(id);
+            if relay.is_some() && is_healthy && !is_broken {
+                view.cascaded.insert(id);
             }
-            if view.fed.contains(&id) || (is_well && receives_direct && caught_up(primary, life) && !paused) {
-                view.feedable.insert(id);
+            if view.cascaded.contains(&id) || (is_healthy && receives_direct && caught_up(primary, incarnation) && !paused) {
+                view.cascadable.insert(id);
             }
             let settled = member.standing == Standing::Settled;
             if let Some(place) = place(member.node).filter(|place| settled && *place != home) {
@@ -295,8 +295,8 @@ impl<'a> View<'a> {
     fn can_relay(&self, member: &MemberRecord) -> bool {
         self.able.contains(&member.id) && (self.asynchronous || self.counts(member))
     }
-    fn can_be_fed(&self, member: &MemberRecord) -> bool {
-        self.feedable.contains(&member.id)
+    fn can_cascade(&self, member: &MemberRecord) -> bool {
+        self.cascadable.contains(&member.id)
     }
 
     /// Whether the sync set keeps `k + 1` standbys without `spared`. If `member` is in the set now, these must all be streaming,
@@ -308,7 +308,7 @@ impl<'a> View<'a> {
         let rest: BTreeSet<Incarnation> = self.countable.difference(spared).copied().collect();
         let live = rest.intersection(&self.streaming).count();
         if self.counts(member) {
-            return self.calm && live > self.needed;
+            return self.is_stable && live > self.needed;
         }
         rest.len() > self.needed && live >= self.needed
     }

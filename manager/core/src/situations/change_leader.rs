@@ -2,7 +2,7 @@
 //! With `on_leader_crash: restart`, the election prefers the crashed leader.
 
 use super::new_epoch;
-use crate::judged::{health, lease, promising};
+use crate::assessments::{health, lease, promises};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -78,7 +78,7 @@ fn still_runs(reason: EpochReason) -> bool {
 }
 
 /// Replaces a running leader that has corrupt pages or failed storage, if the healthy, reachable members can elect another.
-pub(crate) fn leave_unwell(
+pub(crate) fn replace_unhealthy(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -96,12 +96,12 @@ pub(crate) fn leave_unwell(
     };
     let name = cluster.members.get(&leader).map_or("?", |member| member.name.as_str());
     let unfit = health::unfit(cluster, observed);
-    let well: BTreeSet<_> = promising::could_promise(cluster, observed, policy)
+    let healthy: BTreeSet<_> = promises::could_promise(cluster, observed, policy)
         .into_iter()
-        .filter(|life| !unfit.contains(&life.member) && life.member != leader)
+        .filter(|incarnation| !unfit.contains(&incarnation.member) && incarnation.member != leader)
         .collect();
     // If no healthy member can be elected, a new epoch would only stop a leader that still partly works.
-    electable(&cluster.configs, &well).ok()?;
+    electable(&cluster.configs, &healthy).ok()?;
     let text = format!("leader {name} gives way to another member: {trouble}");
     let finding = Finding::error("leader_unwell", text).on_cluster(cluster.id).on_member(leader);
     Some(after_loss(cluster, observed, policy, memory, leader, reason, finding))

@@ -2,10 +2,10 @@
 //! members.
 
 use super::new_epoch::{begin, hold};
-use super::{fetch, forced};
-use crate::judged::candidate::{choice, rank};
-use crate::judged::promising::{Promises, could_promise, has_lost_data};
-use crate::judged::{health, lease, recovered, software};
+use super::{fetch_wal, forced_failover};
+use crate::assessments::candidate::{choice, rank};
+use crate::assessments::promises::{Promises, could_promise, has_lost_data};
+use crate::assessments::{health, lease, recovered_record, missing_software};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 const RESTART_PATIENCE: u32 = 5;
 
 fn promises(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Promises {
-    let fetching = fetch::under_way(cluster, observed, policy, memory);
+    let fetching = fetch_wal::under_way(cluster, observed, policy, memory);
     let answers = cluster.members.values().filter_map(|member| {
         let answer = observed.fresh(cluster, member.id, policy)?.answer?;
         let counts = answer.incarnation == member.current() && Some(answer.incarnation) != fetching;
@@ -36,24 +36,24 @@ pub(crate) fn plan(
     reason: EpochReason,
     preferred: Option<MemberId>,
 ) -> Plan {
-    if let Some(change) = recovered::adoption(cluster, observed, policy) {
+    if let Some(change) = recovered_record::adoption(cluster, observed, policy) {
         return Plan::change(change);
     }
     let leases = lease::leases(cluster, observed, policy, memory);
     let promises = promises(cluster, observed, policy, memory);
-    let lacking = recovered::waits_for(cluster, observed, policy, &promises.keys().copied().collect());
-    if reason == EpochReason::Forced && (lacking.is_some() || !forced::is_needless(cluster, observed, &promises)) {
-        return forced::plan(cluster, observed, policy, memory, &promises, preferred, &leases);
+    let lacking = recovered_record::waits_for(cluster, observed, policy, &promises.keys().copied().collect());
+    if reason == EpochReason::Forced && (lacking.is_some() || !forced_failover::needs_no_force(cluster, observed, &promises)) {
+        return forced_failover::plan(cluster, observed, policy, memory, &promises, preferred, &leases);
     }
     if lacking.is_some() {
         memory.electable = None;
-        let here = could_promise(cluster, observed, policy);
-        return match recovered::waits_for(cluster, observed, policy, &here) {
+        let reachable = could_promise(cluster, observed, policy);
+        return match recovered_record::waits_for(cluster, observed, policy, &reachable) {
             Some(finding) => Plan::wait(finding),
             None => Plan::wait(arriving(cluster)),
         };
     }
-    let mut passed_over = software::not_elected(cluster, observed);
+    let mut passed_over = missing_software::not_elected(cluster, observed);
     if let (EpochReason::CutFromStandbys, Some(last)) = (reason, cluster.configs.last()) {
         // The old leader's neighbours have the most WAL, but the extra WAL is unacknowledged. They are probably behind the same network
         // cut.
@@ -65,32 +65,32 @@ pub(crate) fn plan(
             memory.electable = None;
             let promised = promises.keys().copied().collect();
             if let Some(until) = leases.until
-                && lease::has_prospect(cluster, &promised).is_ok()
+                && lease::could_elect(cluster, &promised).is_ok()
             {
                 return Plan::wait(lease::waiting(cluster, until, observed.now)).until(until);
             }
-            if let Some(plan) = fetch::awaited(cluster, observed, policy, memory, None) {
+            if let Some(plan) = fetch_wal::awaited(cluster, observed, policy, memory, None) {
                 return plan;
             }
             if let Some(finding) = only_seeds(cluster, &promises) {
                 return Plan::wait(finding);
             }
-            if lease::has_prospect(cluster, &could_promise(cluster, observed, policy)).is_ok() {
+            if lease::could_elect(cluster, &could_promise(cluster, observed, policy)).is_ok() {
                 return Plan::wait(arriving(cluster));
             }
             return hold(cluster, observed, policy, missing);
         }
     };
-    if let Some(plan) = fetch::awaited(cluster, observed, policy, memory, Some(chosen)) {
+    if let Some(plan) = fetch_wal::awaited(cluster, observed, policy, memory, Some(chosen)) {
         return plan;
     }
     if health::is_corrupted(cluster, observed, chosen.incarnation.member) && cluster.members.len() > 1 {
         memory.electable = None;
-        if let Some(plan) = fetch::order(cluster, observed, &promises, chosen) {
+        if let Some(plan) = fetch_wal::order(cluster, observed, &promises, chosen) {
             return plan;
         }
         let hold = Plan::wait(health::only_corrupted(cluster, chosen.incarnation.member));
-        return match fetch::again(cluster, policy, memory, observed.now) {
+        return match fetch_wal::retry_at(cluster, policy, memory, observed.now) {
             Some((at, _)) if observed.now >= at => begin(cluster, observed, policy, reason, preferred),
             Some((at, finding)) => hold.with(finding).until(at),
             None => hold,
@@ -116,7 +116,7 @@ pub(crate) fn plan(
     {
         return Plan::wait(finding).until(until);
     }
-    if let Some(plan) = fetch::order(cluster, observed, &promises, chosen) {
+    if let Some(plan) = fetch_wal::order(cluster, observed, &promises, chosen) {
         return plan;
     }
     let rebuild = must_rebuild(cluster, observed, policy, &promises, chosen.incarnation.member);
@@ -127,7 +127,7 @@ pub(crate) fn plan(
 
 /// The finding for a fork whose candidates all have only their seeds, which are older than the forked state.
 fn only_seeds(cluster: &ClusterRecord, promises: &Promises) -> Option<Finding> {
-    let precedes = |(life, answer): (&Incarnation, &PromiseAnswer)| cluster.precedes_fork(*life, answer.position);
+    let precedes = |(incarnation, answer): (&Incarnation, &PromiseAnswer)| cluster.precedes_fork(*incarnation, answer.position);
     if promises.is_empty() || !promises.iter().all(precedes) {
         return None;
     }
@@ -166,36 +166,36 @@ fn worth_waiting(
 ) -> Option<Tick> {
     let Awaited { reason, preferred, chosen } = *about;
     let suspect = cluster.configs.last().map(|config| config.leader.member);
-    let here = could_promise(cluster, observed, policy);
-    let others = promises.keys().filter(|life| Some(life.member) != suspect).count();
+    let reachable = could_promise(cluster, observed, policy);
+    let others = promises.keys().filter(|incarnation| Some(incarnation.member) != suspect).count();
     let suspect_counts = reason.is_planned() && others <= usize::from(cluster.spec.needed());
-    let awaited = |life: &Incarnation| {
-        (Some(life.member) != suspect || suspect_counts)
-            && !promises.contains_key(life)
-            && observed.last(cluster, life.member).is_some_and(|report| {
-                matches!(report.postgres, PostgresSeen::Standby(_)) || (suspect_counts && Some(life.member) == suspect)
+    let awaited = |incarnation: &Incarnation| {
+        (Some(incarnation.member) != suspect || suspect_counts)
+            && !promises.contains_key(incarnation)
+            && observed.last(cluster, incarnation.member).is_some_and(|report| {
+                matches!(report.postgres, PostgresSeen::Standby(_)) || (suspect_counts && Some(incarnation.member) == suspect)
             })
     };
-    let is_preferred = |life: &Incarnation| Some(life.member) == preferred && !promises.contains_key(life);
+    let is_preferred = |incarnation: &Incarnation| Some(incarnation.member) == preferred && !promises.contains_key(incarnation);
     let same_again = Some(chosen.member) == suspect
         && !reason.is_planned()
         && preferred != suspect
-        && lease::acknowledged_alone(cluster).is_none();
+        && lease::asynchronous_config(cluster).is_none();
     // The election also waits for a wanted candidate whose node has only just become unreachable.
-    let named = |life: &Incarnation| is_preferred(life) || (same_again && Some(life.member) != suspect);
+    let named = |incarnation: &Incarnation| is_preferred(incarnation) || (same_again && Some(incarnation.member) != suspect);
     let doubtful = cluster.members.values().filter_map(|member| match observed.presence(member.node, policy) {
         Presence::Doubtful { until } if named(&member.current()) => Some(until),
         _ => None,
     });
-    let leads_again = reason == EpochReason::Restart && preferred == suspect && here.iter().any(is_preferred);
+    let leads_again = reason == EpochReason::Restart && preferred == suspect && reachable.iter().any(is_preferred);
     let until = if leads_again {
         // The leader's Postgres is stopped and started twice before it can promise.
         since + policy.preferred_patience * RESTART_PATIENCE
-    } else if here.iter().any(|life| is_preferred(life) || (same_again && awaited(life))) {
+    } else if reachable.iter().any(|incarnation| is_preferred(incarnation) || (same_again && awaited(incarnation))) {
         since + policy.preferred_patience
     } else if let Some(until) = doubtful.min() {
         until.min(since + policy.preferred_patience)
-    } else if here.iter().any(awaited) {
+    } else if reachable.iter().any(awaited) {
         since + policy.promise_patience
     } else {
         return None;
@@ -221,7 +221,7 @@ fn must_rebuild(
             // either.
             None => {
                 has_lost_data(cluster, observed, policy, member.id).is_some()
-                    || recovered::unknown_life(cluster, observed, policy, member).is_some()
+                    || recovered_record::unknown_incarnation(cluster, observed, policy, member).is_some()
                     || (observed.fresh(cluster, member.id, policy).is_some_and(|report| !accepts(report))
                         && health::wants_other_data(cluster, observed, member.id).is_some())
             }

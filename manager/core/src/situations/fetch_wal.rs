@@ -1,7 +1,7 @@
 //! If the candidate with the most WAL is unhealthy, a healthy candidate first fetches the missing WAL from it, and then leads.
 
-use crate::judged::promising::Promises;
-use crate::judged::{health, lease};
+use crate::assessments::promises::Promises;
+use crate::assessments::{health, lease};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -46,7 +46,7 @@ pub(crate) fn awaited(
 ) -> Option<Plan> {
     let (fetch, until) = ordered(cluster, observed, policy, memory)?;
     let does_without = |chosen: PromiseAnswer| {
-        let lacks = lease::acknowledged_alone(cluster).is_some() && chosen.position < fetch.upto;
+        let lacks = lease::asynchronous_config(cluster).is_some() && chosen.position < fetch.upto;
         !lacks && !health::unfit(cluster, observed).contains(&chosen.incarnation.member)
     };
     let node = cluster.members.get(&fetch.to.member).map(|member| member.node)?;
@@ -83,15 +83,15 @@ pub(crate) fn order(
     }
     let unfit = health::unfit(cluster, observed);
     let (from, to) = match unfit.contains(&chosen.incarnation.member) {
-        true => (chosen, best_well(cluster, observed, promises, &unfit, chosen)?),
-        false => (more_of_it(cluster, promises, &unfit, chosen)?, chosen),
+        true => (chosen, best_healthy(cluster, observed, promises, &unfit, chosen)?),
+        false => (unhealthy_with_more_wal(cluster, promises, &unfit, chosen)?, chosen),
     };
     let fetch = LogFetch { epoch: cluster.epoch, from: from.incarnation, to: to.incarnation, upto: from.position };
     Some(Plan::change(ClusterChange::FetchLog { fetch }))
 }
 
 /// The time at which an incomplete WAL fetch is retried in a new epoch, if no leader can be elected without that WAL.
-pub(crate) fn again(
+pub(crate) fn retry_at(
     cluster: &ClusterRecord,
     policy: &Policy,
     memory: &mut Memory,
@@ -110,35 +110,35 @@ pub(crate) fn again(
     Some((at, Finding::warning("log_not_fetched", text).on_cluster(cluster.id).on_member(fetch.to.member)))
 }
 
-fn name(cluster: &ClusterRecord, life: Incarnation) -> &str {
-    cluster.members.get(&life.member).map_or("?", |member| member.name.as_str())
+fn name(cluster: &ClusterRecord, incarnation: Incarnation) -> &str {
+    cluster.members.get(&incarnation.member).map_or("?", |member| member.name.as_str())
 }
 
 /// The healthy candidate that lacks the least of the WAL that `holder` has.
-fn best_well(
+fn best_healthy(
     cluster: &ClusterRecord,
     observed: &Observed,
     promises: &Promises,
     unfit: &BTreeSet<MemberId>,
     holder: PromiseAnswer,
 ) -> Option<PromiseAnswer> {
-    let is_well = |member| !unfit.contains(&member) && health::wants_other_data(cluster, observed, member).is_none();
-    let lacking = promises.values().filter(|answer| lacks_some(answer, &holder) && is_well(answer.incarnation.member));
+    let is_healthy = |member| !unfit.contains(&member) && health::wants_other_data(cluster, observed, member).is_none();
+    let lacking = promises.values().filter(|answer| lacks_some(answer, &holder) && is_healthy(answer.incarnation.member));
     lacking.max_by_key(|answer| answer.position).copied()
 }
 
 /// The unhealthy candidate that has more of an asynchronous leader's WAL than `chosen`.
 /// A synchronous cluster needs no such fetch: any members that are enough to elect have all acknowledged commits.
-fn more_of_it(
+fn unhealthy_with_more_wal(
     cluster: &ClusterRecord,
     promises: &Promises,
     unfit: &BTreeSet<MemberId>,
     chosen: PromiseAnswer,
 ) -> Option<PromiseAnswer> {
-    lease::acknowledged_alone(cluster)?;
+    lease::asynchronous_config(cluster)?;
     let more = promises.values().filter(|answer| unfit.contains(&answer.incarnation.member));
     // WAL beyond the point at which the leader's timeline forked is abandoned, and is not fetched.
-    let of_it = |answer: &&PromiseAnswer| lease::shared(cluster, answer.position) == answer.position;
+    let of_it = |answer: &&PromiseAnswer| lease::shared_position(cluster, answer.position) == answer.position;
     more.filter(of_it).filter(|answer| lacks_some(&chosen, answer)).max_by_key(|answer| answer.position).copied()
 }
 

@@ -1,10 +1,10 @@
 //! Forced failovers, which choose a leader without the promises that an ordinary election needs. Only the operator can request one,
 //! and only if an ordinary election cannot succeed. The possible loss is measured first, and recorded.
 
-use super::trash;
-use crate::judged::lease::Leases;
-use crate::judged::promising::{Promises, here_with_data, missing_finding};
-use crate::judged::{health, lease, recovered, survival};
+use super::soft_delete;
+use crate::assessments::lease::Leases;
+use crate::assessments::promises::{Promises, reachable_with_data, missing_finding};
+use crate::assessments::{health, lease, recovered_record, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -38,7 +38,7 @@ pub struct CandidateSeen {
 }
 
 /// The end of a member's WAL according to a report.
-fn reach(report: &MemberReport) -> Option<Position> {
+fn wal_end(report: &MemberReport) -> Option<Position> {
     let seen = match &report.postgres {
         PostgresSeen::Primary(primary) => Some(Position { timeline: primary.timeline, lsn: primary.flushed }),
         PostgresSeen::Standby(standby) => standby.position,
@@ -50,14 +50,14 @@ fn reach(report: &MemberReport) -> Option<Position> {
 
 pub fn check_forced(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, to: MemberId) -> ForcedCheck {
     // Members that refuse elections count as available. They will promise soon, so their commits need not be given up.
-    let here = here_with_data(cluster, observed, policy);
+    let here = reachable_with_data(cluster, observed, policy);
     let members: Vec<CandidateSeen> = cluster
         .members
         .values()
         .map(|member| CandidateSeen {
             member: member.id,
             here: here.contains(&member.current()),
-            reaches: observed.last(cluster, member.id).and_then(reach),
+            reaches: observed.last(cluster, member.id).and_then(wal_end),
         })
         .collect();
     // The WAL reached at least the position at which the last leader was chosen, even if no member has reported since.
@@ -66,7 +66,7 @@ pub fn check_forced(cluster: &ClusterRecord, observed: &Observed, policy: &Polic
     let best = members.iter().find(|seen| seen.member == to).and_then(|seen| seen.reaches);
     let bytes = match (known_end, best) {
         // The loss can be measured only with a report of the old leader. Without one, the end of its WAL is unknown.
-        (Some(end), Some(best)) if end.timeline == best.timeline && leader_was_heard(cluster, observed) => {
+        (Some(end), Some(best)) if end.timeline == best.timeline && leader_has_reported(cluster, observed) => {
             Some(end.lsn.bytes_since(best.lsn))
         }
         _ => None,
@@ -81,9 +81,9 @@ pub fn check_forced(cluster: &ClusterRecord, observed: &Observed, policy: &Polic
     }
 }
 
-fn leader_was_heard(cluster: &ClusterRecord, observed: &Observed) -> bool {
+fn leader_has_reported(cluster: &ClusterRecord, observed: &Observed) -> bool {
     let last = cluster.configs.last().map(|config| config.leader.member);
-    last.is_some_and(|leader| observed.last(cluster, leader).and_then(reach).is_some())
+    last.is_some_and(|leader| observed.last(cluster, leader).and_then(wal_end).is_some())
 }
 
 fn refusals(
@@ -99,15 +99,15 @@ fn refusals(
     let name = |id: MemberId| cluster.members.get(&id).map_or_else(|| id.to_string(), |member| member.name.clone());
     let is_corrupted = |id: MemberId| health::is_corrupted(cluster, observed, id);
     if cluster.lifecycle != Lifecycle::Active {
-        refuse("being_deleted", trash::says(cluster));
+        refuse("being_deleted", soft_delete::deleted_message(cluster));
     }
     let lacks_stopped = lease::stopped_leader(cluster, observed, policy).is_some_and(|leader| !here.contains(&leader));
     if could_serve(cluster, observed, here, members)
-        && recovered::waits_for(cluster, observed, policy, here).is_none()
+        && recovered_record::waits_for(cluster, observed, policy, here).is_none()
         && !lacks_stopped
     {
         let text = "enough members are here for an election that loses nothing; let it happen, or use a switchover";
-        refuse("unforced_possible", format!("{text}{}", survival::way_out(cluster)));
+        refuse("unforced_possible", format!("{text}{}", zone_survival::survive_advice(cluster)));
     }
     // A recovered record may have lost the cluster's history, so an empty history proves nothing there.
     if cluster.history.is_empty() && cluster.recovering().is_none() {
@@ -139,32 +139,32 @@ fn could_serve(
     members: &[CandidateSeen],
 ) -> bool {
     let needed = usize::from(cluster.configs.last().map_or(0, |config| config.sync_set.needed));
-    let reaches = |life: &Incarnation| members.iter().find(|seen| seen.member == life.member)?.reaches;
-    finds_sound_leader(cluster, observed, here, needed, reaches)
+    let reaches = |incarnation: &Incarnation| members.iter().find(|seen| seen.member == incarnation.member)?.reaches;
+    finds_uncorrupted_leader(cluster, observed, here, needed, reaches)
 }
 
 /// Whether the promises are enough to elect and confirm a leader normally, so that a forced epoch need not give up any commit.
-pub(crate) fn is_needless(cluster: &ClusterRecord, observed: &Observed, promises: &Promises) -> bool {
+pub(crate) fn needs_no_force(cluster: &ClusterRecord, observed: &Observed, promises: &Promises) -> bool {
     let promised: BTreeSet<Incarnation> = promises.keys().copied().collect();
-    let reaches = |life: &Incarnation| promises.get(life).map(|answer| answer.position);
-    finds_sound_leader(cluster, observed, &promised, usize::from(cluster.spec.needed()), reaches)
+    let reaches = |incarnation: &Incarnation| promises.get(incarnation).map(|answer| answer.position);
+    finds_uncorrupted_leader(cluster, observed, &promised, usize::from(cluster.spec.needed()), reaches)
 }
 
 /// Whether an election among `those` would choose a leader without known corruption: the uncorrupted members are enough, or one of
 /// them has as much WAL as any member. Otherwise the election would wait forever.
-fn finds_sound_leader(
+fn finds_uncorrupted_leader(
     cluster: &ClusterRecord,
     observed: &Observed,
-    those: &BTreeSet<Incarnation>,
+    members: &BTreeSet<Incarnation>,
     needed: usize,
     reaches: impl Fn(&Incarnation) -> Option<Position>,
 ) -> bool {
-    let enough = |those: &BTreeSet<Incarnation>| lease::has_prospect(cluster, those).is_ok() && those.len() > needed;
-    let is_corrupted = |life: &Incarnation| health::is_corrupted(cluster, observed, life.member);
-    let sound: BTreeSet<Incarnation> = those.iter().copied().filter(|life| !is_corrupted(life)).collect();
-    let furthest = those.iter().filter_map(&reaches).max();
-    let as_far = || sound.iter().any(|life| reaches(life) == furthest);
-    enough(those) && (cluster.members.len() == 1 || sound.len() == those.len() || enough(&sound) || as_far())
+    let enough = |members: &BTreeSet<Incarnation>| lease::could_elect(cluster, members).is_ok() && members.len() > needed;
+    let is_corrupted = |incarnation: &Incarnation| health::is_corrupted(cluster, observed, incarnation.member);
+    let sound: BTreeSet<Incarnation> = members.iter().copied().filter(|incarnation| !is_corrupted(incarnation)).collect();
+    let furthest = members.iter().filter_map(&reaches).max();
+    let as_far = || sound.iter().any(|incarnation| reaches(incarnation) == furthest);
+    enough(members) && (cluster.members.len() == 1 || sound.len() == members.len() || enough(&sound) || as_far())
 }
 
 /// Plans a forced epoch that has too few promises for an ordinary choice. The best candidate is chosen when all reachable members have
@@ -182,8 +182,8 @@ pub(crate) fn plan(
     if let Some(until) = leases.until {
         return Plan::wait(lease::waiting(cluster, until, observed.now)).until(until);
     }
-    let here = here_with_data(cluster, observed, policy);
-    let awaited = here.iter().any(|life| !promises.contains_key(life));
+    let here = reachable_with_data(cluster, observed, policy);
+    let awaited = here.iter().any(|incarnation| !promises.contains_key(incarnation));
     // A member that refuses elections promises when its refusal expires, at most half a lease later.
     // It does not renew the refusal once it knows of this epoch.
     let refused = lease::longest_refusal(cluster, observed, policy);
@@ -219,7 +219,7 @@ fn choice(cluster: &ClusterRecord, observed: &Observed, promises: &Promises, cho
         .filter(|answer| cluster.is_prefix(answer.position, chosen.position))
         .map(|answer| answer.incarnation)
         .collect();
-    let stays = |life: &Incarnation| *life == chosen.incarnation || members.contains(life);
+    let stays = |incarnation: &Incarnation| *incarnation == chosen.incarnation || members.contains(incarnation);
     let rebuild = cluster.members.values().filter(|member| !stays(&member.current())).map(|member| member.id).collect();
     let newest = promises.values().map(|answer| answer.position.timeline).fold(cluster.last_timeline, Timeline::max);
     // Only members that have promised join the sync set. Without any, the leader commits without a standby.
@@ -227,7 +227,7 @@ fn choice(cluster: &ClusterRecord, observed: &Observed, promises: &Promises, cho
     // Standbys in the leader's zone or region count only if the others are too few. They are better than no standby.
     let neighbours = observed.neighbours(cluster, chosen.incarnation.member);
     let outside: BTreeSet<Incarnation> =
-        members.iter().copied().filter(|life| !neighbours.contains(&life.member)).collect();
+        members.iter().copied().filter(|incarnation| !neighbours.contains(&incarnation.member)).collect();
     let members = if outside.len() >= usize::from(needed) { outside } else { members };
     ClusterChange::Choose {
         epoch: cluster.epoch,
@@ -244,7 +244,7 @@ fn choice(cluster: &ClusterRecord, observed: &Observed, promises: &Promises, cho
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::testing::{World, at, lag, life, member, set, world};
+    use crate::observed::testing::{World, at, lag, incarnation, member, set, world};
     use pgstead_types::record::EpochReason;
     use pgstead_types::{Bytes, Trouble};
 
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_gap_is_measured_from_what_was_last_heard() {
+    fn the_loss_is_measured_from_the_last_reports() {
         let found = check(&disaster(), "c");
         assert_eq!(found.refused, []);
         assert_eq!((found.loss.bytes, found.loss.best), (Some(Bytes(300)), Some(at(2, 700))));
@@ -269,14 +269,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_was_never_heard_leaves_the_gap_unknown() {
+    fn a_leader_that_never_reported_leaves_the_loss_unknown() {
         let mut world = disaster();
         world.observed.nodes.retain(|_, seen| seen.report.members[0].member == member("c"));
         assert_eq!(check(&world, "c").loss.bytes, None);
     }
 
     #[test]
-    fn it_is_refused_while_an_election_by_the_rules_could_succeed() {
+    fn forcing_is_refused_while_an_ordinary_election_could_succeed() {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).gone("a");
         assert_eq!(refused(&world, "c"), ["unforced_possible"]);
     }
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_away_or_has_less_is_refused() {
+    fn a_target_that_is_unreachable_or_has_less_wal_is_refused() {
         assert_eq!(refused(&disaster(), "b"), ["target_away"]);
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).standby("d", lag(300)).gone("a");
         let world = world.recorded(|record| record.configs[0].sync_set = set(&["b", "c", "d"], 2)).gone("b");
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_the_way_on_where_only_wrong_pages_could_be_elected() {
+    fn forcing_is_allowed_if_only_a_corrupted_member_could_be_elected() {
         // The leader is gone, b has all WAL but corrupt pages, and c has less WAL. An ordinary election would wait forever.
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(300)).gone("a");
         let broken = world.recorded(|record| record.configs[0].sync_set = set(&["b"], 1));
@@ -307,7 +307,7 @@ mod tests {
         assert_eq!((found.refused, found.loss.bytes), (vec![], Some(Bytes(300))));
         let open = broken.promised("b", 2, at(2, 1000)).promised("c", 2, at(2, 700)).electing_forced("c");
         let chosen = open.later(Policy::default().preferred_patience).decide().change;
-        assert!(matches!(&chosen, Some(ClusterChange::Choose { leader, .. }) if *leader == life("c", 1)), "{chosen:?}");
+        assert!(matches!(&chosen, Some(ClusterChange::Choose { leader, .. }) if *leader == incarnation("c", 1)), "{chosen:?}");
     }
 
     #[test]
@@ -317,17 +317,17 @@ mod tests {
     }
 
     #[test]
-    fn the_best_promiser_leads_alone_and_the_lost_lives_are_retired() {
+    fn the_best_candidate_leads_alone_and_the_lost_incarnations_are_retired() {
         let mut world = disaster().electing(EpochReason::Forced, Some("c")).promised("c", 2, at(2, 700));
         let Some(ClusterChange::Choose { leader, sync_set, rebuild, .. }) = world.decide().change else {
             panic!("no choice")
         };
-        assert_eq!((leader, sync_set), (life("c", 1), SyncSet::default()));
+        assert_eq!((leader, sync_set), (incarnation("c", 1), SyncSet::default()));
         assert_eq!(rebuild, [member("a"), member("b")]);
     }
 
     #[test]
-    fn those_who_are_here_are_waited_for() {
+    fn reachable_members_are_waited_for() {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).standby("d", lag(0));
         let world = world.recorded(|record| record.configs[0].sync_set = set(&["b", "c", "d"], 1));
         let world = world.gone("a").gone("b").electing(EpochReason::Forced, Some("c")).promised("c", 2, at(2, 1000));
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_refuse_for_a_moment_are_not_given_up() {
+    fn members_that_briefly_refuse_elections_are_not_given_up() {
         let refuse = |report: &mut pgstead_types::report::MemberReport| {
             report.refusing = Some(pgstead_types::report::RefusalSeen { epoch: Epoch(1), remaining_ms: 3000 });
         };
@@ -353,11 +353,11 @@ mod tests {
         assert_eq!(world.decide().change, None);
         let mut promised = world.promised("b", 2, at(2, 1000));
         let Some(ClusterChange::Choose { leader, rebuild, .. }) = promised.decide().change else { panic!("no choice") };
-        assert_eq!((leader, rebuild), (life("b", 1), vec![]));
+        assert_eq!((leader, rebuild), (incarnation("b", 1), vec![]));
     }
 
     #[test]
-    fn a_leader_that_acknowledges_alone_is_out_before_a_forced_one_leads() {
+    fn a_forced_failover_waits_for_the_lease_of_a_leader_that_commits_alone() {
         let second = std::time::Duration::from_secs(1);
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(300)).granted("a", 3 * second);
         // An earlier forced failover left leader a with an empty sync set.
@@ -369,7 +369,7 @@ mod tests {
         assert_eq!((plan.settled(), plan.findings[0].code.as_str()), (true, "lease_runs"));
         let mut world = world.later(9 * second).silent("a", 12 * second);
         let change = world.decide().change;
-        assert!(matches!(&change, Some(ClusterChange::Choose { leader, .. }) if *leader == life("b", 1)), "{change:?}");
+        assert!(matches!(&change, Some(ClusterChange::Choose { leader, .. }) if *leader == incarnation("b", 1)), "{change:?}");
     }
 
     fn policy_patience() -> std::time::Duration {
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_persons_word_nobody_is_chosen() {
+    fn without_force_too_few_promises_choose_no_leader() {
         let mut world = disaster().electing(EpochReason::NodeLost, None).promised("c", 2, at(2, 700));
         assert_eq!(world.decide().change, None);
     }
@@ -402,6 +402,6 @@ mod tests {
         let world = world.electing(EpochReason::Forced, Some("c"));
         let mut world = world.promised("b", 2, at(2, 1000)).promised("c", 2, at(2, 700));
         let Some(ClusterChange::Choose { leader, rebuild, .. }) = world.decide().change else { panic!("no choice") };
-        assert_eq!((leader, rebuild), (life("b", 1), vec![]));
+        assert_eq!((leader, rebuild), (incarnation("b", 1), vec![]));
     }
 }

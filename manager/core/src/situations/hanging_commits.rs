@@ -1,7 +1,7 @@
 //! Reports that commits hang because too few standbys flush the leader's WAL.
 //! The finding affects the cluster's health, but causes no change of the record.
 
-use crate::memory::Stands;
+use crate::memory::WaitingCommits;
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
@@ -14,7 +14,7 @@ pub(crate) fn plan(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
-    held: &mut Option<Stands>,
+    held: &mut Option<WaitingCommits>,
     primary: &PrimarySeen,
     leader: MemberId,
 ) -> Plan {
@@ -28,7 +28,7 @@ pub(crate) fn plan(
     }
     let before = held.filter(|before| (before.epoch, before.reached) == (cluster.epoch, reached));
     let since = before.map_or(observed.now, |before| before.since).max(observed.since);
-    *held = Some(Stands { epoch: cluster.epoch, reached, since });
+    *held = Some(WaitingCommits { epoch: cluster.epoch, reached, since });
     let until = since + policy.commits_patience;
     if observed.now < until {
         return Plan::default().until(until);
@@ -38,22 +38,22 @@ pub(crate) fn plan(
 
 /// The highest LSN that `k` standbys of the sync set have flushed.
 fn reached(set: &SyncSet, primary: &PrimarySeen) -> Option<Lsn> {
-    let mut flushed: Vec<Lsn> = set.members.iter().filter_map(|life| flushed_by(*life, primary)).collect();
+    let mut flushed: Vec<Lsn> = set.members.iter().filter_map(|incarnation| flushed_by(*incarnation, primary)).collect();
     flushed.sort_unstable_by(|a, b| b.cmp(a));
     flushed.get(usize::from(set.needed).checked_sub(1)?).copied()
 }
 
-fn flushed_by(life: Incarnation, primary: &PrimarySeen) -> Option<Lsn> {
-    primary.senders.iter().find(|sender| sender.incarnation == Some(life) && sender.streaming)?.flushed
+fn flushed_by(incarnation: Incarnation, primary: &PrimarySeen) -> Option<Lsn> {
+    primary.senders.iter().find(|sender| sender.incarnation == Some(incarnation) && sender.streaming)?.flushed
 }
 
 fn describe(cluster: &ClusterRecord, set: &SyncSet, primary: &PrimarySeen) -> String {
-    let name = |life: &Incarnation| {
-        let member = cluster.members.get(&life.member);
-        member.map_or_else(|| life.to_string(), |member| member.name.clone())
+    let name = |incarnation: &Incarnation| {
+        let member = cluster.members.get(&incarnation.member);
+        member.map_or_else(|| incarnation.to_string(), |member| member.name.clone())
     };
     let names = |missing: &dyn Fn(Option<Lsn>) -> bool| {
-        let those = set.members.iter().filter(|life| missing(flushed_by(**life, primary)));
+        let those = set.members.iter().filter(|incarnation| missing(flushed_by(**incarnation, primary)));
         those.map(name).collect::<Vec<_>>().join(", ")
     };
     let (away, stuck) = (

@@ -2,7 +2,7 @@
 //! A failover is preferred to degraded durability.
 
 use super::change_leader;
-use crate::judged::reach::{another_could_lead, counted, finding, well_and_deaf};
+use crate::assessments::leader_isolation::{another_could_lead, loaded_sync_set, finding, count_healthy_disconnected};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -21,9 +21,9 @@ pub(crate) fn unconfirmed(
     leader: MemberId,
     primary: &PrimarySeen,
 ) -> Option<Plan> {
-    let set = counted(cluster, primary)?;
-    let well = well_and_deaf(cluster, observed, policy, leader, set);
-    if set.needed == 0 || well < set.promises_needed() || !another_could_lead(cluster, observed, policy, leader) {
+    let set = loaded_sync_set(cluster, primary)?;
+    let disconnected = count_healthy_disconnected(cluster, observed, policy, leader, set);
+    if set.needed == 0 || disconnected < set.promises_needed() || !another_could_lead(cluster, observed, policy, leader) {
         memory.cut = None;
         return None;
     }
@@ -38,7 +38,7 @@ pub(crate) fn unconfirmed(
 }
 
 /// Plans a failover instead of degrading, if a healthy, reachable standby of the sync set cannot connect and another member could lead.
-pub(crate) fn rather_than_degrade(
+pub(crate) fn fail_over_instead_of_degrading(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -46,8 +46,8 @@ pub(crate) fn rather_than_degrade(
     leader: MemberId,
     primary: &PrimarySeen,
 ) -> Option<Plan> {
-    let set = counted(cluster, primary)?;
-    if well_and_deaf(cluster, observed, policy, leader, set) == 0
+    let set = loaded_sync_set(cluster, primary)?;
+    if count_healthy_disconnected(cluster, observed, policy, leader, set) == 0
         || !another_could_lead(cluster, observed, policy, leader)
     {
         return None;

@@ -2,8 +2,8 @@
 //! member. Until then the cluster is as safe as before, and the move can be cancelled. Several members move at once if several hosts are
 //! lost.
 
-use crate::judged::streaming::{caught_up, streams};
-use crate::judged::{lease, survival};
+use crate::assessments::streaming::{caught_up, streams};
+use crate::assessments::{lease, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -31,7 +31,7 @@ impl Moves {
     }
 }
 
-pub(crate) fn look(
+pub(crate) fn progress(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -62,7 +62,7 @@ pub(crate) fn look(
         let counts = match lease::is_asynchronous(cluster) {
             _ if leader == moving.to => true,
             true => caught_up(primary, to.current()),
-            false => survival::has_arrived(cluster, observed, primary, to),
+            false => zone_survival::has_arrived(cluster, observed, primary, to),
         };
         if counts {
             moves.ready.push(moving.member);

@@ -1,7 +1,7 @@
 //! Opens a new epoch, if its election can succeed. Otherwise the plan says which members are missing.
 
-use crate::judged::promising::{could_promise, missing_finding};
-use crate::judged::{lease, recovered, streaming};
+use crate::assessments::promises::{could_promise, missing_finding};
+use crate::assessments::{lease, recovered_record, streaming};
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::quorum::Missing;
@@ -19,11 +19,11 @@ pub(crate) fn begin(
     reason: EpochReason,
     preferred: Option<MemberId>,
 ) -> Plan {
-    let here = could_promise(cluster, observed, policy);
-    if let Some(finding) = recovered::waits_for(cluster, observed, policy, &here) {
+    let reachable = could_promise(cluster, observed, policy);
+    if let Some(finding) = recovered_record::waits_for(cluster, observed, policy, &reachable) {
         return Plan::wait(finding);
     }
-    match lease::has_prospect(cluster, &here) {
+    match lease::could_elect(cluster, &reachable) {
         Ok(()) => Plan::change(ClusterChange::BeginEpoch { epoch: cluster.epoch.next(), reason, preferred }),
         Err(missing) => hold(cluster, observed, policy, missing),
     }
@@ -40,7 +40,7 @@ pub(super) fn hold(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
 
 /// Switches between synchronous and asynchronous replication, which takes a planned epoch: the leader stops cleanly, promises, and is
 /// chosen again. A switch to synchronous waits until `k` standbys have caught up, because clients are held until they confirm the epoch.
-pub(crate) fn change_of_kind(
+pub(crate) fn switch_sync_mode(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -57,11 +57,11 @@ pub(crate) fn change_of_kind(
     }
     let neighbours = observed.neighbours(cluster, leader);
     let standbys = cluster.members.values().filter(|member| member.id != leader && !neighbours.contains(&member.id));
-    let here = standbys.filter(|member| streaming::caught_up(primary, member.current())).count();
+    let reachable = standbys.filter(|member| streaming::caught_up(primary, member.current())).count();
     let needed = if cluster.spec.is_asynchronous() { 0 } else { usize::from(cluster.spec.needed()) };
-    if here < needed {
+    if reachable < needed {
         let text = format!(
-            "commits still wait for nobody: they are to wait for {needed} standbys, and {here} stream and have caught up"
+            "commits still wait for nobody: they are to wait for {needed} standbys, and {reachable} stream and have caught up"
         );
         return Some(Plan::wait(Finding::warning("short_of_copies", text).on_cluster(cluster.id)));
     }

@@ -72,7 +72,7 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Find
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::testing::{END, World, at, lag, life, set, world};
+    use crate::observed::testing::{END, World, at, lag, incarnation, set, world};
     use pgstead_types::record::EpochReason;
     use pgstead_types::report::SetBy;
     use pgstead_types::settings::Overrides;
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn no_standby_is_elected_while_the_lost_leader_may_hold_commits_alone() {
-        let mut world = recorded(overridden(true).gone("a").deaf("b").deaf("c"));
+        let mut world = recorded(overridden(true).gone("a").disconnected("b").disconnected("c"));
         // A new controller would not have the leader's report, and must decide from the record alone.
         world = world.report("a", |report| report.overrides = None);
         assert_eq!(world.decide().change, None);
@@ -114,7 +114,7 @@ mod tests {
         let (epoch, timeline) = (world.record.epoch.0, world.record.configs[0].timeline.0);
         let mut world = world.promised("a", epoch, at(timeline, END));
         let Some(ClusterChange::Choose { leader, sync_set, .. }) = world.decide().change else { panic!("no choice") };
-        assert_eq!((leader, sync_set), (life("a", 1), set(&["b", "c"], 1)));
+        assert_eq!((leader, sync_set), (incarnation("a", 1), set(&["b", "c"], 1)));
     }
 
     #[test]

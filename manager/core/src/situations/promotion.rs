@@ -1,10 +1,10 @@
 //! Waits for the chosen leader's promotion, then confirms the epoch when `k` standbys have flushed past its end of recovery.
 
 use super::new_epoch::leave_set;
-use super::{change_leader, cut_off, new_epoch, sync_set};
-use crate::judged::leader_lost::{LeaderSeen, leader_seen};
-use crate::judged::rebuild::why_rebuild;
-use crate::judged::{health, lease, streaming, survival};
+use super::{change_leader, isolated_leader, new_epoch, sync_set};
+use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
+use crate::assessments::rebuild::why_rebuild;
+use crate::assessments::{health, lease, streaming, zone_survival};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -143,7 +143,7 @@ pub(crate) fn await_confirmation(
     let (Some(config), Some(promotion)) = (cluster.config(), cluster.promotion()) else { return Plan::default() };
     // If the spec has become asynchronous, a new epoch is confirmed at once instead of waiting for standbys.
     if cluster.spec.is_asynchronous()
-        && let Some(plan) = new_epoch::change_of_kind(cluster, observed, policy, primary, leader)
+        && let Some(plan) = new_epoch::switch_sync_mode(cluster, observed, policy, primary, leader)
         && plan.change.is_some()
     {
         return plan;
@@ -154,7 +154,7 @@ pub(crate) fn await_confirmation(
         memory.set.interrupted();
         return Plan::change(ClusterChange::Confirm { epoch: cluster.epoch });
     }
-    let cut = cut_off::unconfirmed(cluster, observed, policy, memory, leader, primary).unwrap_or_default();
+    let cut = isolated_leader::unconfirmed(cluster, observed, policy, memory, leader, primary).unwrap_or_default();
     if cut.change.is_some() || !cut.findings.is_empty() {
         return cut;
     }
@@ -162,7 +162,7 @@ pub(crate) fn await_confirmation(
     if degrades.change.is_some() || !degrades.findings.is_empty() {
         return degrades;
     }
-    let plan = rechoose(cluster, observed, policy, memory, leader, config);
+    let plan = replace_sync_set(cluster, observed, policy, memory, leader, config);
     let plan = plan.unwrap_or_else(|| awaiting_confirmation(cluster, config, flushed, leader));
     match cut.wake_at.into_iter().chain(degrades.wake_at).min() {
         Some(at) if plan.change.is_none() => plan.until(at),
@@ -191,14 +191,14 @@ fn degrade(
     if observed.now < until {
         return Plan::default().until(until);
     }
-    if let Some(plan) = cut_off::rather_than_degrade(cluster, observed, policy, memory, leader, primary) {
+    if let Some(plan) = isolated_leader::fail_over_instead_of_degrading(cluster, observed, policy, memory, leader, primary) {
         return plan;
     }
     let loaded = config.loaded();
-    let has_it = |life: &&Incarnation| streaming::flushed_past(primary, **life, promotion.end_of_recovery);
+    let has_it = |incarnation: &&Incarnation| streaming::flushed_past(primary, **incarnation, promotion.end_of_recovery);
     let members: BTreeSet<Incarnation> = loaded.members.iter().filter(has_it).copied().collect();
     let set = SyncSet { needed: u8::try_from(members.len()).unwrap_or(u8::MAX), members };
-    if set == *loaded || (set.needed == 0 && !sync_set::counts_lease(cluster, observed, policy, leader)) {
+    if set == *loaded || (set.needed == 0 && !sync_set::enforces_lease(cluster, observed, policy, leader)) {
         return Plan::default();
     }
     Plan::change(ClusterChange::SetSyncSet { epoch: cluster.epoch, set })
@@ -209,14 +209,14 @@ fn awaiting_confirmation(cluster: &ClusterRecord, config: &EpochConfig, flushed:
         "epoch {} has {flushed} of {} acknowledgements that it needs before clients are let in{}",
         cluster.epoch,
         config.sync_set.needed,
-        survival::way_out(cluster)
+        zone_survival::survive_advice(cluster)
     );
     Plan::wait(Finding::info("awaiting_confirmation", text).on_cluster(cluster.id).on_member(leader))
 }
 
 /// Opens another epoch for the same leader if its sync set cannot confirm, because members are unreachable or need a rebuild.
 /// Clients are held meanwhile, so the usual delay between rebuilds does not apply.
-fn rechoose(
+fn replace_sync_set(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -226,11 +226,11 @@ fn rechoose(
 ) -> Option<Plan> {
     let needed = usize::from(config.sync_set.needed);
     let (mut broken, mut away) = (Vec::new(), 0);
-    for life in &config.sync_set.members {
-        let member = cluster.members.get(&life.member).filter(|member| member.current() == *life)?;
+    for incarnation in &config.sync_set.members {
+        let member = cluster.members.get(&incarnation.member).filter(|member| member.current() == *incarnation)?;
         match why_rebuild(cluster, observed, policy, member) {
             Some(why) => broken.push((member, why)),
-            None => away += usize::from(observed.fresh(cluster, life.member, policy).is_none()),
+            None => away += usize::from(observed.fresh(cluster, incarnation.member, policy).is_none()),
         }
     }
     if config.sync_set.members.len() - broken.len() - away >= needed {
@@ -241,7 +241,7 @@ fn rechoose(
     let waits = config.sync_set.members.len() - broken.len() >= needed && observed.now < until;
     if let Some((member, why)) = broken.first() {
         if let Some(finding) = health::no_good_source(cluster, observed, leader, member) {
-            let other = change_leader::leave_unwell(cluster, observed, policy, memory, leader);
+            let other = change_leader::replace_unhealthy(cluster, observed, policy, memory, leader);
             return Some(other.unwrap_or_else(|| Plan::wait(finding)));
         }
         if waits {
@@ -253,7 +253,7 @@ fn rechoose(
         return Some(leave_set(cluster, observed, policy, member, leader, why));
     }
     // If other reachable standbys can replace the unreachable ones, the next epoch gets a sync set of them.
-    let is_here = |member: &MemberRecord| {
+    let is_reachable = |member: &MemberRecord| {
         observed.fresh(cluster, member.id, policy).is_some_and(|report| {
             report.incarnation() == Some(member.current())
                 && report.as_standby().and_then(|standby| standby.position).and_then(|at| cluster.may_follow(at))
@@ -262,8 +262,8 @@ fn rechoose(
     };
     let neighbours = observed.neighbours(cluster, leader);
     let could_count = |member: &MemberRecord| member.id != leader && !neighbours.contains(&member.id);
-    let here = cluster.members.values().filter(|member| could_count(member) && is_here(member)).count();
-    (here >= needed).then(|| match waits {
+    let reachable = cluster.members.values().filter(|member| could_count(member) && is_reachable(member)).count();
+    (reachable >= needed).then(|| match waits {
         true => Plan::wait(set_away(cluster)).until(until),
         false => new_epoch::begin(cluster, observed, policy, EpochReason::SyncSetChange, Some(leader))
             .with(set_away(cluster)),
@@ -283,6 +283,6 @@ fn flushed_past(cluster: &ClusterRecord, primary: &PrimarySeen, promotion: &Hist
         .sync_set
         .members
         .iter()
-        .filter(|life| streaming::flushed_past(primary, **life, promotion.end_of_recovery))
+        .filter(|incarnation| streaming::flushed_past(primary, **incarnation, promotion.end_of_recovery))
         .count()
 }

@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_prospect_it_says_so_and_waits() {
+    fn without_enough_promises_the_controller_reports_and_waits() {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).gone("a").gone("c");
         let mut world = world.report("b", |report| report.promised = Epoch(6));
         let plan = world.decide();

@@ -5,12 +5,12 @@
 //! place while enough others stream. It is removed when no election needs it and no WAL sender counts it.
 
 use super::deletion::leaves_volume;
-use super::moving;
+use super::move_member;
 use crate::Connection;
-use crate::judged::proven::{may_leave_from, proven_from};
-use crate::judged::rebuild::why_rebuild;
-use crate::judged::streaming::{caught_up, streams};
-use crate::judged::{health, lease, streaming, survival};
+use crate::assessments::healthy_since::{may_leave_from, trusted_from};
+use crate::assessments::rebuild::why_rebuild;
+use crate::assessments::streaming::{caught_up, streams};
+use crate::assessments::{health, lease, streaming, zone_survival};
 use crate::memory::Memory;
 use crate::observed::{NodeSeen, Observed, Presence};
 use crate::plan::Plan;
@@ -43,11 +43,11 @@ pub(crate) fn volumes_are_as_asked(cluster: &ClusterRecord, observed: &Observed)
     let holds =
         |size: Option<Bytes>, asked: Option<VolumeSize>| size.zip(asked).is_none_or(|(size, asked)| size >= asked.0);
     // The volume on an unreachable node grows when the node returns. The operation does not wait for it.
-    let here = cluster.members.values().filter_map(|member| {
+    let reachable = cluster.members.values().filter_map(|member| {
         let node = observed.nodes.get(&member.node).filter(|node| node.connection == Connection::Open)?;
         Some(node.report.members.iter().find(|report| report.member == member.id))
     });
-    here.into_iter()
+    reachable.into_iter()
         .all(|report| report.is_some_and(|seen| holds(seen.volume_size, data) && holds(seen.wal_volume_size, wal)))
 }
 
@@ -64,9 +64,9 @@ pub(crate) fn plan(
         memory.missed.clear();
         return Plan::default();
     };
-    let world = Members::of(cluster, observed, policy, memory, primary, leader);
-    world.note_missed(memory);
-    let moves = moving::look(cluster, observed, policy, memory, primary, leader);
+    let view = Members::of(cluster, observed, policy, memory, primary, leader);
+    view.note_missed(memory);
+    let moves = move_member::progress(cluster, observed, policy, memory, primary, leader);
     let too_many = cluster.members_surplus().saturating_sub(moves.beside());
     if moves.plan.change.is_some() || too_many == 0 {
         return moves.plan;
@@ -96,23 +96,23 @@ pub(crate) fn plan(
     }
     let marked = || cluster.members.values().filter(|member| member.standing == Standing::Leaving);
     if marked().count() < too_many {
-        let moved = world.staying().find(|member| moves.ready.contains(&member.id));
-        let free = world.staying().filter(|member| !moves.waiting.contains(&member.id));
+        let moved = view.staying().find(|member| moves.ready.contains(&member.id));
+        let free = view.staying().filter(|member| !moves.waiting.contains(&member.id));
         let next =
-            moved.or_else(|| free.min_by_key(|member| (world.shortfall_without(member, None), world.use_of(member))));
+            moved.or_else(|| free.min_by_key(|member| (view.shortfall_without(member, None), view.usefulness(member))));
         return next.map_or(moves.plan, |member| {
             Plan::change(ClusterChange::MarkLeaving { member: member.id, instead_of: None })
         });
     }
     let mut plan = moves.plan;
-    let next = world.staying().filter_map(|member| world.proven_from.get(&member.id)).filter(|at| **at > observed.now);
+    let next = view.staying().filter_map(|member| view.trusted_from.get(&member.id)).filter(|at| **at > observed.now);
     if let Some(at) = next.min() {
         plan = plan.until(*at);
     }
     for member in marked() {
-        match waits_for(&world, config, member) {
+        match waits_for(&view, config, member) {
             None => {
-                let lost = !world.is_here(member);
+                let lost = !view.is_reachable(member);
                 return Plan::change(ClusterChange::RemoveMember { member: member.id, lost });
             }
             Some(why) => {
@@ -121,7 +121,7 @@ pub(crate) fn plan(
             }
         }
     }
-    world.another_leaves(memory, plan)
+    view.swap_leaving_member(memory, plan)
 }
 
 /// Permits the node of a departed member to remove its data. The leader and enough standbys must have been healthy for a while,
@@ -138,8 +138,8 @@ pub(crate) fn release(
     if may_leave_from(cluster, observed, policy, memory).is_none_or(|from| observed.now < from) {
         return None;
     }
-    let world = Members::of(cluster, observed, policy, memory, primary, leader);
-    if world.sound_copies(config) < wanted_copies(cluster) {
+    let view = Members::of(cluster, observed, policy, memory, primary, leader);
+    if view.healthy_copies(config) < wanted_copies(cluster) {
         return None;
     }
     cluster.departed.values().find_map(|departed| {
@@ -187,7 +187,7 @@ struct Members<'a> {
     leader: MemberId,
     unfit: BTreeSet<MemberId>,
     /// For each healthy member, the time at which it will have been healthy for long enough.
-    proven_from: BTreeMap<MemberId, Tick>,
+    trusted_from: BTreeMap<MemberId, Tick>,
 }
 
 impl<'a> Members<'a> {
@@ -199,9 +199,9 @@ impl<'a> Members<'a> {
         primary: &'a PrimarySeen,
         leader: MemberId,
     ) -> Self {
-        let from = |member: &MemberId| Some((*member, proven_from(cluster, observed, policy, memory, *member)?));
-        let proven_from = cluster.members.keys().filter_map(from).collect();
-        Self { cluster, observed, policy, primary, leader, unfit: health::unfit(cluster, observed), proven_from }
+        let from = |member: &MemberId| Some((*member, trusted_from(cluster, observed, policy, memory, *member)?));
+        let trusted_from = cluster.members.keys().filter_map(from).collect();
+        Self { cluster, observed, policy, primary, leader, unfit: health::unfit(cluster, observed), trusted_from }
     }
 
     /// The standbys that are not marked as leaving.
@@ -211,55 +211,55 @@ impl<'a> Members<'a> {
         self.cluster.members.values().filter(stays)
     }
 
-    fn is_here(&self, member: &MemberRecord) -> bool {
+    fn is_reachable(&self, member: &MemberRecord) -> bool {
         self.observed.fresh(self.cluster, member.id, self.policy).is_some()
     }
 
     /// Whether the member is reachable and healthy, and needs no rebuild.
-    fn is_sound(&self, member: &MemberRecord) -> bool {
-        health::is_well(self.cluster, self.observed, self.policy, member.id)
+    fn is_usable(&self, member: &MemberRecord) -> bool {
+        health::is_healthy(self.cluster, self.observed, self.policy, member.id)
             && why_rebuild(self.cluster, self.observed, self.policy, member).is_none()
     }
 
     /// The number of remaining standbys that are full copies, and are in the sync set unless the cluster is asynchronous.
-    fn sound_copies(&self, config: &EpochConfig) -> usize {
+    fn healthy_copies(&self, config: &EpochConfig) -> usize {
         let counts = |member: &MemberRecord| {
             lease::is_asynchronous(self.cluster) || config.sync_set.members.contains(&member.current())
         };
-        self.staying().filter(|other| self.has_it_all(other) && counts(other)).count()
+        self.staying().filter(|other| self.is_full_copy(other) && counts(other)).count()
     }
 
     /// How far the members would be from the spread that the spec asks for, if `goes` left and `stays` did not.
     fn shortfall_without(&self, goes: &MemberRecord, stays: Option<&MemberRecord>) -> usize {
         let rest = self.cluster.lasting_members().chain(stays).filter(|member| member.id != goes.id);
-        survival::shortfall(self.cluster, self.observed, rest)
+        zone_survival::shortfall(self.cluster, self.observed, rest)
     }
 
-    fn has_it_all(&self, member: &MemberRecord) -> bool {
-        self.is_sound(member)
+    fn is_full_copy(&self, member: &MemberRecord) -> bool {
+        self.is_usable(member)
             // A daemon that has just started may not know yet that its disk fails writes.
-            && self.proven_from.get(&member.id).is_some_and(|from| self.observed.now >= *from)
+            && self.trusted_from.get(&member.id).is_some_and(|from| self.observed.now >= *from)
             && caught_up(self.primary, member.current())
-            && (lease::is_asynchronous(self.cluster) || survival::has_arrived(self.cluster, self.observed, self.primary, member))
+            && (lease::is_asynchronous(self.cluster) || zone_survival::has_arrived(self.cluster, self.observed, self.primary, member))
     }
 
     /// Whether the new member of a move is the leader or a full copy, so that the old member is no longer needed.
     fn has_taken_over(&self, to: MemberId) -> bool {
         let held = self.cluster.members.get(&to);
-        to == self.leader || held.is_some_and(|member| self.has_it_all(member))
+        to == self.leader || held.is_some_and(|member| self.is_full_copy(member))
     }
 
     /// A sort key whose minimum is the member that should leave first: unreachable, then unhealthy, then not streaming, then outside
     /// the sync set. The highest member number breaks a tie.
-    fn use_of(&self, member: &MemberRecord) -> impl Ord + use<> {
+    fn usefulness(&self, member: &MemberRecord) -> impl Ord + use<> {
         let counts = self.cluster.config().is_some_and(|config| config.sync_set.members.contains(&member.current()));
         let number = member.name.rsplit('-').next().and_then(|number| number.parse::<u32>().ok()).unwrap_or(0);
         (
-            self.is_here(member),
+            self.is_reachable(member),
             !self.unfit.contains(&member.id),
             // A member with data that was given up rather stays. That data remains on its node, and is easier to find on a member.
             self.may_hold_given_up(member),
-            streaming::is_fed(self.cluster, self.observed, self.policy, self.primary, member),
+            streaming::is_streaming(self.cluster, self.observed, self.policy, self.primary, member),
             counts,
             Reverse((number, member.id)),
         )
@@ -274,7 +274,7 @@ impl<'a> Members<'a> {
 
     /// Updates since when each remaining standby has been unreachable or unhealthy.
     fn note_missed(&self, memory: &mut Memory) {
-        let lost = |member: &&MemberRecord| !self.is_here(member) || self.unfit.contains(&member.id);
+        let lost = |member: &&MemberRecord| !self.is_reachable(member) || self.unfit.contains(&member.id);
         let lost: BTreeSet<MemberId> = self.staying().filter(lost).map(|member| member.id).collect();
         memory.missed.retain(|member, _| lost.contains(member));
         for member in lost {
@@ -284,11 +284,11 @@ impl<'a> Members<'a> {
 
     /// Swaps roles if a leaving member cannot be removed because a remaining one has been lost: the lost member leaves, and the healthy one
     /// stays.
-    fn another_leaves(&self, memory: &Memory, plan: Plan) -> Plan {
+    fn swap_leaving_member(&self, memory: &Memory, plan: Plan) -> Plan {
         let stays = self.cluster.members.values().filter(|member| {
-            member.standing == Standing::Leaving && self.is_sound(member) && streams(self.primary, member)
+            member.standing == Standing::Leaving && self.is_usable(member) && streams(self.primary, member)
         });
-        let Some(stays) = stays.max_by_key(|member| self.use_of(member)) else { return plan };
+        let Some(stays) = stays.max_by_key(|member| self.usefulness(member)) else { return plan };
         let shortfall = self.shortfall_without(stays, None);
         let from = |member: &MemberRecord| {
             let since =
@@ -296,7 +296,7 @@ impl<'a> Members<'a> {
             Some((*since).max(self.observed.since) + self.policy.shrink_after)
         };
         let goes = self.staying().filter(|member| from(member).is_some_and(|from| self.observed.now >= from));
-        if let Some(goes) = goes.min_by_key(|member| self.use_of(member)) {
+        if let Some(goes) = goes.min_by_key(|member| self.usefulness(member)) {
             return Plan::change(ClusterChange::MarkLeaving { member: goes.id, instead_of: Some(stays.id) });
         }
         self.staying().filter_map(from).min().map_or(plan.clone(), |from| plan.until(from))
@@ -304,9 +304,9 @@ impl<'a> Members<'a> {
 }
 
 /// Why a leaving member cannot be removed yet.
-fn waits_for(world: &Members<'_>, config: &EpochConfig, member: &MemberRecord) -> Option<String> {
-    let cluster = world.cluster;
-    if config.target.is_some() || config.sync_set.members.iter().any(|life| life.member == member.id) {
+fn waits_for(view: &Members<'_>, config: &EpochConfig, member: &MemberRecord) -> Option<String> {
+    let cluster = view.cluster;
+    if config.target.is_some() || config.sync_set.members.iter().any(|incarnation| incarnation.member == member.id) {
         return Some("it counts in the sync set until enough others do and Postgres goes by that".into());
     }
     // A cluster of one is neither synchronous nor asynchronous, so there is no switch to wait for.
@@ -314,7 +314,7 @@ fn waits_for(world: &Members<'_>, config: &EpochConfig, member: &MemberRecord) -
         return Some("the number of synchronous standbys is being changed first".into());
     }
     if let Some(moving) = cluster.moves().find(|moving| moving.member == member.id)
-        && !world.has_taken_over(moving.to)
+        && !view.has_taken_over(moving.to)
     {
         let name = cluster.members.get(&moving.to).map_or("?", |member| member.name.as_str());
         return Some(format!(
@@ -322,7 +322,7 @@ fn waits_for(world: &Members<'_>, config: &EpochConfig, member: &MemberRecord) -
         ));
     }
     // Enough healthy standbys that stay in the cluster must have all commits.
-    let (wanted, others) = (wanted_copies(cluster), world.sound_copies(config));
+    let (wanted, others) = (wanted_copies(cluster), view.healthy_copies(config));
     if others < wanted {
         return Some(format!(
             "{wanted} of those that stay must have been well for a while, stream and have caught up, and {others} are"

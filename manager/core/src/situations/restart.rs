@@ -2,8 +2,8 @@
 //! switchover.
 
 use super::{new_epoch, settings};
-use crate::judged::streaming::streams;
-use crate::judged::{slots, software, survival};
+use crate::assessments::streaming::streams;
+use crate::assessments::{slots, missing_software, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -81,7 +81,7 @@ pub(crate) fn plan(
         let sender = primary.senders.iter().find(|sender| sender.incarnation == Some(member.current()));
         sender.and_then(|sender| sender.flushed)
     };
-    let lacking = software::lacking(cluster, observed);
+    let lacking = missing_software::lacking(cluster, observed);
     // A standby in the leader's zone or region is preferred, because the applications are there.
     let neighbours = observed.neighbours(cluster, leader);
     let best = cluster.members.values().filter(|member| member.id != leader && streams(primary, member)).max_by_key(
@@ -99,7 +99,7 @@ pub(crate) fn plan(
     let counts = |target: &MemberRecord| {
         cluster.config().is_some_and(|config| {
             config.asynchronous
-                || (config.target.is_none() && survival::has_arrived(cluster, observed, primary, target))
+                || (config.target.is_none() && zone_survival::has_arrived(cluster, observed, primary, target))
         })
     };
     match best {
@@ -110,7 +110,7 @@ pub(crate) fn plan(
         }
         Some(target)
             if !late
-                && slots::copies_by_another_start(
+                && slots::needs_restart_to_copy(
                     cluster,
                     observed,
                     policy,

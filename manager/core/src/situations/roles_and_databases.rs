@@ -56,7 +56,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
 }
 
 /// Whether the spec's roles and databases exist. The error has Postgres' refusals. `None` until the leader has reported.
-pub(crate) fn are_made(
+pub(crate) fn are_created(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_the_spec_ends_when_its_roles_are_there_and_fails_by_what_postgres_refuses() {
+    fn a_change_of_the_spec_ends_when_its_roles_exist_and_fails_if_postgres_refuses() {
         assert_eq!(asked(None).decide().ended, None);
         assert_eq!(asked(Some(ObjectsSeen::default())).decide().ended, Some((OPERATION, None)));
         let refused = vec!["role reporter: no such role as x".to_string()];
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_that_was_changed_by_sql_is_told_with_what_to_do() {
+    fn a_password_that_was_changed_by_sql_is_reported_with_advice() {
         let other_passwords = ["app".to_string()].into();
         let found = asked(Some(ObjectsSeen { other_passwords, ..ObjectsSeen::default() })).decide().findings;
         let finding = found.iter().find(|finding| finding.code == "password_changed_by_sql").unwrap();

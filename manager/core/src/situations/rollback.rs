@@ -1,7 +1,7 @@
 //! Replaces a cluster by another one in a rollback. First the new cluster must match its spec. Then the old one must report that it
 //! accepts no clients. Only then do the two exchange their identities, so both never accept clients under one name.
 
-use crate::judged::lease;
+use crate::assessments::lease;
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{Aside, ClusterChange, ClusterRecord, Leadership, Record};
@@ -10,11 +10,11 @@ use pgstead_types::{ClusterId, Finding};
 use std::time::Duration;
 
 /// The longest time for which the old cluster holds its clients during a rollback. After that, the rollback is abandoned.
-pub const CLOSED_MAX: Duration = Duration::from_secs(10);
+pub const CLIENT_HOLD_MAX: Duration = Duration::from_secs(10);
 
 /// The next step for a cluster that is to replace another one in a rollback.
 #[derive(Clone, PartialEq, Debug)]
-pub enum PlaceStep {
+pub enum RollbackStep {
     /// Apply `change` to `cluster`, if it is still at `revision`.
     Change { cluster: ClusterId, revision: u64, change: ClusterChange },
     /// Exchange the two clusters, if the new one is still at `revision` and the old one at `of_revision`.
@@ -24,43 +24,43 @@ pub enum PlaceStep {
 }
 
 /// Returns the next step of a rollback. `None` if `cluster` is not meant to replace another cluster.
-pub fn take_place(record: &Record, cluster: ClusterId, observed: &Observed, policy: &Policy) -> Option<PlaceStep> {
-    let taker = record.clusters.get(&cluster)?;
-    let place = taker.takes_place.as_ref()?;
-    let Some(of) = record.clusters.get(&place.of) else {
+pub fn decide_rollback(record: &Record, cluster: ClusterId, observed: &Observed, policy: &Policy) -> Option<RollbackStep> {
+    let replacement = record.clusters.get(&cluster)?;
+    let replaces = replacement.takes_place.as_ref()?;
+    let Some(of) = record.clusters.get(&replaces.of) else {
         let (operation, why) =
-            (place.operation, "the cluster that it was meant to replace no longer exists".to_string());
-        return Some(change(taker, ClusterChange::CancelPlace { operation, why }));
+            (replaces.operation, "the cluster that it was meant to replace no longer exists".to_string());
+        return Some(change(replacement, ClusterChange::CancelPlace { operation, why }));
     };
     let wait = |on: &ClusterRecord, why: String| {
-        let (name, taken) = (&taker.spec.name, &of.spec.name);
+        let (name, taken) = (&replacement.spec.name, &of.spec.name);
         let text = format!("{name} is waiting to replace {taken}: {why}");
-        Some(PlaceStep::Wait(Finding::info("place_not_taken_yet", text).on_cluster(on.id)))
+        Some(RollbackStep::Wait(Finding::info("place_not_taken_yet", text).on_cluster(on.id)))
     };
-    if let Err(why) = is_complete(taker, observed, policy) {
-        return wait(taker, why);
+    if let Err(why) = is_complete(replacement, observed, policy) {
+        return wait(replacement, why);
     }
-    let Some(aside) = of.aside.filter(|aside| aside.to == taker.id) else {
+    let Some(aside) = of.aside.filter(|aside| aside.to == replacement.id) else {
         // The old cluster is set aside only if its leader can report that it holds clients. Otherwise it keeps serving them.
         if primary(of, observed, policy).is_none() {
             return wait(
-                taker,
+                replacement,
                 format!(
                     "{} has no leader that is seen running and could confirm that it accepts no clients",
                     of.spec.name
                 ),
             );
         }
-        return Some(change(of, ClusterChange::SetAside { to: taker.id }));
+        return Some(change(of, ClusterChange::SetAside { to: replacement.id }));
     };
-    if let Err(why) = takes_no_clients(of, aside, observed, policy) {
+    if let Err(why) = check_accepts_no_clients(of, aside, observed, policy) {
         return wait(of, why);
     }
-    Some(PlaceStep::Take { cluster: taker.id, revision: taker.revision, of_revision: of.revision })
+    Some(RollbackStep::Take { cluster: replacement.id, revision: replacement.revision, of_revision: of.revision })
 }
 
-fn change(of: &ClusterRecord, change: ClusterChange) -> PlaceStep {
-    PlaceStep::Change { cluster: of.id, revision: of.revision, change }
+fn change(of: &ClusterRecord, change: ClusterChange) -> RollbackStep {
+    RollbackStep::Change { cluster: of.id, revision: of.revision, change }
 }
 
 fn primary<'a>(cluster: &'a ClusterRecord, observed: &'a Observed, policy: &Policy) -> Option<&'a PrimarySeen> {
@@ -82,7 +82,7 @@ fn is_complete(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) ->
     if config.target.is_some() || config.sync_set.needed < needed {
         return Err(format!("its commits need {} standbys now, and {needed} by the spec", config.sync_set.needed));
     }
-    let streaming = crate::judged::streaming::acknowledging(primary, config);
+    let streaming = crate::assessments::streaming::acknowledging(primary, config);
     if !lease::is_asynchronous(cluster) && streaming < usize::from(needed) {
         return Err(format!("only {streaming} of the {needed} standbys that its commits need are streaming"));
     }
@@ -95,7 +95,7 @@ fn is_complete(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) ->
 
 /// Checks that the leader has reported holding its clients under a revision that sets the cluster aside, so no older record can admit them.
 /// The leader of a later epoch starts from such a revision. Until one is confirmed, an unreachable old leader may still accept clients.
-pub fn takes_no_clients(
+pub fn check_accepts_no_clients(
     cluster: &ClusterRecord,
     aside: Aside,
     observed: &Observed,
@@ -105,7 +105,7 @@ pub fn takes_no_clients(
     let Leadership::Confirmed { leader } = cluster.leadership else {
         return Err(format!("{name} has no confirmed leader, so an earlier leader may still accept clients"));
     };
-    let unheard = || {
+    let unreported = || {
         let leader = cluster.members.get(&leader).map_or("its leader", |member| member.name.as_str());
         format!(
             "{leader} has not said yet that it accepts no clients; if it is lost, fail over to another member \
@@ -113,13 +113,13 @@ pub fn takes_no_clients(
              --cancel`)"
         )
     };
-    let report = observed.fresh(cluster, leader, policy).ok_or_else(unheard)?;
-    let primary = report.as_primary().filter(|primary| primary.epoch == Some(cluster.epoch)).ok_or_else(unheard)?;
+    let report = observed.fresh(cluster, leader, policy).ok_or_else(unreported)?;
+    let primary = report.as_primary().filter(|primary| primary.epoch == Some(cluster.epoch)).ok_or_else(unreported)?;
     let by = SetBy { epoch: cluster.epoch, revision: aside.revision };
     let holds =
         primary.access == ClientAccess::Holding && report.revision >= aside.revision && report.set_by >= Some(by);
     if !holds {
-        return Err(unheard());
+        return Err(unreported());
     }
     // Unreachable standbys are not waited for, although clients that can reach them may still read from them.
     for member in cluster.members.values().filter(|member| member.id != leader) {

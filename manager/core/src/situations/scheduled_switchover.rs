@@ -10,7 +10,7 @@ use pgstead_types::record::{ClusterChange, ClusterRecord, ScheduledSwitchover};
 use std::time::Duration;
 
 /// The schedule is checked at least this often, because the system clock may be adjusted.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the scheduled switchover if it is due. It is called in a confirmed epoch, when no other change is due.
 pub(crate) fn plan(
@@ -21,7 +21,7 @@ pub(crate) fn plan(
 ) -> Plan {
     if observed.wall < scheduled.not_before {
         let left = u64::try_from(scheduled.not_before.0.saturating_sub(observed.wall.0)).unwrap_or_default();
-        let until = observed.now + Duration::from_millis(left).min(LOOK_AGAIN);
+        let until = observed.now + Duration::from_millis(left).min(RECHECK_INTERVAL);
         let text = format!("a switchover is scheduled for {}", scheduled.not_before);
         return Plan::wait(Finding::info("switchover_scheduled", text).on_cluster(cluster.id)).until(until);
     }
@@ -40,7 +40,7 @@ pub(crate) fn plan(
                 reasons(&check.findings)
             );
             let finding = Finding::warning("scheduled_switchover_blocked", text).on_cluster(cluster.id);
-            Plan::wait(finding).until(observed.now + LOOK_AGAIN)
+            Plan::wait(finding).until(observed.now + RECHECK_INTERVAL)
         }
     }
 }
@@ -80,30 +80,30 @@ mod tests {
         world.observed.wall = WallTime(now);
         world
     }
-    fn well() -> World {
+    fn healthy() -> World {
         world().leader("a").standby("b", lag(0)).standby("c", lag(0))
     }
 
     #[test]
-    fn it_begins_when_its_time_has_come_and_not_before() {
-        let early = scheduled(well(), 4_000).decide();
+    fn a_scheduled_switchover_begins_on_time_and_not_before() {
+        let early = scheduled(healthy(), 4_000).decide();
         assert_eq!(early.change, None);
-        assert_eq!(early.wake_at, Some(well().observed.now + Duration::from_secs(1)));
-        let due = scheduled(well(), 5_000).decide();
+        assert_eq!(early.wake_at, Some(healthy().observed.now + Duration::from_secs(1)));
+        let due = scheduled(healthy(), 5_000).decide();
         let begins = ClusterChange::BeginScheduledSwitchover { operation: OPERATION, to: member("b") };
         assert_eq!(due.change, Some(begins));
     }
 
     #[test]
-    fn what_blocks_it_is_said_and_may_pass() {
-        let mut world = scheduled(well().gone("b"), 6_000);
+    fn a_blocked_scheduled_switchover_waits_with_a_finding() {
+        let mut world = scheduled(healthy().gone("b"), 6_000);
         assert!(world.findings().contains(&"scheduled_switchover_blocked".to_string()));
         assert_eq!(world.decide().change, None);
     }
 
     #[test]
-    fn it_is_never_done_late() {
-        for world in [well(), well().gone("b"), well().gone("a").gone("b").gone("c")] {
+    fn a_scheduled_switchover_never_runs_late() {
+        for world in [healthy(), healthy().gone("b"), healthy().gone("a").gone("b").gone("c")] {
             let missed = scheduled(world, 9_000).decide().change;
             assert!(matches!(missed, Some(ClusterChange::MissSwitchover { .. })), "{missed:?}");
         }
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_lost_leader_comes_first() {
-        let lost = scheduled(well().gone("a").deaf("b").deaf("c"), 9_000).decide().change;
+        let lost = scheduled(healthy().gone("a").disconnected("b").disconnected("c"), 9_000).decide().change;
         assert!(matches!(lost, Some(ClusterChange::BeginEpoch { .. })), "{lost:?}");
     }
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The maintenance window is checked at least this often, because the system clock may be adjusted.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Reverts or settles changed settings. This runs before a restart moves on, so that settings which failed on one member reach no other.
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Plan {
@@ -127,7 +127,7 @@ pub(crate) fn are_loaded(cluster: &ClusterRecord, observed: &Observed, policy: &
 
 /// Starts a planned restart when the maintenance window opens. It is called when no other change is due.
 pub(crate) fn planned_restart(cluster: &ClusterRecord, observed: &Observed, operation: OperationId) -> Plan {
-    let again: Tick = observed.now + LOOK_AGAIN;
+    let again: Tick = observed.now + RECHECK_INTERVAL;
     let Some(window) = cluster.spec.window().ok().flatten() else {
         let text = "a restart is waiting for a maintenance window, but the cluster does not have one any more; set one, or \
              cancel the restart with `pgstead cluster restart --cancel`";
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn they_are_settled_once_every_member_runs_with_them() {
+    fn settings_are_settled_once_every_member_runs_with_them() {
         let settled = changed([loaded(&[]), loaded(&[]), loaded(&[])]).decide().change;
         assert!(matches!(settled, Some(ClusterChange::SettleSettings { .. })), "{settled:?}");
         for other in [None, loaded(&["max_connections"])] {
@@ -182,14 +182,14 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_a_restart_is_told_by_name() {
+    fn settings_that_need_a_restart_are_named() {
         let mut world = changed([loaded(&["shared_buffers"]), loaded(&["max_connections"]), loaded(&[])]);
         let found = world.decide().findings.into_iter().find(|finding| finding.code == "restart_needed").unwrap();
         assert!(found.message.contains("changes to max_connections, shared_buffers take"), "{}", found.message);
     }
 
     #[test]
-    fn one_that_does_not_start_with_them_takes_them_back_before_another_is_restarted() {
+    fn settings_that_fail_on_one_member_are_reverted_before_the_next_restart() {
         let waits = loaded(&["shared_buffers"]);
         let mut world = changed([waits.clone(), refused(), waits]).restart(&["a", "b", "c"], Some("b"));
         let back = ClusterChange::RevertSettings { member: member("b"), why: "no memory".to_string() };

@@ -56,7 +56,7 @@ pub(crate) fn plan(
 }
 
 /// The text that explains why a deleted cluster accepts no operations.
-pub(crate) fn says(cluster: &ClusterRecord) -> String {
+pub(crate) fn deleted_message(cluster: &ClusterRecord) -> String {
     match cluster.deleted() {
         Some(_) => format!("the cluster is deleted; `pgstead cluster undelete {}` brings it back", cluster.spec.name),
         None => "the cluster is being deleted".into(),

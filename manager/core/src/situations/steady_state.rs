@@ -3,13 +3,13 @@
 
 use super::new_epoch::leave_set;
 use super::{
-    cascade, change_leader, commits, deletion, members, moving, new_epoch, objects, restart, schedule, settings,
+    cascade, change_leader, hanging_commits, deletion, remove_members, move_member, new_epoch, roles_and_databases, restart, scheduled_switchover, settings,
     switchover, sync_set,
 };
-use crate::judged::leader_lost::{LeaderSeen, leader_seen};
-use crate::judged::rebuild::why_rebuild;
-use crate::judged::streaming::{acknowledging, streams};
-use crate::judged::{health, lease, proven, slots, software, streaming, survival};
+use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
+use crate::assessments::rebuild::why_rebuild;
+use crate::assessments::streaming::{acknowledging, streams};
+use crate::assessments::{health, lease, healthy_since, slots, missing_software, streaming, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -43,7 +43,7 @@ pub(crate) fn plan(
             memory.set.interrupted();
             let change = cascade::without_gone_relays(cluster, observed, policy, leader);
             let plan = Plan { change, ..Plan::wait(finding) };
-            let again = cascade::speak_from(cluster, observed, policy, leader);
+            let again = cascade::witnesses_from(cluster, observed, policy, leader);
             return until.into_iter().chain(again).fold(plan, Plan::until);
         }
         LeaderSeen::Lost { reason, finding } => {
@@ -52,34 +52,34 @@ pub(crate) fn plan(
         }
     };
     memory.failed.clear();
-    proven::note_well(cluster, observed, policy, memory);
-    if let Some(plan) = change_leader::leave_unwell(cluster, observed, policy, memory, leader) {
+    healthy_since::note_healthy(cluster, observed, policy, memory);
+    if let Some(plan) = change_leader::replace_unhealthy(cluster, observed, policy, memory, leader) {
         memory.set.interrupted();
         return plan;
     }
     // A switch between synchronous and asynchronous comes before the standbys' maintenance, because the sync set cannot change in place
     // meanwhile.
     let nothing_asked = cluster.switchover.is_none() && cluster.restart.is_none();
-    let kind = new_epoch::change_of_kind(cluster, observed, policy, primary, leader).filter(|_| nothing_asked);
+    let kind = new_epoch::switch_sync_mode(cluster, observed, policy, primary, leader).filter(|_| nothing_asked);
     let lacking = match kind {
         Some(plan) if plan.change.is_some() => return plan,
         Some(plan) => plan.findings,
         None => Vec::new(),
     };
-    let mut plan = tend_members(cluster, observed, policy, memory, primary, leader);
+    let mut plan = maintain_standbys(cluster, observed, policy, memory, primary, leader);
     plan.findings.extend(health::findings(cluster, observed));
-    let waits = commits::plan(cluster, observed, policy, &mut memory.commits, primary, leader);
+    let waits = hanging_commits::plan(cluster, observed, policy, &mut memory.commits, primary, leader);
     plan.findings.extend(waits.findings);
     plan = waits.wake_at.into_iter().fold(plan, Plan::until);
     plan.findings.extend(slots::findings(cluster, observed, policy, leader));
-    plan.findings.extend(software::findings(cluster, observed, policy));
+    plan.findings.extend(missing_software::findings(cluster, observed, policy));
     plan.findings.extend(lacking);
-    plan.findings.extend(survival::finding(cluster, observed));
+    plan.findings.extend(zone_survival::finding(cluster, observed));
     if !plan.settled() {
         return plan;
     }
     plan.findings.extend(lease::may_have_lost(cluster));
-    for changing in [settings::plan(cluster, observed, policy), objects::plan(cluster, observed, policy, leader)] {
+    for changing in [settings::plan(cluster, observed, policy), roles_and_databases::plan(cluster, observed, policy, leader)] {
         plan.findings.extend(changing.findings);
         if changing.change.is_some() {
             plan.change = changing.change;
@@ -96,15 +96,15 @@ pub(crate) fn plan(
         next.findings.extend(plan.findings);
         return next;
     }
-    let is_fed = |member: &MemberRecord| streaming::is_fed(cluster, observed, policy, primary, member);
-    let everyone_streams = cluster.members.values().filter(|member| member.id != leader).all(is_fed);
+    let is_streaming = |member: &MemberRecord| streaming::is_streaming(cluster, observed, policy, primary, member);
+    let everyone_streams = cluster.members.values().filter(|member| member.id != leader).all(is_streaming);
     let serves = everyone_streams && (primary.access == ClientAccess::Open || cluster.aside.is_some());
-    let objects = objects::are_made(cluster, observed, policy, leader);
+    let objects = roles_and_databases::are_created(cluster, observed, policy, leader);
     if let (Some(operation), true, Some(made)) = (cluster.creating, serves, &objects) {
         plan.ended = Some((operation, made.clone().err()));
         return plan;
     }
-    let moved = members::plan(cluster, observed, policy, memory, primary, leader);
+    let moved = remove_members::plan(cluster, observed, policy, memory, primary, leader);
     plan.findings.extend(moved.findings);
     if let Some(at) = moved.wake_at {
         plan = plan.until(at);
@@ -118,9 +118,9 @@ pub(crate) fn plan(
     if let (Some(operation), Some(config)) = (cluster.updating, cluster.config())
         && removal.is_none()
         && config.target.is_none()
-        && !survival::counts_neighbours(cluster, observed)
-        && members::are_as_asked(cluster, primary)
-        && members::volumes_are_as_asked(cluster, observed)
+        && !zone_survival::counts_neighbours(cluster, observed)
+        && remove_members::are_as_asked(cluster, primary)
+        && remove_members::volumes_are_as_asked(cluster, observed)
         && config.sync_set.needed == cluster.spec.needed()
         && config.asynchronous == cluster.spec.is_asynchronous()
         && (cluster.spec.cascade != Cascade::None || cluster.upstreams.is_empty())
@@ -130,7 +130,7 @@ pub(crate) fn plan(
         plan.ended = Some((operation, made.err()));
         return plan;
     }
-    if let Some(operation) = moving::done(cluster).filter(|_| removal.is_none()) {
+    if let Some(operation) = move_member::done(cluster).filter(|_| removal.is_none()) {
         plan.ended = Some((operation, None));
         return plan;
     }
@@ -140,14 +140,14 @@ pub(crate) fn plan(
         return next;
     }
     if let Some(scheduled) = &cluster.planned.scheduled {
-        let mut next = schedule::plan(cluster, observed, policy, scheduled);
+        let mut next = scheduled_switchover::plan(cluster, observed, policy, scheduled);
         next.findings.extend(plan.findings);
         return next;
     }
     plan
 }
 
-fn tend_members(
+fn maintain_standbys(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -162,7 +162,7 @@ fn tend_members(
     if !plan.settled() {
         return plan;
     }
-    plan.findings.extend(doubled_senders(cluster, primary));
+    plan.findings.extend(duplicate_senders(cluster, primary));
     let neighbours = observed.neighbours(cluster, leader);
     for member in cluster.members.values().filter(|member| member.id != leader) {
         let in_set = config.sync_set.members.contains(&member.current());
@@ -202,9 +202,9 @@ fn tend_members(
             }
             return leave_set(cluster, observed, policy, member, leader, &why);
         }
-        if !streaming::is_fed(cluster, observed, policy, primary, member) {
+        if !streaming::is_streaming(cluster, observed, policy, primary, member) {
             plan.findings.extend(health::cannot_be_copied(cluster, observed, policy, leader, member));
-            plan.findings.push(cascade::not_fed(cluster, member));
+            plan.findings.push(cascade::not_streaming_finding(cluster, member));
         } else if !in_set
             && !lease::is_asynchronous(cluster)
             && !spared.contains(&member.current())
@@ -226,14 +226,14 @@ fn tend_members(
 /// Whether a broken standby can leave the sync set without an election: enough others stream, or durability `available` will degrade the
 /// set.
 fn can_do_without(cluster: &ClusterRecord, primary: &PrimarySeen, config: &EpochConfig, broken: &MemberRecord) -> bool {
-    let others = config.loaded().members.iter().filter(|life| life.member != broken.id).filter(|life| {
-        cluster.members.get(&life.member).is_some_and(|member| member.current() == **life && streams(primary, member))
+    let others = config.loaded().members.iter().filter(|incarnation| incarnation.member != broken.id).filter(|incarnation| {
+        cluster.members.get(&incarnation.member).is_some_and(|member| member.current() == **incarnation && streams(primary, member))
     });
     cluster.spec.durability == Durability::Available || others.count() >= usize::from(config.loaded().needed)
 }
 
 /// Reports WAL senders that share a member's `application_name`. Only one of them can be that member.
-fn doubled_senders(cluster: &ClusterRecord, primary: &PrimarySeen) -> Vec<Finding> {
+fn duplicate_senders(cluster: &ClusterRecord, primary: &PrimarySeen) -> Vec<Finding> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for sender in &primary.senders {
         *counts.entry(sender.name.as_str()).or_default() += 1;

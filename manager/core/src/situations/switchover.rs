@@ -2,7 +2,7 @@
 //! then prefers the target. Any failure on the way also ends in that election, so there is nothing to undo.
 
 use super::new_epoch;
-use crate::judged::streaming::streams;
+use crate::assessments::streaming::streams;
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;

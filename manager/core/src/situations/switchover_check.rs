@@ -1,10 +1,10 @@
 //! Lists everything that blocks a switchover, as findings. The operator can overrule warnings but not errors. Other findings only inform.
 
 use super::switchover::LAG_MAX;
-use super::trash;
-use crate::judged::promising::could_promise;
-use crate::judged::streaming::streams;
-use crate::judged::{lease, slots, software, streaming};
+use super::soft_delete;
+use crate::assessments::promises::could_promise;
+use crate::assessments::streaming::streams;
+use crate::assessments::{lease, slots, missing_software, streaming};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, Standing};
@@ -31,7 +31,7 @@ impl SwitchoverCheck {
 
     /// Whether all obstacles may clear within seconds, so that it is worth checking again soon.
     pub fn may_pass(&self, overrule: Overrule) -> bool {
-        self.blockers(overrule).all(|finding| PASSES.contains(&finding.code.as_str()))
+        self.blockers(overrule).all(|finding| TRANSIENT_CODES.contains(&finding.code.as_str()))
     }
 
     fn blockers(&self, overrule: Overrule) -> impl Iterator<Item = &Finding> {
@@ -44,7 +44,7 @@ impl SwitchoverCheck {
 }
 
 /// The findings that often clear within seconds, for example when a standby has just begun to stream or a report is in transit.
-const PASSES: [&str; 13] = [
+const TRANSIENT_CODES: [&str; 13] = [
     "leader_not_seen",
     "no_leader",
     "no_spare",
@@ -87,7 +87,7 @@ fn unreplayed(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
 }
 
 /// How far a cascaded standby is behind the leader.
-fn fed_lag(
+fn cascaded_lag(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -96,8 +96,8 @@ fn fed_lag(
 ) -> Option<Bytes> {
     cluster.relay_of(member.id)?;
     let standby = observed.fresh(cluster, member.id, policy)?.as_standby()?;
-    let is_fed = streaming::is_fed(cluster, observed, policy, primary, member);
-    let position = standby.position.filter(|_| is_fed)?;
+    let is_streaming = streaming::is_streaming(cluster, observed, policy, primary, member);
+    let position = standby.position.filter(|_| is_streaming)?;
     Some(primary.flushed.bytes_since(position.lsn))
 }
 
@@ -109,7 +109,7 @@ pub fn closest_standby(cluster: &ClusterRecord, observed: &Observed, policy: &Po
         .members
         .values()
         .filter(|member| Some(member.id) != leader && member.standing != Standing::Leaving && streams(primary, member));
-    let unfit = software::passed_over(cluster, observed);
+    let unfit = missing_software::passed_over(cluster, observed);
     let replay_lags = |id| unreplayed(cluster, observed, policy, id).is_some_and(|bytes| bytes > LAG_MAX);
     let ranked = standbys.filter_map(|member| {
         Some((unfit.contains(&member.id), replay_lags(member.id), lag(primary, member)?, member.id))
@@ -132,7 +132,7 @@ pub fn check_switchover(
     let findings = &mut check.findings;
     let mut block = |code: &str, text: String| findings.push(Finding::error(code, text).on_cluster(cluster.id));
     if cluster.lifecycle != Lifecycle::Active {
-        block("being_deleted", trash::says(cluster));
+        block("being_deleted", soft_delete::deleted_message(cluster));
     }
     if cluster.switchover.is_some() {
         block("other_operation", "a switchover is under way; wait for it to end".into());
@@ -204,7 +204,7 @@ fn target(
         check.findings.push(about(Finding::error("target_on_full_pool", text)));
     }
     if let Some(primary) = primary {
-        check.lag = lag(primary, member).or_else(|| fed_lag(cluster, observed, policy, primary, member));
+        check.lag = lag(primary, member).or_else(|| cascaded_lag(cluster, observed, policy, primary, member));
         match check.lag {
             None => {
                 let source = cluster.relay_of(member.id).map(|relay| name(cluster, relay));
@@ -251,7 +251,7 @@ fn target(
         );
         check.findings.push(about(Finding::warning("target_lacks_slots", text)));
     }
-    if let Some(lacking) = software::named(cluster, observed, member.id) {
+    if let Some(lacking) = missing_software::named(cluster, observed, member.id) {
         let text = format!(
             "the host of {} lacks software that the cluster uses: {lacking}; queries or logins that need it would \
              fail after the switchover",
@@ -289,9 +289,9 @@ fn promises(
     member: &MemberRecord,
     check: &mut SwitchoverCheck,
 ) {
-    let here = could_promise(cluster, observed, policy);
+    let reachable = could_promise(cluster, observed, policy);
     let neighbours = observed.neighbours(cluster, member.id);
-    let after = here.iter().filter(|life| life.member != member.id && !neighbours.contains(&life.member)).count();
+    let after = reachable.iter().filter(|incarnation| incarnation.member != member.id && !neighbours.contains(&incarnation.member)).count();
     let needed = usize::from(cluster.spec.needed());
     if after < needed {
         let text = format!(
@@ -301,8 +301,8 @@ fn promises(
         check.findings.push(Finding::error("too_few_members", text).on_cluster(cluster.id));
         return;
     }
-    let without: BTreeSet<Incarnation> = here.iter().copied().filter(|life| Some(life.member) != check.from).collect();
-    if lease::has_prospect(cluster, &without).is_err() {
+    let without: BTreeSet<Incarnation> = reachable.iter().copied().filter(|incarnation| Some(incarnation.member) != check.from).collect();
+    if lease::could_elect(cluster, &without).is_err() {
         let text = "if the leader were lost on the way, too few others are here to elect anyone until it is back";
         let alone = cluster.members.len() <= 2;
         // A cluster of two never has a spare member, so this finding does not block its switchovers.
@@ -314,7 +314,7 @@ fn promises(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::testing::{World, lag, life, member, set, world};
+    use crate::observed::testing::{World, lag, incarnation, member, set, world};
     use pgstead_types::Epoch;
     use pgstead_types::report::Upstream;
     use pgstead_types::spec::Cascade;
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_blocks_a_switchover_of_a_cluster_that_is_well() {
+    fn nothing_blocks_a_switchover_of_a_healthy_cluster() {
         let world = world().leader("a").standby("b", lag(10)).standby("c", lag(0));
         let check = check_switchover(&world.record, &world.observed, &world.policy, None);
         assert_eq!((codes(&check), check.to), (vec![], Some(member("c"))), "the closest is taken");
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_has_to_count_where_the_leader_acknowledges_alone() {
+    fn the_target_of_an_asynchronous_cluster_needs_no_sync_set() {
         let world = world().leader("a").standby("b", lag(10)).standby("c", lag(0)).recorded(|record| {
             record.spec.durability = pgstead_types::spec::Durability::Asynchronous;
             (record.configs[0].asynchronous, record.configs[0].sync_set) = (true, Default::default());
@@ -366,31 +366,31 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_another_standby_feeds_goes_to_the_leader_first_and_must_be_near() {
+    fn a_cascaded_target_reconnects_to_the_leader_first_and_must_not_lag() {
         let relay = member("b");
         let upstream = Upstream { relay: Some(relay), ..Upstream::of(member("a"), Epoch(1)) };
-        let fed = || {
+        let cascaded = || {
             let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).standby("d", lag(10));
             let world = world.on_standby("d", |standby| standby.upstream = Some(upstream));
             let world = world.with_primary(|primary| _ = primary.senders.pop());
             world.recorded(|record| {
                 record.spec.cascade = Cascade::Zone;
-                record.upstreams = [(life("d", 1), life("b", 1))].into();
+                record.upstreams = [(incarnation("d", 1), incarnation("b", 1))].into();
                 record.configs[0].sync_set = set(&["b", "c"], 1);
             })
         };
         let check = |world: &World| check_switchover(&world.record, &world.observed, &world.policy, Some(member("d")));
-        let near = check(&fed());
+        let near = check(&cascaded());
         assert_eq!((codes(&near), near.lag), (vec!["target_is_fed"], Some(Bytes(10))));
         assert!(near.is_clear(Overrule::Nothing));
-        let far = check(&fed().with_primary(|primary| primary.flushed.0 += 20 << 20));
+        let far = check(&cascaded().with_primary(|primary| primary.flushed.0 += 20 << 20));
         assert_eq!(codes(&far), ["target_lags", "target_is_fed"]);
-        let cut = check(&fed().deaf("d"));
+        let cut = check(&cascaded().disconnected("d"));
         assert_eq!(codes(&cut), ["target_not_streaming", "target_is_fed"]);
     }
 
     #[test]
-    fn what_its_node_says_of_the_target_counts() {
+    fn warnings_from_the_targets_node_block_a_switchover() {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).report("b", |report| {
             report.findings = vec![Finding::warning("disk_fills", "x"), Finding::info("note", "y")];
         });
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_takes_over_where_nobody_streams() {
+    fn there_is_no_target_if_no_standby_streams() {
         let world = world().leader("a").standby("b", lag(0)).with_primary(|primary| primary.senders.clear());
         let check = check_switchover(&world.record, &world.observed, &world.policy, None);
         assert_eq!(codes(&check), ["no_target"]);

@@ -4,10 +4,10 @@
 //! The change is settled when Postgres uses the new set, and `k` of its members have flushed past the leader's LSN of that moment.
 //! Every step is recorded, so a new controller can continue from any of them. An asynchronous cluster has no set to change.
 
-use super::cut_off;
-use crate::judged::rebuild::why_rebuild;
-use crate::judged::streaming::{caught_up, flushed_past};
-use crate::judged::{health, lease, proven};
+use super::isolated_leader;
+use crate::assessments::rebuild::why_rebuild;
+use crate::assessments::streaming::{caught_up, flushed_past};
+use crate::assessments::{health, lease, healthy_since};
 use crate::memory::{Memory, SetMemory};
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -26,7 +26,7 @@ pub(crate) fn may_degrade(cluster: &ClusterRecord, observed: &Observed, leader: 
 }
 
 /// Whether the leader may commit without a standby: a fresh report shows that its guard enforces a lease, or it is the only member.
-pub(crate) fn counts_lease(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> bool {
+pub(crate) fn enforces_lease(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> bool {
     let lease = observed.fresh(cluster, leader, policy).and_then(|report| report.lease);
     cluster.members.len() < 2 || lease.is_some_and(|lease| lease.remaining_ms > 0)
 }
@@ -47,7 +47,7 @@ pub(crate) fn plan(
         return plan;
     };
     // The leader must have both reported and loaded the set under a revision that contains the change. It then follows no older record.
-    let of_it = |change: &SetChange| {
+    let is_applied = |change: &SetChange| {
         let by = SetBy { epoch: cluster.epoch, revision: change.revision };
         let report = observed.fresh(cluster, leader, policy);
         report.is_some_and(|report| report.revision >= change.revision && report.set_by >= Some(by))
@@ -57,13 +57,13 @@ pub(crate) fn plan(
         // restart or a switchover, which in turn waits for the change.
         memory.set.interrupted();
         let Some(change) = &config.target else { return plan };
-        return settle(cluster, memory.set.of(cluster.epoch), primary, of_it(change), change, plan);
+        return settle(cluster, memory.set.of(cluster.epoch), primary, is_applied(change), change, plan);
     }
-    let may_leave = proven::may_leave_from(cluster, observed, policy, memory).is_some_and(|from| observed.now >= from);
+    let may_leave = healthy_since::may_leave_from(cluster, observed, policy, memory).is_some_and(|from| observed.now >= from);
     let mut view = View::new(cluster, observed, policy, primary, config, leader, may_leave);
     view.spare(spared);
     let due = view.is_degrading_due(memory.set.of(cluster.epoch), observed, policy, &mut plan);
-    if due && let Some(other) = cut_off::rather_than_degrade(cluster, observed, policy, memory, leader, primary) {
+    if due && let Some(other) = isolated_leader::fail_over_instead_of_degrading(cluster, observed, policy, memory, leader, primary) {
         return other;
     }
     let memory = memory.set.of(cluster.epoch);
@@ -75,7 +75,7 @@ pub(crate) fn plan(
         return plan;
     }
     if let Some(change) = &config.target {
-        return settle(cluster, memory, primary, of_it(change), change, plan);
+        return settle(cluster, memory, primary, is_applied(change), change, plan);
     }
     memory.in_force = None;
     let wanted = cluster.spec.needed();
@@ -102,7 +102,7 @@ fn settle(
     cluster: &ClusterRecord,
     memory: &mut SetMemory,
     primary: &PrimarySeen,
-    of_it: bool,
+    is_applied: bool,
     change: &SetChange,
     mut plan: Plan,
 ) -> Plan {
@@ -111,7 +111,7 @@ fn settle(
     };
     let target = &change.set;
     // A report under an older revision may show the same set from an earlier change, with another change still to be loaded.
-    if !of_it || primary.sync_set.as_ref() != Some(target) {
+    if !is_applied || primary.sync_set.as_ref() != Some(target) {
         memory.in_force = None;
         plan.findings.push(wait("the leader's WAL senders must all have seen it"));
         return plan;
@@ -121,7 +121,7 @@ fn settle(
         _ => primary.flushed,
     };
     memory.in_force = Some((change.clone(), from));
-    let flushed = target.members.iter().filter(|life| flushed_past(primary, **life, from)).count();
+    let flushed = target.members.iter().filter(|incarnation| flushed_past(primary, **incarnation, from)).count();
     if flushed >= usize::from(target.needed) {
         plan.change = Some(ClusterChange::SettleSyncSet { epoch: cluster.epoch, set: target.clone() });
     } else {
@@ -143,7 +143,7 @@ struct View {
     waits_again: bool,
     streaming: BTreeSet<Incarnation>,
     /// Every standby, including those that need a rebuild.
-    everyone: BTreeSet<Incarnation>,
+    standbys: BTreeSet<Incarnation>,
     /// The standbys outside the sync set that have caught up.
     joining: BTreeSet<Incarnation>,
     /// The members of the sync set that need a rebuild, and must leave the set first.
@@ -155,7 +155,7 @@ struct View {
     /// The standbys that would be lost with the leader's zone or region. They do not join the set, and leave it once enough others stream.
     neighbours: BTreeSet<Incarnation>,
     /// Some standby is cascaded, so the sync set must keep `k + 1` members.
-    feeds: bool,
+    has_cascaded_standby: bool,
 }
 
 impl View {
@@ -170,13 +170,13 @@ impl View {
     ) -> Self {
         let now = config.loaded().clone();
         let standbys = || cluster.members.values().filter(|member| member.id != leader);
-        let streams = |life: Incarnation| {
-            primary.senders.iter().any(|sender| sender.incarnation == Some(life) && sender.streaming)
+        let streams = |incarnation: Incarnation| {
+            primary.senders.iter().any(|sender| sender.incarnation == Some(incarnation) && sender.streaming)
         };
         // Surplus members keep their role until the leader has been healthy for a while, because they may have the last good data.
         // Under an unhealthy leader they count in the sync set again, so that one of them can be elected.
         let none_leaves = cluster.members_surplus() > 0 && !may_leave;
-        let leaving_may_join = none_leaves && !health::is_well(cluster, observed, policy, leader);
+        let leaving_may_join = none_leaves && !health::is_healthy(cluster, observed, policy, leader);
         let spec = cluster.spec.needed();
         let neighbours = observed.neighbours(cluster, leader);
         let is_neighbour = |member: &MemberRecord| neighbours.contains(&member.id);
@@ -184,30 +184,30 @@ impl View {
             neighbours: standbys().filter(|member| is_neighbour(member)).map(MemberRecord::current).collect(),
             wanted: if none_leaves { spec.max(now.needed) } else { spec },
             may_degrade: may_degrade(cluster, observed, leader),
-            may_be_alone: counts_lease(cluster, observed, policy, leader),
+            may_be_alone: enforces_lease(cluster, observed, policy, leader),
             waits_again: config.degraded && cluster.spec.durability == Durability::Strict,
-            everyone: standbys().map(|member| member.current()).collect(),
-            streaming: standbys().map(|member| member.current()).filter(|life| streams(*life)).collect(),
+            standbys: standbys().map(|member| member.current()).collect(),
+            streaming: standbys().map(|member| member.current()).filter(|incarnation| streams(*incarnation)).collect(),
             joining: BTreeSet::new(),
             leaving: BTreeSet::new(),
             departing: BTreeSet::new(),
             spared: BTreeSet::new(),
-            feeds: !cluster.upstreams.is_empty(),
+            has_cascaded_standby: !cluster.upstreams.is_empty(),
             now,
         };
         for member in standbys() {
-            let life = member.current();
+            let incarnation = member.current();
             let broken = why_rebuild(cluster, observed, policy, member).is_some();
             let departs = member.standing == Standing::Leaving;
-            if departs && !none_leaves && view.now.members.contains(&life) {
-                view.departing.insert(life);
+            if departs && !none_leaves && view.now.members.contains(&incarnation) {
+                view.departing.insert(incarnation);
             }
-            let can_be_made_anew = || health::no_good_source(cluster, observed, leader, member).is_none();
-            match (view.now.members.contains(&life), broken) {
-                (true, true) if can_be_made_anew() => _ = view.leaving.insert(life),
+            let can_be_rebuilt = || health::no_good_source(cluster, observed, leader, member).is_none();
+            match (view.now.members.contains(&incarnation), broken) {
+                (true, true) if can_be_rebuilt() => _ = view.leaving.insert(incarnation),
                 (false, _) if is_neighbour(member) => {}
-                (false, false) if (!departs || leaving_may_join) && caught_up(primary, life) => {
-                    _ = view.joining.insert(life)
+                (false, false) if (!departs || leaving_may_join) && caught_up(primary, incarnation) => {
+                    _ = view.joining.insert(incarnation)
                 }
                 _ => {}
             }
@@ -216,12 +216,12 @@ impl View {
     }
 
     fn spare(&mut self, spared: &BTreeSet<Incarnation>) {
-        self.joining.retain(|life| !spared.contains(life));
+        self.joining.retain(|incarnation| !spared.contains(incarnation));
         self.spared = self.now.members.intersection(spared).copied().collect();
     }
 
     /// Counts how many of `members` stream from the leader.
-    fn live(&self, members: &BTreeSet<Incarnation>) -> usize {
+    fn count_streaming(&self, members: &BTreeSet<Incarnation>) -> usize {
         members.intersection(&self.streaming).count()
     }
 
@@ -236,12 +236,12 @@ impl View {
     /// Whether too few standbys have streamed for so long that the sync set should degrade.
     fn is_degrading_due(&self, memory: &mut SetMemory, observed: &Observed, policy: &Policy, plan: &mut Plan) -> bool {
         let enough = usize::from(self.now.needed.min(self.wanted));
-        if self.live(&self.staying(&self.candidates())) >= enough {
+        if self.count_streaming(&self.staying(&self.candidates())) >= enough {
             memory.interrupted();
             return false;
         }
         // While standbys that need a rebuild still acknowledge, no commit waits. The missing standbys then get more time to return.
-        let acknowledged = self.live(&self.candidates()) >= enough;
+        let acknowledged = self.count_streaming(&self.candidates()) >= enough;
         let patience = if acknowledged { policy.degrade_after.max(policy.shrink_after) } else { policy.degrade_after };
         let until = memory.short_since(memory.epoch, observed) + patience;
         if self.may_degrade && observed.now < until {
@@ -259,23 +259,23 @@ impl View {
     }
 
     fn goal(&self, memory: &mut SetMemory, now: Tick, policy: &Policy, plan: &mut Plan) -> SyncSet {
-        memory.away.retain(|life, _| self.now.members.contains(life) && !self.streaming.contains(life));
-        for life in self.now.members.difference(&self.streaming) {
-            memory.away.entry(*life).or_insert(now);
+        memory.away.retain(|incarnation, _| self.now.members.contains(incarnation) && !self.streaming.contains(incarnation));
+        for incarnation in self.now.members.difference(&self.streaming) {
+            memory.away.entry(*incarnation).or_insert(now);
         }
         let mut members = self.candidates();
         let mut needed = self.now.needed.min(self.wanted);
         if self.waits_again {
             // If too few standbys stream, unreachable and broken ones join the set too. Commits wait for them, or for their next
             // incarnations.
-            if self.live(&self.staying(&members)) < usize::from(self.wanted) {
-                members.extend(self.everyone.difference(&self.neighbours));
+            if self.count_streaming(&self.staying(&members)) < usize::from(self.wanted) {
+                members.extend(self.standbys.difference(&self.neighbours));
             }
             needed = self.wanted.min(count(members.len())).max(needed);
         }
         let lasting = &(&self.staying(&members) - &self.departing) - &self.neighbours;
         // One standby stays spare while any is cascaded. If `k` must rise further, cascaded standbys return to the leader first.
-        let live = self.live(&lasting).saturating_sub(usize::from(self.feeds));
+        let live = self.count_streaming(&lasting).saturating_sub(usize::from(self.has_cascaded_standby));
         // `k` is raised only when that many remaining standbys stream, so raising it never makes commits wait.
         if live > usize::from(needed) {
             needed = self.wanted.min(count(live)).max(needed);
@@ -283,36 +283,36 @@ impl View {
         // A standby leaves the set if it needs a rebuild, is to be cascaded or has not streamed for long, provided that `k` others stream.
         // Neither commits nor elections then wait for it.
         let long_away =
-            |life: &Incarnation| memory.away.get(life).is_some_and(|since| now >= *since + policy.shrink_after);
-        let may_go = |members: &BTreeSet<Incarnation>, life: &Incarnation| {
-            let rest: BTreeSet<Incarnation> = members.iter().copied().filter(|other| other != life).collect();
-            rest.len() >= usize::from(needed) && self.live(&rest) >= usize::from(needed)
+            |incarnation: &Incarnation| memory.away.get(incarnation).is_some_and(|since| now >= *since + policy.shrink_after);
+        let may_go = |members: &BTreeSet<Incarnation>, incarnation: &Incarnation| {
+            let rest: BTreeSet<Incarnation> = members.iter().copied().filter(|other| other != incarnation).collect();
+            rest.len() >= usize::from(needed) && self.count_streaming(&rest) >= usize::from(needed)
         };
         // The leader's neighbours leave first. Otherwise they could be counted as the reason to remove a standby in another zone.
-        for life in &self.neighbours {
-            if may_go(&members, life) {
-                members.remove(life);
+        for incarnation in &self.neighbours {
+            if may_go(&members, incarnation) {
+                members.remove(incarnation);
             }
         }
-        for life in self.now.members.iter() {
-            let goes = self.leaving.contains(life) || self.spared.contains(life) || long_away(life);
-            if goes && may_go(&members, life) {
-                members.remove(life);
+        for incarnation in self.now.members.iter() {
+            let goes = self.leaving.contains(incarnation) || self.spared.contains(incarnation) || long_away(incarnation);
+            if goes && may_go(&members, incarnation) {
+                members.remove(incarnation);
             }
         }
         // A healthy departing member leaves the set only if `k` healthy standbys remain. While any standby is cascaded, the set needs one
         // more. If it lacks that one, the cascaded standby returns to the leader first.
-        for life in self.departing.iter().filter(|life| !self.leaving.contains(life)) {
-            let rest: BTreeSet<Incarnation> = members.iter().copied().filter(|other| other != life).collect();
-            let enough = rest.len() >= usize::from(needed) + usize::from(self.feeds);
-            if enough && self.live(&self.staying(&rest)) >= usize::from(needed) {
-                members.remove(life);
+        for incarnation in self.departing.iter().filter(|incarnation| !self.leaving.contains(incarnation)) {
+            let rest: BTreeSet<Incarnation> = members.iter().copied().filter(|other| other != incarnation).collect();
+            let enough = rest.len() >= usize::from(needed) + usize::from(self.has_cascaded_standby);
+            if enough && self.count_streaming(&self.staying(&rest)) >= usize::from(needed) {
+                members.remove(incarnation);
             }
         }
         let next = memory
             .away
             .iter()
-            .filter(|(life, _)| members.contains(life))
+            .filter(|(incarnation, _)| members.contains(incarnation))
             .map(|(_, since)| *since + policy.shrink_after);
         if let Some(next) = next.filter(|at| *at > now).min() {
             plan.wake_at = Some(plan.wake_at.map_or(next, |held| held.min(next)));

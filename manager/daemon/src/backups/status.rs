@@ -139,7 +139,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
 /// On the controller: the reports of the present leaders. WAL gets older while a node is silent.
 pub fn reported(record: &Record, observed: &Observed, now: Tick) -> Vec<ArchiveSeen> {
     let all = observed.nodes.values().flat_map(|node| {
-        let silent_ms = now.since(node.heard).as_millis() as u64;
+        let silent_ms = now.since(node.reported_at).as_millis() as u64;
         node.report
             .backups
             .archives

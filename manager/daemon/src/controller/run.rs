@@ -193,7 +193,7 @@ impl Controller {
             self.granting.ask(Asked { node, answer });
         }
         let before = self.observed.nodes.get(&node).cloned();
-        if !self.observed.hear(report, at) {
+        if !self.observed.receive_report(report, at) {
             return;
         }
         self.connections.insert(node, connection);
@@ -256,7 +256,7 @@ impl Controller {
     /// A node that has become silent makes no event; its clusters are looked at when its silence becomes suspicious.
     fn note_silence(&mut self, now: Tick, record: &Record) {
         for node in record.nodes.keys() {
-            let heard = self.observed.nodes.get(node).map_or(self.observed.since, |seen| seen.heard);
+            let heard = self.observed.nodes.get(node).map_or(self.observed.since, |seen| seen.reported_at);
             let silent = now.since(heard);
             // Unknown nodes become suspicious earlier than silent ones, so look from that time on.
             if silent >= self.policy.first_report.min(self.policy.suspicion) {

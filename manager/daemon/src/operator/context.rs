@@ -15,7 +15,7 @@ use crate::storage::{Pools, SnapshotRequest};
 use bytes::Bytes;
 use pgstead_api::backend::Rejected;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
-use pgstead_core::{Connection, Policy, Who, place};
+use pgstead_core::{Connection, Policy, PlacementRequest, place};
 use pgstead_types::memory::MemorySize;
 use pgstead_types::record::{
     BACKUPS, ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, SURVIVAL,
@@ -176,14 +176,14 @@ impl NodeBackend {
         MemorySize::of_hosts(left?.into_iter().min()?)
     }
 
-    pub(crate) fn new_cluster(&self, spec: ClusterSpec, who: Who<'_>) -> Result<NewCluster, Rejected> {
+    pub(crate) fn new_cluster(&self, spec: ClusterSpec, placement: PlacementRequest<'_>) -> Result<NewCluster, Rejected> {
         spec.check()?;
         self.check_supported(&spec)?;
         let record = self.consensus.record();
         if record.cluster_named(&spec.name).is_some() {
             return Err(Rejected::Refused(Refusal::Exists { what: "cluster".into(), name: spec.name.clone() }));
         }
-        let (nodes, postgres_major) = place(&record, &self.facts()?, &spec, who)
+        let (nodes, postgres_major) = place(&record, &self.facts()?, &spec, placement)
             .nodes()
             .map_err(|error| Rejected::Conflict { why: error.to_string() })?;
         let ports = free_ports(&record)?;

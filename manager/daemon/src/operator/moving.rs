@@ -5,7 +5,7 @@ use super::context::NodeBackend;
 use super::memory::drains::Key;
 use crate::controller::View;
 use pgstead_api::backend::{Accepted, Rejected, SwitchoverAsked};
-use pgstead_core::{Emptied, Facts, Who, emptied, is_being_copied, may_leave, obstacle_to_leaving, place};
+use pgstead_core::{Evacuation, Facts, PlacementRequest, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, place};
 use pgstead_types::record::{
     ClusterChange, ClusterRecord, MemberRecord, NodeRecord, Record, SAFEGUARDS, SEVERAL_MOVES, Standing,
 };
@@ -29,7 +29,7 @@ impl NodeBackend {
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
         let instead = |record: &Record, facts: &Facts, cluster: &ClusterRecord| {
-            place(record, facts, &cluster.spec, Who::Instead { cluster, member, to })
+            place(record, facts, &cluster.spec, PlacementRequest::Replacement { cluster, member, to })
         };
         self.await_nodes(|record, facts| {
             let held = record.clusters.get(&cluster);
@@ -185,9 +185,9 @@ impl NodeBackend {
     }
 
     /// Nodes that members have to leave. Only the controller knows any.
-    fn leaving(&self, record: &Record) -> BTreeMap<NodeId, Emptied> {
+    fn leaving(&self, record: &Record) -> BTreeMap<NodeId, Evacuation> {
         let Some(view) = self.controller.view() else { return BTreeMap::new() };
-        let why = |node: &NodeRecord| Some((node.id, emptied(node, &view.observed, &self.policy)?));
+        let why = |node: &NodeRecord| Some((node.id, evacuation_reason(node, &view.observed, &self.policy)?));
         record.nodes.values().filter_map(why).collect()
     }
 }

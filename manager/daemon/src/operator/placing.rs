@@ -3,7 +3,7 @@
 use super::context::{NODES_AGAIN, NodeBackend};
 use super::moving::new_members;
 use pgstead_api::backend::{PlacementAsked, PlacementExplained, PresentJudged, Rejected};
-use pgstead_core::{Facts, Observed, Placed, Who, is_spread_for, place};
+use pgstead_core::{Facts, Observed, Placed, PlacementRequest, is_spread_for, place};
 use pgstead_types::placement::Judged;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::spec::ClusterSpec;
@@ -94,7 +94,7 @@ impl NodeBackend {
             return Ok(Vec::new());
         }
         let more = |record: &Record, facts: &Facts, cluster: &ClusterRecord| {
-            place(record, facts, spec, Who::More { cluster, count: lacking(cluster) })
+            place(record, facts, spec, PlacementRequest::More { cluster, count: lacking(cluster) })
         };
         self.await_nodes(|record, facts| {
             let held = record.clusters.get(&cluster);
@@ -112,10 +112,10 @@ impl NodeBackend {
     /// By the same decision, and after the same waiting, as if it were asked for.
     pub(crate) async fn explained(&self, asked: PlacementAsked) -> Result<PlacementExplained, Rejected> {
         let placed = |record: &Record, facts: &Facts| match &asked {
-            PlacementAsked::New(spec) => Some(place(record, facts, spec, Who::New)),
+            PlacementAsked::New(spec) => Some(place(record, facts, spec, PlacementRequest::New)),
             PlacementAsked::More(id) => {
                 let cluster = record.clusters.get(id)?;
-                Some(place(record, facts, &cluster.spec, Who::More { cluster, count: 1 }))
+                Some(place(record, facts, &cluster.spec, PlacementRequest::More { cluster, count: 1 }))
             }
         };
         self.await_nodes(|record, facts| placed(record, facts).is_none_or(|placed| placed.refused.is_none())).await;
@@ -135,7 +135,7 @@ impl NodeBackend {
 
 fn present(record: &Record, facts: &Facts, cluster: &ClusterRecord) -> Vec<PresentJudged> {
     let one = |member: &MemberRecord| {
-        let again = place(record, facts, &cluster.spec, Who::Again { cluster, member: member.id });
+        let again = place(record, facts, &cluster.spec, PlacementRequest::Existing { cluster, member: member.id });
         let at = again.judgement.of(member.node)?.clone();
         // Of two that are as good as each other, the one that has it is the better one.
         let worth =

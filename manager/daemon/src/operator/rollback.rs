@@ -5,7 +5,7 @@ use super::context::NodeBackend;
 use super::forking::Becomes;
 use super::memory::rollbacks::Waits;
 use pgstead_api::backend::{Accepted, ForkAsked, ForkOf, Rejected, RollBackAsked};
-use pgstead_core::{CLOSED_MAX, PlaceStep, take_place};
+use pgstead_core::{CLIENT_HOLD_MAX, RollbackStep, decide_rollback};
 use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Record};
 use pgstead_types::{ClusterId, Finding, OperationId, Tick, WallTime};
 use std::collections::BTreeMap;
@@ -112,10 +112,10 @@ impl NodeBackend {
                 if closed.is_some() {
                     wait = SOON;
                 }
-                let proposed = match take_place(&record, *cluster, &view.observed, &self.policy) {
+                let proposed = match decide_rollback(&record, *cluster, &view.observed, &self.policy) {
                     None => continue,
-                    Some(PlaceStep::Wait(finding)) => {
-                        let late = closed.is_some_and(|closed| Tick::now().since(closed) >= CLOSED_MAX);
+                    Some(RollbackStep::Wait(finding)) => {
+                        let late = closed.is_some_and(|closed| Tick::now().since(closed) >= CLIENT_HOLD_MAX);
                         let why = finding.message.clone();
                         waits.insert(*cluster, Waits { finding, closed });
                         // Clients are served again rather than made to wait for what may never come.
@@ -126,10 +126,10 @@ impl NodeBackend {
                         let (cluster, revision) = (*cluster, held.revision);
                         Command::ChangeCluster { at: WallTime::now(), cluster, revision, change }
                     }
-                    Some(PlaceStep::Change { cluster, revision, change }) => {
+                    Some(RollbackStep::Change { cluster, revision, change }) => {
                         Command::ChangeCluster { at: WallTime::now(), cluster, revision, change }
                     }
-                    Some(PlaceStep::Take { cluster, revision, of_revision }) => {
+                    Some(RollbackStep::Take { cluster, revision, of_revision }) => {
                         Command::TakePlace { at: WallTime::now(), cluster, revision, of_revision }
                     }
                 };

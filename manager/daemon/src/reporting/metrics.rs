@@ -94,7 +94,7 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
             .collect(),
     );
     let Some(view) = view else { return text };
-    let silent = |seen: &pgstead_core::NodeSeen| now.since(seen.heard).as_secs_f64();
+    let silent = |seen: &pgstead_core::NodeSeen| now.since(seen.reported_at).as_secs_f64();
     let nodes = view.observed.nodes.iter().map(|(node, seen)| (format!("node=\"{node}\""), silent(seen))).collect();
     family("pgstead_node_silent_seconds", "Time since the controller last heard from the node.", nodes);
     let (free, full) = pools(view);

@@ -15,16 +15,16 @@ fn main() -> ExitCode {
         Bounds { members: 3, needed: 1, epochs: 3, rows: 1, crashes: 1, losses: 0, disks_lie: false },
         Bounds { members: 4, needed: 2, epochs: 2, rows: 1, crashes: 0, losses: 0, disks_lie: false },
     ];
-    let mut well = true;
+    let mut holds = true;
     for bounds in sizes {
         let found = search(&bounds, limit);
         let end = if found.complete { "all" } else { "not all" };
         println!("{bounds:?}: {} states ({end}), {} transitions", found.states, found.transitions);
-        if let Some((why, course)) = found.broken {
-            well = false;
+        if let Some((why, path)) = found.broken {
+            holds = false;
             println!("BROKEN: {why}");
-            course.iter().for_each(|happens| println!("  {happens}"));
+            path.iter().for_each(|transition| println!("  {transition}"));
         }
     }
-    if well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

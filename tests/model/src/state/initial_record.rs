@@ -11,7 +11,7 @@ use pgstead_types::{DeploymentId, Epoch, OperationId, Secret, Timeline, VolumeId
 use std::collections::BTreeSet;
 
 /// A record with one cluster whose first epoch is confirmed.
-pub(super) fn founded(bounds: &Bounds) -> Record {
+pub(super) fn initial_record(bounds: &Bounds) -> Record {
     let at = WallTime(0);
     let node = |n: usize| NodeRecord {
         id: node_id(n),

@@ -2,11 +2,11 @@
 
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::overrides::run_overrides_seed;
-use pgstead_sim::pending::run_pending_seed;
-use pgstead_sim::places::run_settings_seed;
+use pgstead_sim::pending_operations::run_pending_seed;
+use pgstead_sim::max_connections::run_settings_seed;
 use pgstead_sim::regions::run_region_seed;
-use pgstead_sim::run::{Course, run_moving_seed, run_seed};
-use pgstead_sim::tally::{Tally, required};
+use pgstead_sim::run::{RunResult, run_moving_seed, run_seed};
+use pgstead_sim::coverage::{Tally, required};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -97,7 +97,7 @@ fn main() -> ExitCode {
     let (next, enough) = (AtomicU64::new(wanted.start), AtomicBool::new(false));
     let (mut tally, mut failed) = (Tally::default(), Vec::new());
     std::thread::scope(|scope| {
-        let (courses, arriving) = mpsc::channel::<Course>();
+        let (courses, arriving) = mpsc::channel::<RunResult>();
         for _ in 0..wanted.threads.min(wanted.seeds.max(1)) {
             let (courses, next, enough) = (courses.clone(), &next, &enough);
             scope.spawn(move || {
@@ -111,7 +111,7 @@ fn main() -> ExitCode {
         }
         drop(courses);
         // Results are printed in the order of the seeds, whichever thread finishes first.
-        let mut early: BTreeMap<u64, Course> = BTreeMap::new();
+        let mut early: BTreeMap<u64, RunResult> = BTreeMap::new();
         let mut told = wanted.start;
         for course in arriving {
             early.insert(course.seed, course);
@@ -148,7 +148,7 @@ fn main() -> ExitCode {
     if failed.is_empty() && complaints.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn tell(course: &Course, verbose: bool) {
+fn tell(course: &RunResult, verbose: bool) {
     if verbose {
         println!("--- seed {}, {} members", course.seed, course.members);
         course.transcript.iter().for_each(|line| println!("{line}"));

@@ -2,8 +2,8 @@
 
 use super::{Part, STOP_LIMIT};
 use crate::faults::FaultKind;
-use crate::machine::{Mode, SyncNames, Told, Work};
-use crate::wal::What;
+use crate::machine::{Mode, SyncNames, StandbyConfig, Work};
+use crate::wal::WalContent;
 use crate::world::{Event, World};
 use pgstead_agent::Action;
 use pgstead_types::record::SyncSet;
@@ -37,8 +37,8 @@ impl World {
             Action::Clone { incarnation, from, epoch } => self.clone_data(n, work, incarnation, from, epoch),
             Action::Rewind { incarnation, from, epoch } => self.rewind(n, work, incarnation, from, epoch),
             Action::StartStandby { access, alone, restarts } => match work.step {
-                0 if self.lowers_places(n, work.lowers_places) => {
-                    work.lowers_places = true;
+                0 if self.lowers_max_connections(n, work.lowers_max_connections) => {
+                    work.lowers_max_connections = true;
                     Part::Again(quick * 10)
                 }
                 0 if self.start_postgres(n, access, alone) => {
@@ -65,7 +65,7 @@ impl World {
                 }
             },
             Action::CutUpstream => self.cut_upstream(n, work.step),
-            Action::FetchLog { epoch, from, upto } => self.fetch_log(n, work, epoch, from, upto),
+            Action::FetchLog { epoch, from, upto } => self.fetch_wal(n, work, epoch, from, upto),
             Action::AnswerPromise { epoch } => self.answer_promise(n, work.step, epoch),
             Action::Fence => match work.step {
                 0 => Part::Next(quick * 3),
@@ -85,7 +85,7 @@ impl World {
                     Part::Next(quick * 4)
                 }
                 1 => {
-                    self.count(crate::tally::of_step(Step::Promote));
+                    self.count(crate::coverage::of_step(Step::Promote));
                     self.promote(n);
                     Part::Next(quick)
                 }
@@ -152,7 +152,7 @@ impl World {
                     if let Some((run, data)) = self.machines[n].live()
                         && let Some(timeline) = run.timeline()
                     {
-                        data.wal.write(timeline, What::Checkpoint);
+                        data.wal.write(timeline, WalContent::Checkpoint);
                         self.flush(n);
                     }
                     self.machines[n].disk.notes.checkpointed = Some(operation);
@@ -172,7 +172,7 @@ impl World {
                 _ if self.machines[n].run.is_none() => {
                     let machine = &mut self.machines[n];
                     if let Some(data) = machine.disk.data.as_mut().filter(|_| machine.forgets) {
-                        data.told = 0;
+                        data.newest_history = 0;
                     }
                     Part::Done
                 }
@@ -201,7 +201,7 @@ impl World {
         match step {
             0 => {
                 run.certificate = false;
-                run.tell(Told::default());
+                run.write_config(StandbyConfig::default());
                 Part::Next(quick)
             }
             1 => {
@@ -225,7 +225,7 @@ impl World {
                 Part::Again(Duration::from_millis(5))
             }
             _ => {
-                run.note_told();
+                run.note_config_loaded();
                 Part::Done
             }
         }

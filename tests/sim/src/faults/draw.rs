@@ -32,7 +32,7 @@ enum Draw {
     /// A page of one member becomes corrupt.
     Corruption,
     /// A standby is down, and the leader removes the WAL that it lacks.
-    Log,
+    RemovedWal,
     ControllerInPhase,
     /// The leader and a standby die at the same instant. The election must wait, since only they may have some commits.
     LeaderAndStandby,
@@ -68,7 +68,7 @@ const WEIGHTS: &[(u64, Draw)] = &[
     (5, Draw::Quorum),
     (6, Draw::Data),
     (5, Draw::Corruption),
-    (5, Draw::Log),
+    (5, Draw::RemovedWal),
     (5, Draw::ControllerInPhase),
     (9, Draw::LeaderAndStandby),
     (7, Draw::LeaderThenNext),
@@ -92,14 +92,14 @@ impl World {
         let count = if self.rng.chance(40) { 1 } else { 2 + self.rng.below(2) };
         // Even a settled cluster may have a corrupt leader, if only the operator can replace it. No more data is destroyed then.
         let mut data = settled && self.members > 1 && !self.has_corrupted();
-        let mut log = false;
+        let mut removes_wal = false;
         for _ in 0..count {
             let draw = self.draw();
             match draw {
                 // At most one copy is destroyed, and only in a settled cluster, so never more than `k`.
                 // Corruption is not combined with removed WAL, which would require a rebuild from corrupt data.
-                Draw::Corruption if log => self.draw_fault(Draw::Postmaster),
-                Draw::Log if self.has_corrupted() => self.draw_fault(Draw::Postmaster),
+                Draw::Corruption if removes_wal => self.draw_fault(Draw::Postmaster),
+                Draw::RemovedWal if self.has_corrupted() => self.draw_fault(Draw::Postmaster),
                 Draw::Data | Draw::Corruption if !data => self.draw_fault(Draw::Postmaster),
                 Draw::Data => {
                     data = false;
@@ -113,7 +113,7 @@ impl World {
                     self.inflict(Fault::Corrupt(whose));
                 }
                 other => {
-                    log |= matches!(other, Draw::Log);
+                    removes_wal |= matches!(other, Draw::RemovedWal);
                     self.draw_fault(other);
                 }
             }
@@ -122,7 +122,7 @@ impl World {
             self.draw_unfit_holder();
         }
         if self.members == 3 && self.later.chance(10) {
-            self.draw_long_old_log();
+            self.draw_long_old_timeline();
         }
         if self.members > 1 && self.later.chance(8) {
             self.draw_leaders_in_a_row();
@@ -152,7 +152,7 @@ impl World {
         };
         self.both(cut, Fault::CutPostgres(leader, behind), Fault::JoinPostgres(leader, behind));
         let gone = Span { at, until: at + self.later.ms(2000, 20_000) };
-        self.both(gone, Fault::KillNode { node: leader, heard: true }, Fault::StartNode(leader));
+        self.both(gone, Fault::KillNode { node: leader, closes_connections: true }, Fault::StartNode(leader));
         let full = Span { at, until: at + self.later.ms(3000, 20_000) };
         self.both(full, Fault::FillDisk(holder), Fault::FreeDisk(holder));
         // Sometimes the daemon that sends or fetches the missing WAL dies during the fetch.
@@ -166,7 +166,7 @@ impl World {
 
     /// The leader dies with much WAL that no standby has. Its successor acknowledges commits, and dies as the first leader returns.
     /// Among the remaining members, the older timeline then has the higher LSN.
-    fn draw_long_old_log(&mut self) {
+    fn draw_long_old_timeline(&mut self) {
         let first = self.leader().unwrap_or(0);
         let at = self.now + self.later.ms(500, 3000);
         let soon = self.later.ms(1, 12);
@@ -174,11 +174,11 @@ impl World {
         let back = at + self.later.ms(1200, 4000);
         self.both(
             Span { at: at + soon, until: back },
-            Fault::KillNode { node: first, heard: true },
+            Fault::KillNode { node: first, closes_connections: true },
             Fault::StartNode(first),
         );
         let next = back + self.later.ms(0, 300);
-        self.at(next, Event::Fault(Fault::KillWhoLeads));
+        self.at(next, Event::Fault(Fault::KillCurrentLeader));
     }
 
     /// Several leaders in a row die before their epochs are confirmed. One standby cannot replicate, which delays the confirmations.
@@ -191,7 +191,7 @@ impl World {
             self.both(Span { at, until }, Fault::CutPostgres(away, other), Fault::JoinPostgres(away, other));
         }
         let back = at + self.later.ms(300, 4000);
-        self.both(Span { at, until: back }, Fault::KillNode { node: first, heard: true }, Fault::StartNode(first));
+        self.both(Span { at, until: back }, Fault::KillNode { node: first, closes_connections: true }, Fault::StartNode(first));
         let mut next = at;
         for _ in 0..2 + self.later.below(2) {
             self.at(next, Event::Fault(Fault::KillLeaderIn(Phase::Promoted)));
@@ -219,7 +219,7 @@ impl World {
     /// Starts a rollback. In some runs the leader's daemon then restarts with an older record, after the cluster has been replaced.
     fn draw_rollback(&mut self) {
         let (at, kept) = (self.now + self.later.ms(0, 3000), self.later.ms(0, 12_000));
-        self.both(Span { at, until: at + kept }, Fault::RollBack, Fault::KeepAsItIs);
+        self.both(Span { at, until: at + kept }, Fault::RollBack, Fault::UndoRollback);
         if self.later.chance(60) {
             let node = self.later.below(self.members as u64) as usize;
             let killed = at + self.later.ms(100, 1500);
@@ -280,17 +280,17 @@ impl World {
                     0 => self.at(span.at, Event::Fault(Fault::KillPostmaster(member))),
                     1 => self.at(span.at, Event::Fault(Fault::Switchover(standby))),
                     2 => self.at(span.at, Event::Fault(Fault::Restart)),
-                    _ => self.both(span, Fault::KillNode { node: leader, heard: true }, Fault::StartNode(leader)),
+                    _ => self.both(span, Fault::KillNode { node: leader, closes_connections: true }, Fault::StartNode(leader)),
                 }
             }
             Draw::Node => {
-                let heard = self.rng.chance(60);
-                self.both(span, Fault::KillNode { node, heard }, Fault::StartNode(node));
+                let closes_connections = self.rng.chance(60);
+                self.both(span, Fault::KillNode { node, closes_connections }, Fault::StartNode(node));
             }
-            Draw::Log => {
-                let heard = self.rng.chance(60);
-                self.both(span, Fault::KillNode { node: standby, heard }, Fault::StartNode(standby));
-                self.at(span.until, Event::Fault(Fault::RemoveLog(leader)));
+            Draw::RemovedWal => {
+                let closes_connections = self.rng.chance(60);
+                self.both(span, Fault::KillNode { node: standby, closes_connections }, Fault::StartNode(standby));
+                self.at(span.until, Event::Fault(Fault::RemoveWal(leader)));
             }
             Draw::Postmaster | Draw::Data | Draw::Corruption => {
                 self.at(span.at, Event::Fault(Fault::KillPostmaster(node)))
@@ -367,8 +367,8 @@ impl World {
                 self.at(span.at, Event::Fault(Fault::KillPostmaster(leader)));
             }
             Draw::LeaderAndStandby => {
-                let (heard, back) = (self.rng.chance(60), self.rng.ms(1000, 15_000));
-                self.both(span, Fault::KillNode { node: leader, heard }, Fault::StartNode(leader));
+                let (closes_connections, back) = (self.rng.chance(60), self.rng.ms(1000, 15_000));
+                self.both(span, Fault::KillNode { node: leader, closes_connections }, Fault::StartNode(leader));
                 if self.members > 1 {
                     self.at(span.at, Event::Fault(Fault::KillDaemon(standby)));
                     self.at(span.at, Event::Fault(Fault::KillPostmaster(standby)));
@@ -377,12 +377,12 @@ impl World {
             }
             Draw::LeaderThenNext => {
                 let phase = Phase::ALL[1 + self.rng.below(3) as usize];
-                self.both(span, Fault::KillNode { node: leader, heard: true }, Fault::StartNode(leader));
+                self.both(span, Fault::KillNode { node: leader, closes_connections: true }, Fault::StartNode(leader));
                 self.at(span.at, Event::Fault(Fault::KillLeaderIn(phase)));
             }
             Draw::LeaderThenNextWhileOneIsAway => {
                 let phase = Phase::ALL[1 + self.rng.below(3) as usize];
-                self.both(span, Fault::KillNode { node: leader, heard: true }, Fault::StartNode(leader));
+                self.both(span, Fault::KillNode { node: leader, closes_connections: true }, Fault::StartNode(leader));
                 self.at(span.at, Event::Fault(Fault::KillLeaderIn(phase)));
                 // Only the standby's replication is cut. It can promise, but receives no WAL from the next leader.
                 if self.members > 1 {
@@ -401,7 +401,7 @@ impl World {
                 }
                 let later = self.rng.ms(20, 400);
                 self.at(span.at + later, Event::Fault(Fault::LosePowerAtPromise));
-                self.at(span.at + later, Event::Fault(Fault::KillNode { node: leader, heard: true }));
+                self.at(span.at + later, Event::Fault(Fault::KillNode { node: leader, closes_connections: true }));
                 self.at(span.until + later, Event::Fault(Fault::StartNode(leader)));
             }
             Draw::Switchover if self.members > 1 => {

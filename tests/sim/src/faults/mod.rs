@@ -39,7 +39,7 @@ kinds! {
     NodeKilled = "node killed",
     NodeWithoutPower = "node without power",
     /// A power cut lost WAL that was written but not synced.
-    UnsyncedLogLost = "unsynced log lost",
+    UnsyncedWalLost = "unsynced log lost",
     PowerLostAtPromise = "power lost right after a promise was answered",
     PostmasterKilled = "postmaster killed",
     GuardKilled = "guard killed",
@@ -55,7 +55,7 @@ kinds! {
     PoolFull = "pool full, or brimming",
     ClockWrong = "clock slow or fast",
     DataLost = "data lost",
-    LogRemoved = "old log removed",
+    WalRemoved = "old log removed",
     DataCorrupted = "data corrupted",
     ReportsBad = "reports lost, doubled and late",
     RaftBad = "raft messages lost, doubled and late",
@@ -80,14 +80,14 @@ pub enum Fault {
     /// All processes of the node die, and its disk stays. With `closes_connections` peers notice at once. Without, it is a power cut.
     KillNode {
         node: usize,
-        heard: bool,
+        closes_connections: bool,
     },
     StartNode(usize),
     KillPostmaster(usize),
     /// A transaction on this node's primary writes much WAL and never commits.
     WriteBulk(usize),
     /// The node of the current leader is killed, and restarts later.
-    KillWhoLeads,
+    KillCurrentLeader,
     /// The guard is killed. Its Postgres dies with it, by the parent-death signal.
     KillGuard(usize),
     /// Postgres keeps running and accepts connections, but answers nothing.
@@ -137,7 +137,7 @@ pub enum Fault {
     TrueClock(usize),
     LoseData(usize),
     /// The member removes all WAL that it has flushed. Only standbys that are already streaming can continue.
-    RemoveLog(usize),
+    RemoveWal(usize),
     /// A page of the member's data becomes corrupt.
     Corrupt(usize),
     BadReports,
@@ -163,7 +163,7 @@ pub enum Fault {
     /// Starts a rollback, in which another cluster replaces this one.
     RollBack,
     /// Ends the rollback by deleting the replacement cluster.
-    KeepAsItIs,
+    UndoRollback,
     /// Turns cascading replication on or off in the spec.
     ChangeCascade(Cascade),
     ChangeSpec {
@@ -197,8 +197,8 @@ impl Fault {
     fn kind(self) -> Option<FaultKind> {
         Some(match self {
             Fault::KillDaemon(_) => FaultKind::DaemonKilled,
-            Fault::KillNode { heard: true, .. } => FaultKind::NodeKilled,
-            Fault::KillNode { heard: false, .. } => FaultKind::NodeWithoutPower,
+            Fault::KillNode { closes_connections: true, .. } => FaultKind::NodeKilled,
+            Fault::KillNode { closes_connections: false, .. } => FaultKind::NodeWithoutPower,
             Fault::KillPostmaster(_) => FaultKind::PostmasterKilled,
             Fault::KillGuard(_) => FaultKind::GuardKilled,
             Fault::WriteBulk(_) => FaultKind::BulkWritten,
@@ -214,7 +214,7 @@ impl Fault {
             Fault::FillPool { .. } => FaultKind::PoolFull,
             Fault::DriftClock { .. } => FaultKind::ClockWrong,
             Fault::LoseData(_) => FaultKind::DataLost,
-            Fault::RemoveLog(_) => FaultKind::LogRemoved,
+            Fault::RemoveWal(_) => FaultKind::WalRemoved,
             Fault::Corrupt(_) => FaultKind::DataCorrupted,
             Fault::BadReports => FaultKind::ReportsBad,
             Fault::BadRaft => FaultKind::RaftBad,
@@ -239,17 +239,17 @@ impl Fault {
             | Fault::GoodReports
             | Fault::GoodRaft
             | Fault::RegainQuorum
-            | Fault::KeepAsItIs
+            | Fault::UndoRollback
             | Fault::KillControllerIn(_)
             | Fault::KillLeaderIn(_)
-            | Fault::KillWhoLeads
+            | Fault::KillCurrentLeader
             | Fault::KillInStep { .. }
             | Fault::LosePowerAtPromise => return None,
         })
     }
 
     /// The fault's line in the transcript.
-    fn told(self) -> String {
+    fn transcript_line(self) -> String {
         let name = |n: usize| format!("n{}", n + 1);
         let what = match self {
             Fault::StartDaemon(_) => "daemon started",
@@ -269,10 +269,10 @@ impl Fault {
             Fault::GoodReports => "reports good",
             Fault::GoodRaft => "raft messages good",
             Fault::RegainQuorum => "quorum of the consensus back",
-            Fault::KeepAsItIs => "cluster to stay as it is",
+            Fault::UndoRollback => "cluster to stay as it is",
             Fault::KillControllerIn(_) => "controller to be killed in a phase",
             Fault::KillLeaderIn(_) => "leader's node to be killed in a phase",
-            Fault::KillWhoLeads => "whoever leads now is killed",
+            Fault::KillCurrentLeader => "whoever leads now is killed",
             Fault::KillInStep { power: false, .. } => "daemon to be killed inside",
             Fault::KillInStep { power: true, .. } => "node to lose its power inside",
             Fault::LosePowerAtPromise => "power to be lost at a promise",
@@ -302,7 +302,7 @@ impl Fault {
             | Fault::FillPool { node: n, .. }
             | Fault::FreePool(n)
             | Fault::TrueClock(n)
-            | Fault::RemoveLog(n)
+            | Fault::RemoveWal(n)
             | Fault::Corrupt(n)
             | Fault::LoseData(n) => name(n),
             Fault::RecentRecord { node, back } => format!("{}, {back} changes old", name(node)),
@@ -324,9 +324,9 @@ impl Fault {
             | Fault::LoseQuorum
             | Fault::RegainQuorum
             | Fault::LosePowerAtPromise
-            | Fault::KillWhoLeads
+            | Fault::KillCurrentLeader
             | Fault::RollBack
-            | Fault::KeepAsItIs
+            | Fault::UndoRollback
             | Fault::Restart => String::new(),
         };
         format!("fault     {what} {whom}").trim_end().to_string()
@@ -338,12 +338,12 @@ impl World {
         if let Some(kind) = fault.kind() {
             self.count_fault(kind);
         }
-        self.say(fault.told());
+        self.say(fault.transcript_line());
         match fault {
             Fault::KillDaemon(n) => self.kill_daemon(n),
             Fault::StartDaemon(n) => self.start_daemon(n),
-            Fault::KillNode { node, heard } => {
-                if heard {
+            Fault::KillNode { node, closes_connections } => {
+                if closes_connections {
                     self.kill_daemon(node);
                     self.end_processes(node);
                 } else {
@@ -360,9 +360,9 @@ impl World {
             }
             Fault::KillPostmaster(n) => self.kill_postmaster(n),
             Fault::WriteBulk(n) => self.write_bulk(n),
-            Fault::KillWhoLeads => {
+            Fault::KillCurrentLeader => {
                 if let Some(node) = self.leader() {
-                    self.inflict(Fault::KillNode { node, heard: true });
+                    self.inflict(Fault::KillNode { node, closes_connections: true });
                     let back = self.later.ms(2000, 15_000);
                     self.after(back, Event::Fault(Fault::StartNode(node)));
                 }
@@ -419,8 +419,8 @@ impl World {
                 }
             }
             Fault::RollBack => self.roll_back(),
-            Fault::KeepAsItIs => {
-                self.keep_as_it_is();
+            Fault::UndoRollback => {
+                self.undo_rollback();
             }
             Fault::SlowDisk(n) => self.machines[n].slow = 40,
             Fault::SlowVolume(n) => self.machines[n].slow_volume = 120,
@@ -461,7 +461,7 @@ impl World {
                 disk.aside = None;
                 self.touch(n);
             }
-            Fault::RemoveLog(n) => {
+            Fault::RemoveWal(n) => {
                 if let Some(data) = self.machines[n].disk.data.as_mut().filter(|data| data.complete) {
                     data.removed = data.flushed;
                 }
@@ -505,8 +505,8 @@ impl World {
             }
             Fault::BadReports => (self.report_loss, self.report_late_ms) = (30, 400),
             Fault::GoodReports => (self.report_loss, self.report_late_ms) = (0, 0),
-            Fault::BadRaft => self.raft.set_weather(20, 60),
-            Fault::GoodRaft => self.raft.set_weather(0, 0),
+            Fault::BadRaft => self.raft.set_message_faults(20, 60),
+            Fault::GoodRaft => self.raft.set_message_faults(0, 0),
             Fault::LoseQuorum => self.raft.silence(true),
             Fault::RegainQuorum => self.raft.silence(false),
             Fault::KillControllerIn(phase) => self.traps.controller = Some(phase),

@@ -15,7 +15,7 @@ pub struct Traps {
     /// The next node that answers a promise loses power.
     pub promise: bool,
     /// The promise trap has already skipped one member that had no unsynced WAL.
-    pub let_off: bool,
+    pub skipped_once: bool,
 }
 
 impl World {
@@ -28,7 +28,7 @@ impl World {
         {
             self.traps.leader = None;
             self.count_fault(FaultKind::LeaderKilledInPhase);
-            self.inflict(Fault::KillNode { node, heard: true });
+            self.inflict(Fault::KillNode { node, closes_connections: true });
             let back = self.rng.ms(500, 15_000);
             self.after(back, Event::Fault(Fault::StartNode(node)));
         }
@@ -51,7 +51,7 @@ impl World {
         self.count_fault(FaultKind::DaemonKilledInStep);
         let back = self.rng.ms(100, 4000);
         let (fault, end) = if power {
-            (Fault::KillNode { node: n, heard: false }, Fault::StartNode(n))
+            (Fault::KillNode { node: n, closes_connections: false }, Fault::StartNode(n))
         } else {
             (Fault::KillDaemon(n), Fault::StartDaemon(n))
         };
@@ -64,14 +64,14 @@ impl World {
     /// The first member without unsynced WAL is skipped, because it would lose nothing.
     pub(crate) fn spring_promise_trap(&mut self, n: usize) {
         let has_unsynced = self.machines[n].data().is_some_and(|data| data.flushed < data.wal.len());
-        if self.traps.promise && !has_unsynced && !std::mem::replace(&mut self.traps.let_off, true) {
+        if self.traps.promise && !has_unsynced && !std::mem::replace(&mut self.traps.skipped_once, true) {
             return;
         }
-        self.traps.let_off = false;
+        self.traps.skipped_once = false;
         if std::mem::take(&mut self.traps.promise) {
             self.count_fault(FaultKind::PowerLostAtPromise);
             let (gone, back) = (self.rng.ms(15, 60), self.rng.ms(100, 1200));
-            self.after(gone, Event::Fault(Fault::KillNode { node: n, heard: false }));
+            self.after(gone, Event::Fault(Fault::KillNode { node: n, closes_connections: false }));
             self.after(gone + back, Event::Fault(Fault::StartNode(n)));
         }
     }

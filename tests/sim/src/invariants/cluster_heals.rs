@@ -39,7 +39,7 @@ pub fn unsettled(world: &World) -> Option<String> {
     if !kind_is_wanted || !count_is_wanted || cluster.updating.is_some() {
         return Some("the sync set is not what the spec asks for".into());
     }
-    let waits_for_nobody = |n: &usize| !world.is_kept_for_a_person(*n) && !world.lost_hosts.contains(n);
+    let waits_for_nobody = |n: &usize| !world.is_kept_for_operator(*n) && !world.lost_hosts.contains(n);
     let departed = (0..world.machines.len()).filter(|n| cluster.departed.contains_key(&member_id(*n)));
     if cluster.members.len() != usize::from(cluster.spec.members) || departed.filter(waits_for_nobody).count() > 0 {
         return Some("there are not as many members as the spec asks for".into());

@@ -20,7 +20,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
         return Err(format!("the leader's log went through timeline {timeline}, and the history lacks it"));
     }
     let now = data.wal.first(data.flushed);
-    match world.checks.confirmed_log.as_ref().filter(|(of, _)| *of < epoch) {
+    match world.checks.confirmed_wal.as_ref().filter(|(of, _)| *of < epoch) {
         Some((of, before)) if !forced => {
             let newest = before.timeline(before.len());
             let same = before.records().iter().zip(now.records()).take_while(|(a, b)| a == b).count();
@@ -33,9 +33,9 @@ pub fn check(world: &mut World) -> Result<(), String> {
             }
         }
         Some(_) => {}
-        None if world.checks.confirmed_log.is_some() => return Ok(()),
+        None if world.checks.confirmed_wal.is_some() => return Ok(()),
         None => {}
     }
-    world.checks.confirmed_log = Some((epoch, now));
+    world.checks.confirmed_wal = Some((epoch, now));
     Ok(())
 }

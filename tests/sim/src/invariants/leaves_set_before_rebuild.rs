@@ -8,12 +8,12 @@ pub fn check(world: &World) -> Result<(), String> {
     // The sync set of a deleted cluster no longer matters.
     for cluster in world.record.clusters.values().filter(|cluster| cluster.lifecycle == Lifecycle::Active) {
         let (Leadership::Confirmed { .. }, Some(config)) = (&cluster.leadership, cluster.config()) else { continue };
-        let is_forgotten = |life: &&Incarnation| {
-            cluster.members.get(&life.member).is_none_or(|member| member.incarnation > life.number)
+        let is_forgotten = |incarnation: &&Incarnation| {
+            cluster.members.get(&incarnation.member).is_none_or(|member| member.incarnation > incarnation.number)
         };
         let forgotten = config.sync_set.members.iter().find(is_forgotten);
-        if let Some(life) = forgotten {
-            return Err(format!("{life} counts in epoch {} and is made anew", config.epoch));
+        if let Some(incarnation) = forgotten {
+            return Err(format!("{incarnation} counts in epoch {} and is made anew", config.epoch));
         }
     }
     Ok(())

@@ -2,16 +2,16 @@
 
 mod acknowledged_once_confirmed;
 mod enough_copies;
-mod heals;
+mod cluster_heals;
 mod history_is_whole;
 mod lease_before_replacement;
-mod left_before_forgetting;
-mod never_streams_older;
+mod leaves_set_before_rebuild;
+mod never_streams_older_epoch;
 mod no_row_lost;
 mod one_leader_per_epoch;
-mod one_link;
-mod only_copy;
-mod outside_the_area;
+mod no_relay_chains;
+mod a_complete_copy_exists;
+mod commit_survives_zone_loss;
 mod rpo_zero_is_true;
 mod set_covers_senders;
 
@@ -21,9 +21,9 @@ use pgstead_types::spec::Durability;
 use pgstead_types::{Epoch, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use heals::{final_state, unsettled};
+pub use cluster_heals::{final_state, unsettled};
 pub use no_row_lost::lost_rows;
-pub use outside_the_area::acknowledging_outside;
+pub use commit_survives_zone_loss::acknowledging_outside;
 pub use rpo_zero_is_true::{Window, acknowledging_unnoticed};
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub struct Checks {
     /// Data was destroyed or given up, or the spec has changed, so the expected number of copies of a row is unknown.
     pub copies_vary: bool,
     /// The last confirmed epoch, and its leader's WAL at the confirmation.
-    confirmed_log: Option<(Epoch, Wal)>,
+    confirmed_wal: Option<(Epoch, Wal)>,
     /// The number of members, `k` and the durability in the cluster's first spec.
     asked: Option<(u8, u8, Durability)>,
     /// The rows whose loss the operator has accepted by forcing a failover.
@@ -67,17 +67,17 @@ pub fn check(world: &mut World) -> Result<(), String> {
         one_leader_per_epoch::check(world)?;
         no_row_lost::check(world)?;
         lease_before_replacement::check(world)?;
-        left_before_forgetting::check(world)?;
+        leaves_set_before_rebuild::check(world)?;
         history_is_whole::check(world)?;
         enough_copies::note(world);
         rpo_zero_is_true::check(world)?;
         world.spring_traps();
     }
-    never_streams_older::check(world)?;
-    one_link::check(world)?;
+    never_streams_older_epoch::check(world)?;
+    no_relay_chains::check(world)?;
     set_covers_senders::check(world)?;
     if world.checks.events.is_multiple_of(200) {
-        only_copy::check(world)?;
+        a_complete_copy_exists::check(world)?;
         enough_copies::check(world)?;
     }
     world.checks.broken.take().map_or(Ok(()), Err)

@@ -13,7 +13,7 @@ pub fn check(world: &World) -> Result<(), String> {
         if world.checks.windows.contains_key(&config.epoch) {
             continue; // The override is not recorded yet; see `rpo_zero_is_true`.
         }
-        let covered = match run.may_go_by() {
+        let covered = match run.weakest_sync_set() {
             SyncNames::Nobody => true,
             SyncNames::Alone => config.sync_set.needed == 0,
             SyncNames::Set(loaded) => config.sync_set.covers(&loaded),
@@ -23,7 +23,7 @@ pub fn check(world: &World) -> Result<(), String> {
                 "an election by {:?} can miss what app-{}'s WAL senders acknowledge by {:?}",
                 config.sync_set,
                 n + 1,
-                run.may_go_by()
+                run.weakest_sync_set()
             ));
         }
     }

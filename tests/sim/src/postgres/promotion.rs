@@ -1,8 +1,8 @@
 //! Simulates the promotion of a standby, and the clean shutdown of a primary or a standby.
 
 use crate::machine::{Mode, SyncNames};
-use crate::wal::What;
-use crate::world::{Inner, World};
+use crate::wal::WalContent;
+use crate::world::{PostgresEvent, World};
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::{CleanStop, ClientAccess};
 use pgstead_types::{Epoch, Incarnation, Timeline};
@@ -40,7 +40,7 @@ impl World {
         {
             run.promoting = true;
             let delay = self.rng.ms(10, 150);
-            self.inner(delay, n, Inner::PromotionBegins);
+            self.inner(delay, n, PostgresEvent::PromotionBegins);
         }
     }
 
@@ -50,7 +50,7 @@ impl World {
         if !run.postmaster || run.mode != Mode::Standby {
             return;
         }
-        if data.wal.replays(run.replayed, data.flushed, run.places) < data.flushed {
+        if data.wal.replays(run.replayed, data.flushed, run.max_connections) < data.flushed {
             self.say(format!(
                 "{:<9} FATAL: recovery aborted because of insufficient parameter settings",
                 World::member_name(n)
@@ -58,10 +58,10 @@ impl World {
             return self.kill_postmaster(n);
         }
         let own = data.wal.timeline(data.wal.len());
-        if run.goes_for != own {
-            let goes_for = run.goes_for;
+        if run.recovery_target != own {
+            let recovery_target = run.recovery_target;
             self.checks.break_rule(format!(
-                "app-{} is promoted with a log of timeline {own} while it goes for {goes_for}: its history would name that",
+                "app-{} is promoted with a log of timeline {own} while it goes for {recovery_target}: its history would name that",
                 n + 1
             ));
             return;
@@ -73,7 +73,7 @@ impl World {
         data.history_files.insert(timeline);
         run.target_timeline = Some(timeline);
         let delay = self.rng.ms(5, 80);
-        self.inner(delay, n, Inner::PromotionEnds);
+        self.inner(delay, n, PostgresEvent::PromotionEnds);
     }
 
     pub(super) fn end_promotion(&mut self, n: usize) {
@@ -84,10 +84,10 @@ impl World {
         let Some(timeline) = run.target_timeline.filter(|_| run.postmaster) else { return };
         data.wal.truncate(data.flushed);
         let fork = data.wal.lsn(data.wal.len());
-        if data.wal.places(data.wal.len()) != run.places {
-            data.wal.write(timeline, What::Places(run.places));
+        if data.wal.max_connections(data.wal.len()) != run.max_connections {
+            data.wal.write(timeline, WalContent::MaxConnections(run.max_connections));
         }
-        let end_of_recovery = data.wal.write(timeline, What::EndOfRecovery);
+        let end_of_recovery = data.wal.write(timeline, WalContent::EndOfRecovery);
         data.flushed = data.wal.len();
         run.replayed = data.flushed;
         run.mode = Mode::Primary { timeline, fork, end_of_recovery };
@@ -106,21 +106,21 @@ impl World {
         }
         let Some((run, data)) = self.machines[n].live() else { return };
         if let Some(timeline) = run.timeline() {
-            data.wal.write(timeline, What::ShutdownCheckpoint);
+            data.wal.write(timeline, WalContent::ShutdownCheckpoint);
             data.flushed = data.wal.len();
             self.break_waits(n);
             self.stream(n);
         }
         let delay = self.rng.ms(5, 60);
-        self.inner(delay, n, Inner::StopTick);
+        self.inner(delay, n, PostgresEvent::StopTick);
     }
 
     /// Continues a clean shutdown. A primary exits only when every connected standby has flushed all its WAL.
-    pub(super) fn go_on_stopping(&mut self, n: usize) {
+    pub(super) fn continue_stopping(&mut self, n: usize) {
         let Some((run, data)) = self.machines[n].live() else { return };
         let end = data.flushed_lsn();
         if run.is_primary() && run.senders.values().any(|sender| sender.flushed.is_none_or(|at| at < end)) {
-            self.inner(Duration::from_millis(20), n, Inner::StopTick);
+            self.inner(Duration::from_millis(20), n, PostgresEvent::StopTick);
             return;
         }
         let timeline = Timeline(data.wal.timeline(data.flushed));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_forks_first_member_adopts_what_its_volume_came_with_and_never_makes_an_empty_database() {
+fn a_forks_first_member_adopts_its_snapshot_and_never_runs_initdb() {
     let mut fork = record();
     fork.system_identifier = None;
     fork.history.clear();
@@ -58,7 +58,7 @@ fn a_raised_incarnation_is_rewound_and_copied_when_that_fails_twice() {
 }
 
 #[test]
-fn a_copy_in_flight_is_not_what_an_interrupted_one_has_left() {
+fn partial_data_is_discarded_only_if_no_copy_is_running() {
     let mut seen = seen(B, 2, DOWN);
     seen.data = DataSeen::Partial;
     assert_eq!(step(&record(), &seen), Some(Step::DiscardPartial));
@@ -72,9 +72,9 @@ fn a_copy_in_flight_is_not_what_an_interrupted_one_has_left() {
 }
 
 #[test]
-fn lost_data_is_replaced_only_by_the_records_word() {
+fn lost_data_is_replaced_only_under_a_new_incarnation() {
     let mut seen = seen(B, 2, DOWN);
-    seen.data = DataSeen::Lost { incarnation: life(B, 1) };
+    seen.data = DataSeen::Lost { incarnation: incarnation(B, 1) };
     seen.volume_present = false;
     assert_eq!((step(&record(), &seen), codes(&record(), &seen)), (None, vec!["data_lost".to_string()]));
     let mut raised = record();
@@ -123,7 +123,7 @@ fn a_recovery_of_data_that_is_given_up_is_ended() {
 }
 
 #[test]
-fn broken_pages_are_copied_anew_and_never_rewound() {
+fn corrupt_pages_are_repaired_by_a_copy_and_never_by_a_rewind() {
     let mut raised = record();
     raised.members.get_mut(&B).unwrap().incarnation = 2;
     let mut seen = seen(B, 2, down_cleanly());
@@ -149,7 +149,7 @@ fn gave_up(member: MemberId) -> pgstead_types::record::ForcedEpoch {
 }
 
 #[test]
-fn data_that_was_given_up_is_kept_and_copied_anew() {
+fn data_that_was_given_up_is_kept_and_the_member_gets_a_full_copy() {
     let mut raised = record();
     raised.members.get_mut(&B).unwrap().incarnation = 2;
     raised.forced.push(gave_up(B));
@@ -198,7 +198,7 @@ fn data_that_was_given_up_outlives_its_membership() {
     let open = Leadership::Electing { reason, preferred: None };
     assert_eq!(step(&ClusterRecord { leadership: open, ..record.clone() }, &seen(B, 2, DOWN)), None);
     // After the operator has removed the data that was given up, the node removes the volume.
-    let lost = MemberReport { data: DataSeen::Lost { incarnation: life(B, 1) }, ..seen(B, 2, DOWN) };
+    let lost = MemberReport { data: DataSeen::Lost { incarnation: incarnation(B, 1) }, ..seen(B, 2, DOWN) };
     assert_eq!(step(&given_up, &lost), Some(Step::RemoveVolume));
     // Deleting the cluster also removes data that was given up.
     let lifecycle = Lifecycle::Deleting { operation: OperationId::from_u128(1) };

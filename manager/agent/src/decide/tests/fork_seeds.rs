@@ -45,14 +45,14 @@ fn a_seed_is_marked_at_once_and_adopted_where_others_are_copied() {
 }
 
 #[test]
-fn what_has_once_been_its_own_is_never_a_seed_again() {
+fn a_member_that_has_had_its_own_data_never_adopts_a_seed_again() {
     let leads = fork(Leadership::Confirmed { leader: A });
     let later = |data| MemberReport { promised: Epoch(2), ..with(B, data) };
     assert_eq!(step(&leads, &later(DataSeen::Partial)), Some(Step::DiscardPartial));
     assert_eq!(codes(&leads, &later(foreign())), ["foreign_data"]);
-    let mut anew = leads;
-    anew.members.get_mut(&B).unwrap().incarnation = 2;
-    assert_eq!(step(&anew, &with(B, DataSeen::Partial)), Some(Step::DiscardPartial), "its next life is a copy");
+    let mut rebuilt = leads;
+    rebuilt.members.get_mut(&B).unwrap().incarnation = 2;
+    assert_eq!(step(&rebuilt, &with(B, DataSeen::Partial)), Some(Step::DiscardPartial), "its next life is a copy");
 }
 
 #[test]

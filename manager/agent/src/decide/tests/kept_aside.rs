@@ -17,7 +17,7 @@ fn leading(access: ClientAccess, noted: u64) -> MemberReport {
 }
 
 #[test]
-fn a_leader_lets_its_clients_go_and_notes_by_which_record() {
+fn a_leader_disconnects_its_clients_and_saves_the_revision() {
     let by = Some(SetBy { epoch: Epoch(2), revision: 9 });
     for (access, noted) in [(ClientAccess::Open, 1), (ClientAccess::Open, 8), (ClientAccess::Holding, 7)] {
         let next = decide(&aside(), A, &leading(access, noted)).action;
@@ -30,7 +30,7 @@ fn a_leader_lets_its_clients_go_and_notes_by_which_record() {
 }
 
 #[test]
-fn a_record_from_before_lets_nobody_in_again() {
+fn an_older_record_does_not_admit_clients_again() {
     let before = ClusterRecord { revision: 7, ..record() };
     let seen = leading(ClientAccess::Holding, 9);
     assert_eq!((step(&before, &seen), codes(&before, &seen)), (None, vec!["stale_order".to_string()]));

@@ -18,7 +18,7 @@ fn a_record_older_than_the_promise_is_no_order() {
 }
 
 #[test]
-fn a_member_that_has_given_its_word_to_a_leader_obeys_no_election() {
+fn a_member_that_refuses_elections_makes_no_promise() {
     let mut seen = streams_from_a();
     seen.refusing = Some(RefusalSeen { epoch: Epoch(2), remaining_ms: 700 });
     let open = electing(EpochReason::NodeLost);
@@ -58,7 +58,7 @@ fn expecting(timeline: u32, position: Position) -> PostgresSeen {
 }
 
 #[test]
-fn a_standby_that_heard_of_a_leader_that_is_gone_starts_anew_before_it_promises_leads_or_follows() {
+fn a_standby_heading_for_a_lost_timeline_restarts_before_it_promises_leads_or_follows() {
     let open = electing(EpochReason::NodeLost);
     assert_eq!(step(&open, &seen(B, 3, expecting(4, at(3, 900)))), Some(Step::StopCleanly));
     let own = record().config().unwrap().timeline;
@@ -66,16 +66,16 @@ fn a_standby_that_heard_of_a_leader_that_is_gone_starts_anew_before_it_promises_
     assert_eq!(step(&record(), &seen(B, 2, expecting(3, at(2, FORK)))), Some(Step::Follow), "it comes from the leader");
     assert_eq!(step(&record(), &seen(B, 2, expecting(4, at(3, 900)))), Some(Step::StopCleanly));
     let mut candidate = seen(B, 3, expecting(9, at(3, 900)));
-    candidate.answer = Some(PromiseAnswer { epoch: Epoch(3), incarnation: life(B, 1), position: at(3, 900) });
+    candidate.answer = Some(PromiseAnswer { epoch: Epoch(3), incarnation: incarnation(B, 1), position: at(3, 900) });
     assert_eq!(step(&chosen(), &candidate), Some(Step::StopCleanly));
 }
 
 #[test]
 fn a_promise_is_answered_once() {
     let mut seen = seen(B, 3, standby(None, Some(at(3, 900))));
-    seen.answer = Some(PromiseAnswer { epoch: Epoch(3), incarnation: life(B, 1), position: at(3, 900) });
+    seen.answer = Some(PromiseAnswer { epoch: Epoch(3), incarnation: incarnation(B, 1), position: at(3, 900) });
     assert_eq!(step(&electing(EpochReason::NodeLost), &seen), None);
-    seen.answer = Some(PromiseAnswer { epoch: Epoch(2), incarnation: life(B, 1), position: at(3, 900) });
+    seen.answer = Some(PromiseAnswer { epoch: Epoch(2), incarnation: incarnation(B, 1), position: at(3, 900) });
     assert_eq!(step(&electing(EpochReason::NodeLost), &seen), Some(Step::AnswerPromise));
 }
 
@@ -94,7 +94,7 @@ fn an_old_leader_ends_before_it_promises() {
 }
 
 #[test]
-fn nobody_promises_with_data_that_is_not_the_recorded_incarnation() {
+fn a_member_promises_only_with_its_recorded_incarnation() {
     let mut open = electing(EpochReason::NodeLost);
     open.members.get_mut(&B).unwrap().incarnation = 2;
     assert_eq!(step(&open, &seen(B, 3, standby(None, Some(at(3, 900))))), None);

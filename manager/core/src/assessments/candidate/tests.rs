@@ -8,29 +8,29 @@ use std::time::Duration;
 
 /// A member's state during the election.
 #[derive(Clone, Copy, Debug)]
-enum Look {
+enum MemberState {
     Promised,
     Diverged,
     Away,
     Lost,
 }
-const LOOKS: [Look; 4] = [Look::Promised, Look::Diverged, Look::Away, Look::Lost];
+const STATES: [MemberState; 4] = [MemberState::Promised, MemberState::Diverged, MemberState::Away, MemberState::Lost];
 
-fn look(world: World, name: &str, look: Look) -> World {
-    match look {
-        Look::Promised => world.promised(name, 2, at(2, END)),
-        Look::Diverged => world.promised(name, 2, at(1, FORK + 50)),
-        Look::Away => world.gone(name),
-        Look::Lost => world.lost_data(name),
+fn in_state(world: World, name: &str, state: MemberState) -> World {
+    match state {
+        MemberState::Promised => world.promised(name, 2, at(2, END)),
+        MemberState::Diverged => world.promised(name, 2, at(1, FORK + 50)),
+        MemberState::Away => world.gone(name),
+        MemberState::Lost => world.lost_data(name),
     }
 }
 
 #[test]
-fn what_is_chosen_applies_however_few_are_here_and_whatever_was_forced_before() {
+fn the_record_accepts_the_choice_for_every_mix_of_standby_states() {
     let mut chosen = 0;
     for spec in 1..=3u8 {
         for held in 0..=spec {
-            for looks in 0..LOOKS.len().pow(3) {
+            for looks in 0..STATES.len().pow(3) {
                 let mut world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).standby("d", lag(0));
                 world = world.recorded(|record| {
                     record.spec.sync_replicas = Some(spec);
@@ -42,8 +42,8 @@ fn what_is_chosen_applies_however_few_are_here_and_whatever_was_forced_before() 
                 world = world.electing(EpochReason::SyncSetChange, Some("a")).promised("a", 2, at(2, END));
                 let mut rest = looks;
                 for name in ["b", "c", "d"] {
-                    world = look(world, name, LOOKS[rest % LOOKS.len()]);
-                    rest /= LOOKS.len();
+                    world = in_state(world, name, STATES[rest % STATES.len()]);
+                    rest /= STATES.len();
                 }
                 let what = format!("spec {spec}, held {held}, looks {looks}");
                 let change = world.decide_and_apply().unwrap_or_else(|why| panic!("{what}: {why}"));
@@ -60,7 +60,7 @@ fn what_is_chosen_applies_however_few_are_here_and_whatever_was_forced_before() 
 }
 
 #[test]
-fn after_a_forced_failover_the_set_is_filled_up_with_those_who_are_away() {
+fn after_a_forced_failover_the_set_is_filled_up_with_unreachable_standbys() {
     let mut world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).standby("d", lag(0));
     world = world.recorded(|record| {
         record.spec.sync_replicas = Some(2);
@@ -73,7 +73,7 @@ fn after_a_forced_failover_the_set_is_filled_up_with_those_who_are_away() {
 }
 
 #[test]
-fn after_one_that_was_left_alone_those_who_promise_count_at_once() {
+fn after_a_leader_with_an_empty_set_the_candidates_count_at_once() {
     let alone = |degraded: bool| {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
         world

@@ -30,41 +30,41 @@ fn chosen(plan: &Plan) -> Option<pgstead_types::MemberId> {
     }
 }
 impl World {
-    fn ails(self, name: &str, trouble: Trouble) -> Self {
+    fn with_trouble(self, name: &str, trouble: Trouble) -> Self {
         self.report(name, |report| report.troubles.push(trouble))
     }
     /// The standby has left the sync set and does not stream.
     fn out(self, name: &'static str) -> Self {
-        self.deaf(name)
-            .with_primary(|primary| primary.senders.retain(|sender| sender.incarnation != Some(life(name, 1))))
+        self.disconnected(name)
+            .with_primary(|primary| primary.senders.retain(|sender| sender.incarnation != Some(incarnation(name, 1))))
             .recorded(|record| {
-                record.configs[0].sync_set.members.remove(&life(name, 1));
+                record.configs[0].sync_set.members.remove(&incarnation(name, 1));
             })
     }
 }
 
 #[test]
-fn a_standby_whose_log_the_leader_has_removed_is_made_anew() {
+fn a_standby_whose_wal_the_leader_has_removed_is_rebuilt() {
     let mut world = three().out("c").report("a", |report| report.oldest_log = Some(Lsn(END + 1)));
     let change = world.decide().change;
     assert!(matches!(change, Some(ClusterChange::Rebuild { incarnation: 2, .. })), "{change:?}");
 }
 
 #[test]
-fn a_standby_whose_log_is_there_still_is_left_alone() {
+fn a_standby_whose_wal_the_leader_still_has_is_not_rebuilt() {
     let mut world = three().out("c").report("a", |report| report.oldest_log = Some(Lsn(END)));
     assert_eq!(world.decide().change, None);
 }
 
 #[test]
-fn one_that_streams_needs_no_older_log() {
+fn a_streaming_standby_needs_no_older_wal() {
     let mut world = three().report("a", |report| report.oldest_log = Some(Lsn(END + 1)));
     assert_eq!(world.decide().change, None);
 }
 
 #[test]
-fn a_member_of_the_set_without_its_log_leaves_the_set_first() {
-    let mut world = three().deaf("c").report("a", |report| report.oldest_log = Some(Lsn(END + 1)));
+fn a_member_of_the_set_that_lacks_wal_leaves_the_set_first() {
+    let mut world = three().disconnected("c").report("a", |report| report.oldest_log = Some(Lsn(END + 1)));
     let leaves = ClusterChange::SetSyncSet { epoch: Epoch(1), set: set(&["b"], 1) };
     assert_eq!(world.decide().change, Some(leaves));
 }
@@ -72,7 +72,7 @@ fn a_member_of_the_set_without_its_log_leaves_the_set_first() {
 #[test]
 fn a_member_that_is_no_better_after_a_copy_waits_ever_longer_for_the_next() {
     let refused = || Trouble::StreamRefused { why: "requested WAL segment has already been removed".into() };
-    let mut world = three().out("c").ails("c", refused());
+    let mut world = three().out("c").with_trouble("c", refused());
     assert!(matches!(world.decide().change, Some(ClusterChange::Rebuild { incarnation: 2, .. })));
     world =
         world.recorded(|record| record.members.get_mut(&member("c")).unwrap().incarnation = 2).report("c", |report| {
@@ -91,7 +91,7 @@ fn a_member_that_is_no_better_after_a_copy_waits_ever_longer_for_the_next() {
 #[test]
 fn a_copy_made_under_an_earlier_leader_is_no_reason_to_wait() {
     let refused = || Trouble::StreamRefused { why: "requested WAL segment has already been removed".into() };
-    let mut world = three().out("c").ails("c", refused()).recorded(|record| record.history.push(led_by("a", 1)));
+    let mut world = three().out("c").with_trouble("c", refused()).recorded(|record| record.history.push(led_by("a", 1)));
     let (now, held) = (world.observed.now, world.record.members[&member("c")].clone());
     let before = pgstead_types::record::MemberRecord { incarnation: 0, ..held };
     super::note_rebuild(&world.record, &world.policy, &mut world.memory, &before, now);
@@ -120,17 +120,17 @@ fn led_by(leader: &str, epoch: u64) -> pgstead_types::record::HistoryEntry {
 }
 
 #[test]
-fn a_corrupted_leader_gives_way_and_a_corrupted_standby_is_made_anew() {
-    assert_eq!(begins(&three().ails("a", corrupted()).decide()), Some(EpochReason::DataCorruption));
-    let change = three().out("c").ails("c", corrupted()).decide().change;
+fn a_corrupted_leader_is_replaced_and_a_corrupted_standby_is_rebuilt() {
+    assert_eq!(begins(&three().with_trouble("a", corrupted()).decide()), Some(EpochReason::DataCorruption));
+    let change = three().out("c").with_trouble("c", corrupted()).decide().change;
     assert!(matches!(change, Some(ClusterChange::Rebuild { .. })), "{change:?}");
 }
 
 #[test]
-fn while_clients_are_held_nobody_who_is_needed_waits_for_the_pause() {
+fn while_clients_are_held_a_needed_standby_is_rebuilt_without_delay() {
     let refused = Trouble::StreamRefused { why: "requested WAL segment has already been removed".into() };
     let promised = |name: &str, world: World| world.promised(name, 2, at(2, END));
-    let world = promised("c", promised("b", three())).ails("c", refused).chosen("b", set(&["c"], 1));
+    let world = promised("c", promised("b", three())).with_trouble("c", refused).chosen("b", set(&["c"], 1));
     let mut world = world.promotes("b").noted("b").gone("a");
     let (now, held) = (world.observed.now, world.record.members[&member("c")].clone());
     // The standby's previous incarnation was rebuilt just now.
@@ -140,28 +140,28 @@ fn while_clients_are_held_nobody_who_is_needed_waits_for_the_pause() {
 }
 
 #[test]
-fn a_member_whose_recovery_is_stuck_and_that_is_needed_is_made_anew_with_the_choice() {
+fn a_needed_standby_with_stuck_recovery_is_rebuilt_with_the_choice() {
     let stuck = Trouble::RecoveryStuck { why: "it reads nothing".into() };
     let world = world().leader("a").standby("b", lag(0)).electing(EpochReason::SyncSetChange, Some("a"));
-    let world = world.report("b", |report| report.postgres = PostgresSeen::Starting).ails("b", stuck);
+    let world = world.report("b", |report| report.postgres = PostgresSeen::Starting).with_trouble("b", stuck);
     match world.promised("a", 2, at(2, END)).decide().change {
         Some(ClusterChange::Choose { sync_set, rebuild, .. }) => {
-            assert_eq!((sync_set.members, rebuild), ([life("b", 2)].into(), vec![member("b")]));
+            assert_eq!((sync_set.members, rebuild), ([incarnation("b", 2)].into(), vec![member("b")]));
         }
         other => panic!("expected a choice, found {other:?}"),
     }
 }
 
 #[test]
-fn a_leader_on_a_full_pool_gives_way_to_one_with_room_and_loses_nothing_for_it() {
+fn a_leader_on_a_full_pool_hands_over_only_to_free_space_and_without_loss() {
     let on_full = || Trouble::PoolFull { brimming: false };
-    assert_eq!(begins(&three().ails("a", on_full()).decide()), Some(EpochReason::StorageFailed));
+    assert_eq!(begins(&three().with_trouble("a", on_full()).decide()), Some(EpochReason::StorageFailed));
     // The election chooses the candidate whose storage pool has free space.
-    let world = three().ails("a", on_full()).ails("b", on_full()).electing(EpochReason::StorageFailed, None);
+    let world = three().with_trouble("a", on_full()).with_trouble("b", on_full()).electing(EpochReason::StorageFailed, None);
     let world = world.promised("a", 2, at(2, END)).promised("b", 2, at(2, END));
     assert_eq!(chosen(&world.promised("c", 2, at(2, END)).decide()), Some(member("c")));
     // A leader on a full pool stays if all pools are full, or if a failover could lose commits.
-    let nowhere = three().ails("a", on_full()).ails("b", on_full()).ails("c", on_full());
+    let nowhere = three().with_trouble("a", on_full()).with_trouble("b", on_full()).with_trouble("c", on_full());
     assert_eq!(begins(&{ nowhere }.decide()), None);
     let asynchronous = |record: &mut pgstead_types::record::ClusterRecord| {
         record.spec.durability = pgstead_types::spec::Durability::Asynchronous;
@@ -170,16 +170,16 @@ fn a_leader_on_a_full_pool_gives_way_to_one_with_room_and_loses_nothing_for_it()
             config.sync_set = Default::default();
         }
     };
-    assert_eq!(begins(&three().recorded(asynchronous).ails("a", on_full()).decide()), None);
+    assert_eq!(begins(&three().recorded(asynchronous).with_trouble("a", on_full()).decide()), None);
 }
 
 #[test]
-fn nobody_is_made_anew_from_a_corrupted_leader() {
+fn no_standby_is_rebuilt_from_a_corrupted_leader() {
     // b is unreachable, so c cannot be elected. c lacks WAL that the leader has removed, but has the last uncorrupted data.
     let refused = || Trouble::StreamRefused { why: "requested WAL segment has already been removed".into() };
     for in_set in [true, false] {
-        let world = three().gone("b").ails("a", corrupted()).ails("c", refused());
-        let mut world = if in_set { world.deaf("c") } else { world.out("c") };
+        let world = three().gone("b").with_trouble("a", corrupted()).with_trouble("c", refused());
+        let mut world = if in_set { world.disconnected("c") } else { world.out("c") };
         let plan = world.decide();
         assert_eq!(plan.change, None, "in the set: {in_set}");
         assert!(plan.findings.iter().any(|finding| finding.code == "no_good_source"), "{:?}", plan.findings);
@@ -187,7 +187,7 @@ fn nobody_is_made_anew_from_a_corrupted_leader() {
 }
 
 #[test]
-fn a_new_member_is_not_copied_from_a_corrupted_leader_and_a_person_of_an_asynchronous_cluster_hears_what_helps() {
+fn a_corrupted_asynchronous_leader_is_not_copied_and_the_findings_advise_a_switchover() {
     let asynchronous = |record: &mut pgstead_types::record::ClusterRecord| {
         record.spec.durability = pgstead_types::spec::Durability::Asynchronous;
         for config in &mut record.configs {
@@ -195,9 +195,9 @@ fn a_new_member_is_not_copied_from_a_corrupted_leader_and_a_person_of_an_asynchr
             config.sync_set = Default::default();
         }
     };
-    let world = three().recorded(asynchronous).ails("a", corrupted());
+    let world = three().recorded(asynchronous).with_trouble("a", corrupted());
     let mut world =
-        world.out("c").report("c", |report| report.data = pgstead_types::report::DataSeen::Absent).deaf("c");
+        world.out("c").report("c", |report| report.data = pgstead_types::report::DataSeen::Absent).disconnected("c");
     let plan = world.decide();
     assert_eq!(plan.change, None);
     for code in ["no_good_source", "data_corruption"] {
@@ -207,8 +207,8 @@ fn a_new_member_is_not_copied_from_a_corrupted_leader_and_a_person_of_an_asynchr
 }
 
 #[test]
-fn a_corrupted_leader_goes_on_where_nobody_can_take_over() {
-    let mut world = three().ails("a", corrupted()).gone("b");
+fn a_corrupted_leader_continues_if_no_member_can_take_over() {
+    let mut world = three().with_trouble("a", corrupted()).gone("b");
     let plan = world.decide();
     assert_eq!(plan.change, None);
     assert!(plan.findings.iter().any(|finding| finding.code == "data_corruption"));
@@ -216,8 +216,8 @@ fn a_corrupted_leader_goes_on_where_nobody_can_take_over() {
 
 #[test]
 fn a_full_disk_on_every_member_changes_no_leader() {
-    assert_eq!(three().ails("a", full()).ails("b", full()).decide().change, None);
-    assert_eq!(begins(&three().ails("a", full()).decide()), Some(EpochReason::StorageFailed));
+    assert_eq!(three().with_trouble("a", full()).with_trouble("b", full()).decide().change, None);
+    assert_eq!(begins(&three().with_trouble("a", full()).decide()), Some(EpochReason::StorageFailed));
 }
 
 #[test]
@@ -225,30 +225,30 @@ fn the_corrupted_are_never_elected_where_others_are_enough() {
     let electing = || three().electing(EpochReason::NodeLost, None).gone("a");
     let longest = at(2, END + 50);
     // Both promises are needed, so the corrupt member's longer WAL may hold acknowledged commits. No leader is elected without it.
-    let mut world = electing().promised("b", 2, longest).ails("b", corrupted()).promised("c", 2, at(2, END));
+    let mut world = electing().promised("b", 2, longest).with_trouble("b", corrupted()).promised("c", 2, at(2, END));
     let change = world.decide_and_apply().expect("the record takes it");
     assert!(matches!(change, Some(ClusterChange::FetchLog { .. })), "{change:?}");
     let mut world = world.report("c", |report| report.fetched = Some(Epoch(2)));
     let codes = ["data_corruption", "log_not_fetched"].map(String::from).to_vec();
     assert_eq!((world.decide().change, world.findings()), (None, codes));
     // With equal positions, the healthy member is chosen.
-    let mut world = electing().promised("b", 2, longest).promised("c", 2, longest).ails("c", corrupted());
+    let mut world = electing().promised("b", 2, longest).promised("c", 2, longest).with_trouble("c", corrupted());
     assert_eq!(chosen(&world.decide()), Some(member("b")));
     // With the old leader's own promise, the corrupt member's promise is not needed.
-    let mut world = three().electing(EpochReason::DataCorruption, None).ails("b", corrupted());
+    let mut world = three().electing(EpochReason::DataCorruption, None).with_trouble("b", corrupted());
     world = world.promised("a", 2, at(2, END)).promised("b", 2, at(2, END)).promised("c", 2, at(2, END));
     assert_ne!(chosen(&world.decide()), Some(member("b")));
 }
 
 #[test]
-fn a_corrupted_promiser_is_not_in_the_new_set() {
-    let mut world = three().electing(EpochReason::NodeLost, None).ails("c", corrupted());
+fn a_corrupted_candidate_is_not_in_the_new_set() {
+    let mut world = three().electing(EpochReason::NodeLost, None).with_trouble("c", corrupted());
     for name in ["a", "b", "c"] {
         world = world.promised(name, 2, at(2, END));
     }
     match world.decide().change {
         Some(ClusterChange::Choose { leader, sync_set, rebuild, .. }) => {
-            assert!(leader.member != member("c") && sync_set.members.iter().all(|life| life.member != member("c")));
+            assert!(leader.member != member("c") && sync_set.members.iter().all(|incarnation| incarnation.member != member("c")));
             assert!(rebuild.is_empty(), "it is made anew once the epoch is confirmed");
         }
         other => panic!("expected a choice, found {other:?}"),
@@ -256,7 +256,7 @@ fn a_corrupted_promiser_is_not_in_the_new_set() {
 }
 
 #[test]
-fn a_leader_that_answers_nobody_is_replaced_though_its_senders_go_on() {
+fn an_unresponsive_leader_is_replaced_although_its_wal_senders_run() {
     let hung = |report: &mut pgstead_types::report::MemberReport| {
         report.postgres = PostgresSeen::Unresponsive { why: "no answer within 3s".into() };
     };
@@ -269,7 +269,7 @@ fn a_leader_that_answers_nobody_is_replaced_though_its_senders_go_on() {
 }
 
 #[test]
-fn a_hung_leader_whom_nobody_could_follow_is_looked_at_when_there_is_news_and_not_all_the_time() {
+fn a_hung_leader_without_a_successor_causes_no_busy_loop() {
     let hung = |report: &mut pgstead_types::report::MemberReport| {
         report.postgres = PostgresSeen::Unresponsive { why: "no answer within 3s".into() };
     };
@@ -295,8 +295,8 @@ fn two_idle() -> World {
 }
 
 #[test]
-fn leaders_lost_again_and_again_are_said_and_slow_the_changes_that_can_wait() {
-    let mut world = three().ails("a", corrupted());
+fn repeated_losses_of_leaders_are_reported_and_delay_changes_that_can_wait() {
+    let mut world = three().with_trouble("a", corrupted());
     for number in 0..world.policy.lost_max {
         let now = world.observed.now;
         world.memory.lost.push((pgstead_types::Epoch(number as u64), member("a"), now));

@@ -45,16 +45,16 @@ fn a_silent_leader_is_replaced_when_its_lease_is_over_and_not_before() {
     let mut world = world.granted("a", Duration::ZERO);
     world.observed.now = Tick::from_millis(over.as_millis() - 1);
     for seen in world.observed.nodes.values_mut() {
-        seen.heard = world.observed.now;
+        seen.reported_at = world.observed.now;
     }
     let mut world = world.silent("a", 9 * SECOND);
     assert!(world.decide().settled());
     world.observed.now = over;
-    assert_eq!(chosen(&world.decide()), Some((life("b", 1), Some(PossibleLoss { bytes: None }))));
+    assert_eq!(chosen(&world.decide()), Some((incarnation("b", 1), Some(PossibleLoss { bytes: None }))));
 }
 
 #[test]
-fn a_new_controller_waits_a_whole_lease_for_what_others_have_granted() {
+fn a_new_controller_waits_a_whole_lease_for_its_predecessors_grants() {
     let mut world = silent_leader();
     world.observed.leases.clear();
     world.observed.elected = Tick::from_millis(99_000);
@@ -67,7 +67,7 @@ fn without_a() -> World {
 }
 
 #[test]
-fn a_log_that_left_the_history_before_the_old_leader_led_is_chosen_last_and_only_after_a_while() {
+fn a_member_on_an_abandoned_timeline_is_chosen_last_and_only_after_a_wait() {
     // B has the longest WAL, but on the timeline that A left at its promotion.
     let mut world = without_a().silent("c", 13 * SECOND).promised("b", 2, at(1, END + 5000));
     let plan = world.decide();
@@ -77,17 +77,17 @@ fn a_log_that_left_the_history_before_the_old_leader_led_is_chosen_last_and_only
         "{}",
         plan.findings[0].message
     );
-    let patience = world.policy.astray_patience;
+    let patience = world.policy.abandoned_wal_patience;
     assert_eq!(plan.wake_at, Some(world.observed.now + patience));
     let mut waited = world.later(patience).silent("a", 13 * SECOND).silent("c", 13 * SECOND);
-    assert_eq!(chosen(&waited.decide()), Some((life("b", 1), Some(PossibleLoss { bytes: None }))));
+    assert_eq!(chosen(&waited.decide()), Some((incarnation("b", 1), Some(PossibleLoss { bytes: None }))));
     // C lags, but it is on A's timeline and therefore wins.
     let mut world = without_a().promised("b", 2, at(1, END + 5000)).promised("c", 2, at(2, END - 200));
-    assert_eq!(chosen(&world.decide()).map(|(life, _)| life), Some(life("c", 1)));
+    assert_eq!(chosen(&world.decide()).map(|(incarnation, _)| incarnation), Some(incarnation("c", 1)));
 }
 
 #[test]
-fn all_who_have_promised_are_all_that_is_waited_for() {
+fn the_election_does_not_wait_once_every_member_has_promised() {
     let mut world = without_a()
         .silent("a", Duration::ZERO)
         .promised("a", 2, at(1, END + 1))
@@ -109,18 +109,18 @@ fn the_loss_is_measured_from_the_last_report() {
         .silent("a", 3 * SECOND);
     world.decide();
     let mut world = world.later(13 * SECOND).silent("a", 13 * SECOND);
-    assert_eq!(chosen(&world.decide()), Some((life("b", 1), Some(PossibleLoss { bytes: Some(300) }))));
+    assert_eq!(chosen(&world.decide()), Some((incarnation("b", 1), Some(PossibleLoss { bytes: Some(300) }))));
 }
 
 #[test]
-fn the_guards_word_ends_the_wait() {
+fn the_guards_report_ends_the_wait_for_the_lease() {
     let gone = |report: &mut pgstead_types::report::MemberReport| {
         report.promised = Epoch(2);
         report.postgres = PostgresSeen::Down { clean: None };
     };
     // The old leader's node reported that Postgres is down and then went silent, so it cannot promise.
     let mut world = silent_leader().report("a", gone);
-    assert_eq!(chosen(&world.decide()).map(|(leader, _)| leader), Some(life("b", 1)));
+    assert_eq!(chosen(&world.decide()).map(|(leader, _)| leader), Some(incarnation("b", 1)));
     // A report of a stopped Postgres from an older epoch proves nothing: it may predate the primary.
     let mut world = silent_leader().report("a", |report| report.postgres = PostgresSeen::Down { clean: None });
     assert_eq!(world.findings(), ["lease_runs"]);
@@ -135,7 +135,7 @@ fn the_guards_word_ends_the_wait() {
 }
 
 #[test]
-fn a_leader_that_was_down_is_out_while_it_starts_again() {
+fn a_leader_that_was_down_stays_fenced_while_it_starts_again() {
     let down = |report: &mut pgstead_types::report::MemberReport| {
         report.promised = Epoch(2);
         report.postgres = PostgresSeen::Down { clean: None };
@@ -146,7 +146,7 @@ fn a_leader_that_was_down_is_out_while_it_starts_again() {
     let mut world = world.promised("b", 2, at(2, END)).promised("c", 2, at(2, END - 200)).later(SECOND);
     assert_eq!(world.findings(), ["promises_arriving"], "its own promise is worth a moment");
     let mut world = world.later(2 * SECOND);
-    assert_eq!(chosen(&world.decide()).map(|(leader, _)| leader), Some(life("b", 1)));
+    assert_eq!(chosen(&world.decide()).map(|(leader, _)| leader), Some(incarnation("b", 1)));
 }
 
 #[test]
@@ -161,14 +161,14 @@ fn a_leader_that_is_back_is_awaited_and_loses_nothing() {
     assert_eq!((plan.settled(), plan.findings[0].code.as_str()), (true, "promises_arriving"));
     // The old leader has restarted as a standby and reports more WAL than any other member.
     let mut world = world.promised("a", 2, at(2, END + 70));
-    assert_eq!(chosen(&world.decide()), Some((life("a", 1), None)));
+    assert_eq!(chosen(&world.decide()), Some((incarnation("a", 1), None)));
     // If a standby has as much WAL as the old leader, the standby is chosen and nothing is lost.
     let mut world = world.promised("a", 2, at(2, END - 50));
-    assert_eq!(chosen(&world.decide()), Some((life("b", 1), None)));
+    assert_eq!(chosen(&world.decide()), Some((incarnation("b", 1), None)));
 }
 
 #[test]
-fn a_leader_that_is_away_is_not_awaited_once_it_is_out() {
+fn an_unreachable_leader_is_not_awaited_after_its_lease() {
     let mut world = silent_leader().later(13 * SECOND).silent("a", 16 * SECOND);
     world.observed.elected = Tick::from_millis(0);
     world.decide();
@@ -178,7 +178,7 @@ fn a_leader_that_is_away_is_not_awaited_once_it_is_out() {
 
 #[test]
 fn the_epoch_is_opened_without_the_leader() {
-    let mut world = three().silent("a", 3 * SECOND).deaf("b").deaf("c");
+    let mut world = three().silent("a", 3 * SECOND).disconnected("b").disconnected("c");
     assert!(matches!(world.decide().change, Some(ClusterChange::BeginEpoch { reason: EpochReason::NodeSilent, .. })));
     // No epoch is opened while all reachable members refuse elections.
     let refuse = |report: &mut pgstead_types::report::MemberReport| {
@@ -196,7 +196,7 @@ fn standbys_of_an_asynchronous_leader_never_count() {
 }
 
 #[test]
-fn a_cluster_that_merely_went_down_to_nobody_is_not_electable_by_time() {
+fn an_expired_lease_does_not_excuse_a_synchronous_set_that_shrank_to_empty() {
     let mut world = silent_leader();
     world.record.configs[0].asynchronous = false;
     let mut world = world.later(60 * SECOND).silent("a", 60 * SECOND);
@@ -224,7 +224,7 @@ fn the_other_rule_begins_with_a_planned_epoch_of_the_same_leader() {
 }
 
 #[test]
-fn what_a_change_of_leader_may_have_lost_stays_to_be_seen() {
+fn a_possible_loss_stays_visible_as_a_finding() {
     let mut world = three();
     world.record.history[0].possible_loss = Some(PossibleLoss { bytes: Some(300) });
     assert_eq!(world.findings(), ["may_have_lost"]);
@@ -241,7 +241,7 @@ fn an_unconfirmed_leader_has_acknowledged_nothing_to_wait_for() {
         let position = at(2, END - 200);
         report.promised = Epoch(3);
         report.answer =
-            Some(pgstead_types::report::PromiseAnswer { epoch: Epoch(3), incarnation: life("c", 1), position });
+            Some(pgstead_types::report::PromiseAnswer { epoch: Epoch(3), incarnation: incarnation("c", 1), position });
         report.postgres = PostgresSeen::Standby(StandbySeen {
             upstream: None,
             receiver: None,
@@ -254,11 +254,11 @@ fn an_unconfirmed_leader_has_acknowledged_nothing_to_wait_for() {
             unfinished: None,
         });
     });
-    assert_eq!(chosen(&world.decide()).map(|(leader, _)| leader), Some(life("c", 1)));
+    assert_eq!(chosen(&world.decide()).map(|(leader, _)| leader), Some(incarnation("c", 1)));
 }
 
 #[test]
-fn commits_wait_for_standbys_only_when_so_many_are_here() {
+fn a_cluster_becomes_synchronous_only_when_enough_standbys_have_caught_up() {
     let asked = || {
         three().recorded(|record| {
             record.spec.durability = Durability::Strict;
@@ -275,14 +275,14 @@ fn commits_wait_for_standbys_only_when_so_many_are_here() {
 
 /// An undelete is not a failure, so the controller gives up no commits in order to finish sooner.
 #[test]
-fn whoever_led_when_the_cluster_was_deleted_is_waited_for_when_it_is_given_back() {
+fn an_undelete_waits_for_the_last_asynchronous_leader() {
     let undeleted = || three().electing(EpochReason::Undeleted, Some("a")).gone("a");
     let others = |world: World| world.promised("b", 2, at(2, END - 50)).promised("c", 2, at(2, END - 200));
     let mut world = others(undeleted()).later(600 * SECOND);
     assert_eq!((chosen(&world.decide()), world.findings()), (None, vec!["promise_missing".to_string()]));
     let mut world = world.returned("a").promised("a", 2, at(2, END));
     world.decide();
-    assert_eq!(chosen(&world.later(10 * SECOND).decide()), Some((life("a", 1), None)));
+    assert_eq!(chosen(&world.later(10 * SECOND).decide()), Some((incarnation("a", 1), None)));
     // The operator may force a failover without the old leader. A leader that has lost its data is not waited for.
     let check = |world: &World| {
         let found = crate::check_forced(&world.record, &world.observed, &world.policy, member("b"));
@@ -292,5 +292,5 @@ fn whoever_led_when_the_cluster_was_deleted_is_waited_for_when_it_is_given_back(
     let mut lost = others(undeleted().returned("a").lost_data("a"));
     lost.decide();
     let mut lost = lost.later(10 * SECOND);
-    assert_eq!(chosen(&lost.decide()).map(|(leader, _)| leader), Some(life("b", 1)));
+    assert_eq!(chosen(&lost.decide()).map(|(leader, _)| leader), Some(incarnation("b", 1)));
 }

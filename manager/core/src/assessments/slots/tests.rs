@@ -29,7 +29,7 @@ fn with(slots: Vec<SlotSeen>) -> World {
     cluster.report("a", |report| report.slots = Some(seen))
 }
 
-fn told(world: &mut World) -> Vec<(String, String)> {
+fn slot_findings(world: &mut World) -> Vec<(String, String)> {
     let findings = world.decide().findings.into_iter().filter(|finding| finding.code.starts_with("slot"));
     findings.map(|finding| (finding.code, finding.message)).collect()
 }
@@ -37,15 +37,15 @@ fn told(world: &mut World) -> Vec<(String, String)> {
 #[test]
 fn slots_within_their_budget_are_nothing_to_talk_of() {
     let mut world = with(vec![slot("barman", SlotKind::Physical, 699), slot("old", SlotKind::Physical, 0)]);
-    assert_eq!(told(&mut world), vec![]);
+    assert_eq!(slot_findings(&mut world), vec![]);
 }
 
 #[test]
-fn a_slot_near_its_budget_is_named_with_whose_it_is_and_what_to_do() {
-    let member = life("b", 1).to_string();
+fn a_slot_near_its_budget_is_reported_with_its_owner_and_advice() {
+    let member = incarnation("b", 1).to_string();
     let mut world = with(vec![slot(&member, SlotKind::Physical, 987), slot("warehouse", SlotKind::Logical, 712)]);
-    let told: Vec<_> = told(&mut world).into_iter().filter(|(code, _)| code == "slot_near_budget").collect();
-    let [(_, first), (_, second)] = &told[..] else { panic!("{told:?}") };
+    let slot_findings: Vec<_> = slot_findings(&mut world).into_iter().filter(|(code, _)| code == "slot_near_budget").collect();
+    let [(_, first), (_, second)] = &slot_findings[..] else { panic!("{slot_findings:?}") };
     assert!(first.contains("the slot of b") && first.contains("over 90 %") && first.contains("lost first"), "{first}");
     assert!(second.contains("the logical slot warehouse of database app") && second.contains("over 70 %"), "{second}");
     assert!(!second.contains("lost first"), "{second}");
@@ -54,26 +54,26 @@ fn a_slot_near_its_budget_is_named_with_whose_it_is_and_what_to_do() {
 #[test]
 fn a_lost_slot_is_named() {
     let lost = SlotSeen { lost: true, retained: None, ..slot("warehouse", SlotKind::Logical, 0) };
-    let told = told(&mut with(vec![lost]));
-    assert!(matches!(&told[..], [(code, text)] if code == "slot_lost" && text.contains("warehouse")), "{told:?}");
+    let slot_findings = slot_findings(&mut with(vec![lost]));
+    assert!(matches!(&slot_findings[..], [(code, text)] if code == "slot_lost" && text.contains("warehouse")), "{slot_findings:?}");
 }
 
 #[test]
 fn without_a_limit_no_slot_is_near_it() {
     let mut world = with(vec![slot("barman", SlotKind::Physical, 10_000)]);
     world = world.report("a", |report| report.slots.as_mut().unwrap().budget = None);
-    assert_eq!(told(&mut world), vec![]);
+    assert_eq!(slot_findings(&mut world), vec![]);
 }
 
 #[test]
 fn a_logical_slot_that_a_failover_leaves_behind_is_named() {
-    let codes = |world: &mut World| -> Vec<String> { told(world).into_iter().map(|(code, _)| code).collect() };
+    let codes = |world: &mut World| -> Vec<String> { slot_findings(world).into_iter().map(|(code, _)| code).collect() };
     let logical = slot("warehouse", SlotKind::Logical, 1);
     let newer = |slots| with(slots).recorded(|record| record.postgres_major = 17);
     assert_eq!(codes(&mut newer(vec![logical.clone()])), ["slot_not_kept"], "nobody asked for it");
     let kept = SlotSeen { failover: true, ..logical };
     let mut world = newer(vec![kept.clone()]);
-    let found = told(&mut world);
+    let found = slot_findings(&mut world);
     assert!(matches!(&found[..], [(code, text)] if code == "slot_not_copied" && text.contains("b, c")), "{found:?}");
     let copies = vec![SlotSeen { synced: true, ..kept }];
     let copy = SlotsSeen { slots: copies, total: 1, ..SlotsSeen::default() };
@@ -82,17 +82,17 @@ fn a_logical_slot_that_a_failover_leaves_behind_is_named() {
     world = world
         .report("b", |report| report.slots = Some(copy.clone()))
         .report("c", |report| report.slots = Some(unfinished));
-    let found = told(&mut world);
+    let found = slot_findings(&mut world);
     assert!(
         matches!(&found[..], [(code, text)] if code == "slot_not_copied" && text.contains(" on c yet")),
         "{found:?}"
     );
     world = world.report("c", |report| report.slots = Some(copy));
-    assert_eq!(told(&mut world), vec![]);
+    assert_eq!(slot_findings(&mut world), vec![]);
 }
 
 #[test]
-fn before_17_a_slot_is_named_with_who_has_no_copy_of_it_and_how_one_is_made() {
+fn before_17_the_finding_names_the_standbys_without_a_copy_of_a_slot() {
     let kept = SlotSeen { failover: true, ..slot("warehouse", SlotKind::Logical, 1) };
     let copies = |temporary| {
         let copy = SlotSeen { synced: true, temporary, ..slot("warehouse", SlotKind::Logical, 1) };
@@ -104,24 +104,24 @@ fn before_17_a_slot_is_named_with_who_has_no_copy_of_it_and_how_one_is_made() {
     assert!(text.contains("not complete on b yet") && text.contains("not on c:"), "{text}");
     assert!(text.contains("cluster restart"), "{text}");
     world = world.report("c", |report| report.slots = copies(false)).report("b", |report| report.slots = copies(false));
-    assert_eq!(told(&mut world), vec![]);
+    assert_eq!(slot_findings(&mut world), vec![]);
 }
 
 #[test]
 fn before_17_members_of_a_minor_version_that_copies_nothing_are_named_with_what_they_need() {
     let kept = SlotSeen { failover: true, ..slot("warehouse", SlotKind::Logical, 1) };
     let runs = |version| Some(SlotsSeen { version: Some(version), ..SlotsSeen::default() });
-    let told = |version| {
+    let slot_findings = |version| {
         let world = with(vec![kept.clone()]).report("b", |report| report.slots = runs(150_013));
         let world = world.report("c", |report| report.slots = runs(150_012));
         let mut world = world.report("a", |report| report.slots.as_mut().unwrap().version = Some(version));
         findings_of(&mut world, "slot_not_copied")
     };
-    let found = told(150_018);
+    let found = slot_findings(150_018);
     let [text] = &found[..] else { panic!("{found:?}") };
     assert!(text.contains("not on b:") && text.contains("cannot be copied to c:"), "{text}");
     assert!(text.contains("Postgres 15.13 or later"), "{text}");
-    let found = told(150_000);
+    let found = slot_findings(150_000);
     assert!(matches!(&found[..], [text] if text.contains("cannot be copied to b, c:")), "{found:?}");
 }
 
@@ -148,7 +148,7 @@ fn before_17_a_restart_hands_over_only_once_the_copies_that_it_made_are_complete
 }
 
 #[test]
-fn a_restart_hands_over_by_looks_that_show_a_slot_made_just_before_it() {
+fn a_restart_waits_for_slot_lists_that_include_a_slot_created_just_before() {
     let slots = |names: &[&str], copied, revision| {
         let one = |name: &&str| SlotSeen { failover: true, synced: copied, ..slot(name, SlotKind::Logical, 1) };
         let (slots, total) = (names.iter().map(one).collect(), names.len() as u32);
@@ -188,7 +188,7 @@ fn findings_of(world: &mut World, code: &str) -> Vec<String> {
 }
 
 #[test]
-fn who_runs_without_what_was_asked_for_is_named() {
+fn a_member_that_still_runs_without_logical_replication_is_named() {
     let runs = |logical| Some(SlotsSeen { logical: Some(logical), ..SlotsSeen::default() });
     let mut world = with(vec![]).recorded(|record| record.spec.logical_replication = true);
     world = world.report("b", |report| report.slots = runs(false)).report("c", |report| report.slots = runs(true));
@@ -219,7 +219,7 @@ fn a_standbys_own_slot_is_named_where_the_leader_has_none_like_it() {
 }
 
 #[test]
-fn slots_and_streams_of_people_are_too_many_before_members_lack_any() {
+fn too_many_user_slots_are_reported_before_members_lack_any() {
     let slots = |count: usize| (0..count).map(|n| slot(&format!("s{n}"), SlotKind::Physical, 0)).collect::<Vec<_>>();
     let limited = |count: usize| {
         with(slots(count)).report("a", |report| {
@@ -234,8 +234,8 @@ fn slots_and_streams_of_people_are_too_many_before_members_lack_any() {
 }
 
 #[test]
-fn a_slot_that_keeps_old_rows_is_named_whosever_it_is() {
-    let member = SlotSeen { rows_age: Some(25_000_000), ..slot(&life("b", 1).to_string(), SlotKind::Physical, 1) };
+fn any_slot_that_keeps_old_rows_is_reported() {
+    let member = SlotSeen { rows_age: Some(25_000_000), ..slot(&incarnation("b", 1).to_string(), SlotKind::Physical, 1) };
     let young = SlotSeen { rows_age: Some(9_999_999), ..slot("barman", SlotKind::Physical, 1) };
     let found = findings_of(&mut with(vec![member, young]), "slot_keeps_rows");
     assert!(matches!(&found[..], [text] if text.contains("the slot of b") && text.contains("20000000")), "{found:?}");

@@ -26,17 +26,17 @@ fn promotes_the_member_with_most_wal() {
         at(2, END),
     );
     let (leader, set, rebuilt) = choice(&world.decide());
-    assert_eq!((leader, set, rebuilt), (life("c", 1), [life("b", 1)].into(), 0));
+    assert_eq!((leader, set, rebuilt), (incarnation("c", 1), [incarnation("b", 1)].into(), 0));
 }
 
 #[test]
-fn a_newer_timeline_outranks_a_longer_log() {
+fn a_newer_timeline_outranks_a_higher_lsn() {
     let mut world = three()
         .electing(EpochReason::NodeLost, None)
         .gone("a")
         .promised("b", 2, at(1, END + 500))
         .promised("c", 2, at(2, END));
-    assert_eq!(choice(&world.decide()).0, life("c", 1));
+    assert_eq!(choice(&world.decide()).0, incarnation("c", 1));
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn the_old_leader_alone_is_enough_and_waits_for_the_others_in_its_set() {
     let mut world =
         three().electing(EpochReason::PostgresEnded, None).gone("b").gone("c").promised("a", 2, at(2, END + 50));
     let (leader, set, rebuilt) = choice(&world.decide());
-    assert_eq!((leader, set, rebuilt), (life("a", 1), [life("b", 1), life("c", 1)].into(), 0));
+    assert_eq!((leader, set, rebuilt), (incarnation("a", 1), [incarnation("b", 1), incarnation("c", 1)].into(), 0));
 }
 
 #[test]
@@ -66,34 +66,34 @@ fn the_old_leader_is_passed_over_where_the_others_are_enough() {
         .promised("b", 2, at(2, END))
         .promised("c", 2, at(2, END));
     let (leader, set, _) = choice(&world.decide());
-    assert_ne!(leader, life("a", 1));
-    assert!(!set.contains(&life("a", 1)), "its log may reach beyond the chosen one's");
+    assert_ne!(leader, incarnation("a", 1));
+    assert!(!set.contains(&incarnation("a", 1)), "its log may reach beyond the chosen one's");
 }
 
 #[test]
-fn of_two_members_the_one_that_is_away_stays_as_it_is() {
+fn in_a_cluster_of_two_the_unreachable_member_keeps_its_incarnation() {
     let mut world = two().electing(EpochReason::NodeLost, None).gone("a").promised("b", 2, at(2, END));
-    assert_eq!(choice(&world.decide()), (life("b", 1), [life("a", 1)].into(), 0));
+    assert_eq!(choice(&world.decide()), (incarnation("b", 1), [incarnation("a", 1)].into(), 0));
 }
 
 #[test]
-fn a_promiser_outside_the_chosen_ones_history_is_made_anew_where_it_is_needed() {
+fn a_diverged_candidate_is_rebuilt_if_the_new_set_needs_it() {
     let mut world = two().electing(EpochReason::PostgresEnded, Some("b")).promised("a", 2, at(1, FORK + 50)).promised(
         "b",
         2,
         at(2, END),
     );
-    assert_eq!(choice(&world.decide()), (life("b", 1), [life("a", 2)].into(), 1));
+    assert_eq!(choice(&world.decide()), (incarnation("b", 1), [incarnation("a", 2)].into(), 1));
 }
 
 #[test]
-fn a_member_whose_data_is_gone_is_made_anew_where_it_is_needed() {
+fn a_member_whose_data_is_gone_is_rebuilt_if_the_new_set_needs_it() {
     let mut world = two().electing(EpochReason::SyncSetChange, Some("a")).lost_data("b").promised("a", 2, at(2, END));
-    assert_eq!(choice(&world.decide()), (life("a", 1), [life("b", 2)].into(), 1));
+    assert_eq!(choice(&world.decide()), (incarnation("a", 1), [incarnation("b", 2)].into(), 1));
 }
 
 #[test]
-fn the_preferred_one_is_taken_only_where_it_holds_as_much() {
+fn the_preferred_member_is_chosen_only_if_it_has_as_much_wal() {
     let electing = |c| {
         three()
             .electing(EpochReason::Switchover, Some("c"))
@@ -102,8 +102,8 @@ fn the_preferred_one_is_taken_only_where_it_holds_as_much() {
             .promised("c", 2, c)
             .decide()
     };
-    assert_eq!(choice(&electing(at(2, END))).0, life("c", 1));
-    assert_eq!(choice(&electing(at(2, END - 1))).0, life("b", 1));
+    assert_eq!(choice(&electing(at(2, END))).0, incarnation("c", 1));
+    assert_eq!(choice(&electing(at(2, END - 1))).0, incarnation("b", 1));
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn a_switchover_waits_for_the_checkpoint_and_then_drains() {
 }
 
 #[test]
-fn a_switchover_elects_when_the_targets_log_reaches_beyond_the_shutdown_checkpoint() {
+fn a_switchover_elects_when_the_target_has_the_shutdown_checkpoint() {
     let clean = |lsn| Some(CleanStop { timeline: Timeline(2), checkpoint: Lsn(lsn) });
     let mut early = three().switchover("a", "c", true).down("a", clean(END));
     assert_eq!(early.findings(), ["switchover_drains"]);
@@ -55,7 +55,7 @@ fn a_new_leader_that_is_lost_before_it_lets_clients_in_is_replaced_in_spite_of_i
 }
 
 #[test]
-fn a_standby_that_is_about_to_answer_leads_rather_than_the_one_that_has_just_failed() {
+fn a_standby_that_is_about_to_answer_is_preferred_to_the_failed_leader() {
     let enough = || three().electing(EpochReason::PostgresEnded, None).promised("a", 2, at(2, END));
     let patience = Policy::default().promise_patience;
     let mut waits = enough();
@@ -93,7 +93,7 @@ fn a_restart_takes_standbys_one_at_a_time_and_the_leader_last() {
 }
 
 #[test]
-fn the_leader_does_not_go_down_for_one_that_only_it_could_elect() {
+fn the_leader_does_not_stop_for_a_target_that_only_its_own_promise_could_elect() {
     // The sync set is being changed, and the recorded set is still empty.
     let changing = |world: World| {
         world.with_primary(|primary| primary.sync_set = Some(SyncSet::default())).recorded(|record| {
@@ -137,7 +137,7 @@ fn restarts_for_connections(higher: Option<bool>, remaining: &[&str]) -> World {
 }
 
 #[test]
-fn settings_that_standbys_share_go_down_on_the_leader_first_which_leads_again() {
+fn settings_that_standbys_must_match_are_lowered_on_the_leader_first() {
     let mut lowered = restarts_for_connections(Some(true), &["a", "b", "c"]);
     let first = lowered.decide_and_apply().unwrap();
     assert_eq!(first, Some(ClusterChange::RestartLeader { to: member("a") }));
@@ -159,9 +159,9 @@ fn settings_that_standbys_share_go_down_on_the_leader_first_which_leads_again() 
 }
 
 #[test]
-fn a_leader_does_not_go_first_while_a_standby_is_away() {
+fn a_leader_does_not_restart_first_while_a_standby_does_not_stream() {
     let mut waits = restarts_for_connections(Some(true), &["a", "b", "c"])
-        .with_primary(|primary| primary.senders.retain(|sender| sender.incarnation != Some(life("c", 1))));
+        .with_primary(|primary| primary.senders.retain(|sender| sender.incarnation != Some(incarnation("c", 1))));
     let change = waits.decide().change;
     assert!(
         !matches!(change, Some(ClusterChange::RestartLeader { .. } | ClusterChange::BeginEpoch { .. })),
@@ -191,7 +191,7 @@ fn a_leader_that_went_first_and_refuses_the_settings_ends_the_whole_restart() {
 }
 
 #[test]
-fn a_creation_has_ended_when_everyone_streams() {
+fn a_creation_ends_when_every_standby_streams() {
     let created = three().recorded(|record| record.creating = Some(OPERATION)).decide();
     assert_eq!(created.ended, Some((OPERATION, None)));
 }
@@ -242,9 +242,9 @@ fn a_change_of_settings_waits_for_a_node_that_is_only_late() {
     assert_eq!(changed().silent("c", policy.report_patience).decide().ended, ended);
     assert_eq!(changed().gone("c").decide().ended, ended);
 
-    let mut unheard = changed();
-    unheard.observed.nodes.remove(&unheard.record.members[&member("c")].node);
-    unheard.observed.elected = unheard.observed.now;
-    assert_eq!(unheard.decide().ended, None);
-    assert_eq!(unheard.later(policy.report_patience).decide().ended, ended);
+    let mut unreported = changed();
+    unreported.observed.nodes.remove(&unreported.record.members[&member("c")].node);
+    unreported.observed.elected = unreported.observed.now;
+    assert_eq!(unreported.decide().ended, None);
+    assert_eq!(unreported.later(policy.report_patience).decide().ended, ended);
 }

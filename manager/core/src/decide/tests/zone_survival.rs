@@ -23,10 +23,10 @@ fn a_neighbour_that_has_caught_up_stays_outside_of_the_set() {
 }
 
 #[test]
-fn a_neighbour_that_hears_the_leader_does_not_hold_up_the_failover() {
-    let nearly = || five().gone("a").deaf("c").deaf("d");
+fn a_connected_neighbour_does_not_prevent_the_failover() {
+    let nearly = || five().gone("a").disconnected("c").disconnected("d");
     assert_eq!(nearly().decide().change, None, "e still acknowledges");
-    let change = nearly().deaf("e").decide().change;
+    let change = nearly().disconnected("e").decide().change;
     assert!(matches!(change, Some(ClusterChange::BeginEpoch { reason: EpochReason::NodeLost, .. })), "{change:?}");
 }
 

@@ -6,24 +6,24 @@ fn surviving(survive: Survive, members: u8) -> ClusterSpec {
     ClusterSpec { survive, members, ..ClusterSpec::named("app") }
 }
 
-fn placed(all: &Nodes, spec: &ClusterSpec, who: Who<'_>) -> Result<Vec<NodeId>, PlacementError> {
+fn placed(all: &Nodes, spec: &ClusterSpec, request: PlacementRequest<'_>) -> Result<Vec<NodeId>, PlacementError> {
     let facts = Facts::default().with_all(all.record.nodes.keys().copied());
-    place(&all.record, &facts, spec, who).nodes().map(|(nodes, _)| nodes)
+    place(&all.record, &facts, spec, request).nodes().map(|(nodes, _)| nodes)
 }
 
 #[test]
 fn members_are_spread_over_regions_before_zones() {
     let all = nodes(&["eu/a", "eu/b", "eu/c", "eu/d", "us/a", "us/a", "ap/a", "ap/a"]);
     let spec = ClusterSpec { sync_replicas: Some(2), ..surviving(Survive::Region, 6) };
-    assert_eq!(placed(&all, &spec, Who::New), Ok([1, 5, 7, 2, 6, 8].map(id).to_vec()));
+    assert_eq!(placed(&all, &spec, PlacementRequest::New), Ok([1, 5, 7, 2, 6, 8].map(id).to_vec()));
 }
 
 #[test]
 fn two_regions_are_refused_with_the_rule() {
     let all = nodes(&["eu/a", "eu/b", "us/a", "us/b"]);
-    let refused = placed(&all, &surviving(Survive::Region, 3), Who::New).unwrap_err().to_string();
+    let refused = placed(&all, &surviving(Survive::Region, 3), PlacementRequest::New).unwrap_err().to_string();
     assert!(refused.contains("needs members in 3 regions"), "{refused}");
-    assert!(placed(&all, &surviving(Survive::Zone, 3), Who::New).is_ok());
+    assert!(placed(&all, &surviving(Survive::Zone, 3), PlacementRequest::New).is_ok());
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn the_last_member_of_a_third_zone_does_not_move_into_the_others() {
     let cluster = all.cluster(spec.clone(), &[1, 2, 3]);
     let cluster = &all.record.clusters[&cluster];
     let member = *cluster.members.keys().next_back().unwrap();
-    let moved = |to| placed(&all, &spec, Who::Instead { cluster, member, to });
+    let moved = |to| placed(&all, &spec, PlacementRequest::Replacement { cluster, member, to });
     assert!(matches!(moved(Some(id(4))), Err(PlacementError::Unfit { why, .. }) if why.contains("too close")));
     assert_eq!(moved(None), Ok(vec![id(5)]));
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::memory::{CascadeMemory, Pause};
-use crate::observed::testing::{World, life, member, node, world};
+use crate::observed::testing::{World, incarnation, member, node, world};
 use pgstead_types::record::{Standing, SyncSet};
 use pgstead_types::report::{PostgresSeen, ReceiverSeen, Upstream};
 use pgstead_types::spec::Cascade;
@@ -29,10 +29,10 @@ fn asynchronous() -> World {
     world.with_primary(|primary| primary.sync_set = Some(SyncSet::default()))
 }
 /// Makes `name` stream from `relay`, in the record and in its report. The leader has no WAL sender for it.
-fn fed(mut world: World, name: &str, relay: &str) -> World {
+fn cascaded(mut world: World, name: &str, relay: &str) -> World {
     let upstream = Upstream { relay: Some(member(relay)), ..Upstream::of(member("a"), Epoch(1)) };
-    world.record.upstreams.insert(life(name, 1), life(relay, 1));
-    let sender = life(name, 1);
+    world.record.upstreams.insert(incarnation(name, 1), incarnation(relay, 1));
+    let sender = incarnation(name, 1);
     world
         .on_standby(name, |standby| standby.upstream = Some(upstream))
         .with_primary(|primary| primary.senders.retain(|held| held.incarnation != Some(sender)))
@@ -50,14 +50,14 @@ fn none() -> Option<Vec<(MemberId, MemberId)>> {
 }
 
 #[test]
-fn one_of_a_zone_feeds_the_others_once_nothing_changes() {
+fn one_standby_per_zone_becomes_the_relay_once_the_record_is_stable() {
     let mut world = asynchronous();
     let plan = world.decide();
     assert_eq!((plan.change, plan.wake_at), (None, Some(world.observed.now + world.policy.cascade_after)));
     let mut world = world.later(CALM);
     let (b, d, e) = (member("b"), member("d"), member("e"));
     assert_eq!(orders(&mut world), Some(vec![(d, b), (e, b)]));
-    let mut settled = fed(fed(asynchronous(), "d", "b"), "e", "b");
+    let mut settled = cascaded(cascaded(asynchronous(), "d", "b"), "e", "b");
     settled.decide();
     let mut settled = settled.later(CALM);
     assert_eq!(settled.decide().change, None);
@@ -65,14 +65,14 @@ fn one_of_a_zone_feeds_the_others_once_nothing_changes() {
 }
 
 #[test]
-fn without_the_option_or_a_zone_of_two_everybody_streams_from_the_leader() {
+fn without_the_option_or_a_zone_of_two_all_standbys_stream_from_the_leader() {
     let mut off = asynchronous().recorded(|record| record.spec.cascade = Cascade::None);
     off.decide();
     assert_eq!(off.later(CALM).decide().change, None);
     let mut apart = placed(world().leader("a").standby("b", 0).standby("c", 0)).asynchronous();
     apart.decide();
     assert_eq!(apart.later(CALM).decide().change, None);
-    let mut switched_off = fed(asynchronous(), "d", "b").recorded(|record| record.spec.cascade = Cascade::None);
+    let mut switched_off = cascaded(asynchronous(), "d", "b").recorded(|record| record.spec.cascade = Cascade::None);
     assert_eq!(orders(&mut switched_off), none());
 }
 
@@ -84,13 +84,13 @@ fn a_sync_set_keeps_one_more_than_a_commit_needs_and_the_spared_leave_it_first()
     match world.decide_and_apply() {
         // Two of the four standbys are enough for the sync set, so d and e leave it to stream from b.
         Ok(Some(ClusterChange::SetSyncSet { set, .. })) => {
-            assert_eq!(set.members, [life("b", 1), life("c", 1)].into());
+            assert_eq!(set.members, [incarnation("b", 1), incarnation("c", 1)].into());
         }
         other => panic!("{other:?}"),
     }
     // While the sync set is changing, no standby rejoins it and none is cascaded.
     assert_eq!(world.decide().change, None);
-    let two = SyncSet { members: [life("b", 1), life("c", 1)].into(), needed: 2 };
+    let two = SyncSet { members: [incarnation("b", 1), incarnation("c", 1)].into(), needed: 2 };
     let mut short = five().recorded(|record| {
         record.configs[0].sync_set = SyncSet { needed: 2, ..two.clone() };
         record.spec.sync_replicas = Some(2);
@@ -103,9 +103,9 @@ fn a_sync_set_keeps_one_more_than_a_commit_needs_and_the_spared_leave_it_first()
 }
 
 #[test]
-fn an_order_is_taken_back_when_the_relay_is_not_well() {
-    let world = || fed(asynchronous(), "d", "b");
-    assert_eq!(orders(&mut world().gone("b").deaf("d")), none());
+fn a_cascade_ends_when_the_relay_is_unhealthy() {
+    let world = || cascaded(asynchronous(), "d", "b");
+    assert_eq!(orders(&mut world().gone("b").disconnected("d")), none());
     let down = PostgresSeen::Down { clean: None };
     assert_eq!(orders(&mut world().report("b", |report| report.postgres = down)), none());
     let trouble = Trouble::Unwritable { why: "full".into() };
@@ -118,7 +118,7 @@ fn an_order_is_taken_back_when_the_relay_is_not_well() {
 #[test]
 fn a_stream_that_is_cut_for_a_moment_is_waited_for_and_then_not_tried_again_for_a_while() {
     for cut in ["b", "d"] {
-        let mut world = fed(asynchronous(), "d", "b").deaf(cut);
+        let mut world = cascaded(asynchronous(), "d", "b").disconnected(cut);
         let until = world.observed.now + world.policy.cascade_patience;
         let plan = world.decide();
         assert_eq!((plan.change, plan.wake_at), (None, Some(until)), "{cut}");
@@ -156,9 +156,9 @@ fn an_order_that_cannot_work_is_tried_ever_more_rarely() {
 }
 
 #[test]
-fn a_relay_whose_node_is_away_for_a_moment_or_was_not_heard_yet_goes_on() {
+fn a_relay_continues_while_only_its_daemon_is_unreachable() {
     // A new controller receives the leader's report first.
-    let mut world = fed(asynchronous(), "d", "b");
+    let mut world = cascaded(asynchronous(), "d", "b");
     let nodes = std::mem::take(&mut world.observed.nodes);
     world.observed.since = world.observed.now;
     world.observed.nodes = nodes.iter().filter(|(id, _)| **id == node("a")).map(|(id, n)| (*id, n.clone())).collect();
@@ -171,16 +171,16 @@ fn a_relay_whose_node_is_away_for_a_moment_or_was_not_heard_yet_goes_on() {
     let mut away = away.later(CALM);
     assert_eq!(away.decide().change, None);
     // The cascade ends when the leader has no WAL sender for the relay either.
-    let sender = life("b", 1);
+    let sender = incarnation("b", 1);
     let mut ended = away.with_primary(|primary| primary.senders.retain(|held| held.incarnation != Some(sender)));
     assert_eq!(orders(&mut ended), none());
 }
 
 #[test]
-fn more_is_asked_for_only_when_those_who_are_fed_are_back() {
+fn k_is_raised_only_after_cascaded_standbys_have_returned() {
     // With `k` = 2, standbys b, c and e are enough without d. With `k` = 3, d must return to the leader.
-    let mut world = fed(five(), "d", "b").recorded(|record| {
-        record.configs[0].sync_set = SyncSet { members: ["b", "c", "e"].map(|name| life(name, 1)).into(), needed: 2 };
+    let mut world = cascaded(five(), "d", "b").recorded(|record| {
+        record.configs[0].sync_set = SyncSet { members: ["b", "c", "e"].map(|name| incarnation(name, 1)).into(), needed: 2 };
         record.spec.sync_replicas = Some(3);
     });
     let set = world.record.configs[0].sync_set.clone();
@@ -189,9 +189,9 @@ fn more_is_asked_for_only_when_those_who_are_fed_are_back() {
 }
 
 #[test]
-fn a_fed_member_is_no_witness_and_becomes_one_when_its_relay_is_gone_with_the_leader() {
-    let mut world = fed(placed(world().leader("a").standby("b", 0).standby("d", 0)).asynchronous(), "d", "b");
-    world = world.gone("a").gone("b").deaf("d");
+fn a_cascaded_standby_becomes_a_witness_when_relay_and_leader_are_gone() {
+    let mut world = cascaded(placed(world().leader("a").standby("b", 0).standby("d", 0)).asynchronous(), "d", "b");
+    world = world.gone("a").gone("b").disconnected("d");
     assert_eq!(world.findings(), ["no_witness"]);
     assert!(matches!(world.decide_and_apply(), Ok(Some(ClusterChange::SetUpstreams { .. }))));
     // Standby d now tries to stream from the leader and receives nothing, which makes it a witness.
@@ -201,18 +201,18 @@ fn a_fed_member_is_no_witness_and_becomes_one_when_its_relay_is_gone_with_the_le
 
 /// The standby has disconnected from its relay, and the leader has not admitted it.
 fn sent_back(world: World, name: &str) -> World {
-    let told = Upstream::of(member("a"), Epoch(1));
+    let expected = Upstream::of(member("a"), Epoch(1));
     world.on_standby(name, |standby| {
-        standby.upstream = Some(told);
+        standby.upstream = Some(expected);
         standby.receiver = None;
     })
 }
 
 #[test]
-fn while_the_leader_may_acknowledge_a_fed_stream_is_not_cut_and_who_is_sent_back_is_no_witness() {
+fn while_the_leader_may_commit_a_cascade_stays_and_a_returned_standby_is_no_witness() {
     let three = || {
         let world = placed(world().leader("a").standby("b", 0).standby("d", 0)).asynchronous();
-        fed(world.granted("a", Duration::from_secs(2)), "d", "b")
+        cascaded(world.granted("a", Duration::from_secs(2)), "d", "b")
     };
     // The daemons of the leader and the relay restart. Both Postgres instances keep running, and d receives every commit.
     let mut world = three().gone("a").gone("b");
@@ -229,7 +229,7 @@ fn while_the_leader_may_acknowledge_a_fed_stream_is_not_cut_and_who_is_sent_back
     assert_eq!(orders(&mut world), none(), "it acknowledges nothing any more");
 
     // The relay's Postgres is gone too. d is sent back to the leader, but only the leader's node can admit it.
-    let mut world = three().gone("a").gone("b").deaf("d");
+    let mut world = three().gone("a").gone("b").disconnected("d");
     assert!(matches!(world.decide_and_apply(), Ok(Some(ClusterChange::SetUpstreams { .. }))));
     let mut cutting = sent_back(world, "d").on_standby("d", |standby| standby.upstream = None);
     assert_eq!(cutting.findings(), ["no_witness"]);
@@ -240,7 +240,7 @@ fn while_the_leader_may_acknowledge_a_fed_stream_is_not_cut_and_who_is_sent_back
     // If the leader's node admitted d before it became unreachable, the silence of d is evidence.
     let revision = world.record.revision;
     let mut let_in = world.with_primary(|primary| {
-        primary.admitted = [life("d", 1)].into();
+        primary.admitted = [incarnation("d", 1)].into();
         primary.slots = primary.admitted.clone();
     });
     assert_eq!(let_in.findings(), ["no_witness"], "that was before it was sent to b");
@@ -252,9 +252,9 @@ fn while_the_leader_may_acknowledge_a_fed_stream_is_not_cut_and_who_is_sent_back
 }
 
 #[test]
-fn a_leader_that_hangs_is_replaced_though_those_who_are_here_are_no_witnesses() {
+fn a_hung_leader_is_replaced_although_no_reachable_standby_is_a_witness() {
     let hung = PostgresSeen::Unresponsive { why: "no answer".into() };
-    let mut world = fed(placed(world().leader("a").standby("b", 0).standby("d", 0)).asynchronous(), "d", "b")
+    let mut world = cascaded(placed(world().leader("a").standby("b", 0).standby("d", 0)).asynchronous(), "d", "b")
         .granted("a", Duration::ZERO)
         .report("a", |report| report.postgres = hung)
         .gone("b");
@@ -264,9 +264,9 @@ fn a_leader_that_hangs_is_replaced_though_those_who_are_here_are_no_witnesses() 
 }
 
 #[test]
-fn what_a_relay_refuses_is_no_reason_to_copy_anew() {
+fn a_stream_that_a_relay_refuses_is_no_reason_for_a_rebuild() {
     let refused = Trouble::StreamRefused { why: "it is gone".into() };
-    let mut world = fed(asynchronous(), "d", "b")
+    let mut world = cascaded(asynchronous(), "d", "b")
         .on_standby("d", |standby| standby.receiver = Some(ReceiverSeen { streaming: false, silent_ms: 0 }))
         .report("d", |report| report.troubles.push(refused.clone()));
     assert_eq!(world.decide().change, None);
@@ -285,7 +285,7 @@ fn leaving(world: World, name: &str) -> World {
 }
 
 #[test]
-fn who_joins_or_leaves_neither_feeds_nor_is_fed() {
+fn joining_and_leaving_members_are_neither_relays_nor_cascaded() {
     let calm = |mut world: World| {
         world.decide();
         world.later(CALM)
@@ -294,27 +294,27 @@ fn who_joins_or_leaves_neither_feeds_nor_is_fed() {
     assert_eq!(orders(&mut calm(standing(asynchronous(), "b", Standing::Joining))), Some(vec![(e, d)]));
     let removes = |name| Some(ClusterChange::RemoveMember { member: member(name), lost: false });
     assert_eq!(calm(leaving(asynchronous(), "c")).decide().change, removes("c"), "nothing begins meanwhile");
-    assert_eq!(leaving(fed(asynchronous(), "d", "b"), "e").decide().change, removes("e"), "what there is goes on");
+    assert_eq!(leaving(cascaded(asynchronous(), "d", "b"), "e").decide().change, removes("e"), "what there is goes on");
     for leaves in ["b", "d"] {
-        assert_eq!(orders(&mut leaving(fed(asynchronous(), "d", "b"), leaves)), none(), "{leaves}");
+        assert_eq!(orders(&mut leaving(cascaded(asynchronous(), "d", "b"), leaves)), none(), "{leaves}");
     }
 }
 
 #[test]
-fn one_that_leaves_is_missed_where_somebody_is_fed_until_that_one_is_back() {
+fn a_cascaded_standby_returns_first_if_the_set_cannot_spare_a_leaving_member() {
     let counted = |world: World, names: &[&str]| {
-        let set = SyncSet { members: names.iter().map(|name| life(name, 1)).collect(), needed: 1 };
+        let set = SyncSet { members: names.iter().map(|name| incarnation(name, 1)).collect(), needed: 1 };
         let loaded = set.clone();
         world
             .recorded(|record| record.configs[0].sync_set = set)
             .with_primary(|primary| primary.sync_set = Some(loaded))
     };
     let four = placed(world().leader("a").standby("b", 0).standby("d", 0).standby("e", 0));
-    let mut few = leaving(counted(fed(four, "d", "b"), &["b", "e"]), "e");
+    let mut few = leaving(counted(cascaded(four, "d", "b"), &["b", "e"]), "e");
     assert_eq!(orders(&mut few), none());
-    let mut enough = leaving(counted(fed(five(), "d", "b"), &["b", "c", "e"]), "e");
+    let mut enough = leaving(counted(cascaded(five(), "d", "b"), &["b", "c", "e"]), "e");
     match enough.decide().change {
-        Some(ClusterChange::SetSyncSet { set, .. }) => assert_eq!(set.members, [life("b", 1), life("c", 1)].into()),
+        Some(ClusterChange::SetSyncSet { set, .. }) => assert_eq!(set.members, [incarnation("b", 1), incarnation("c", 1)].into()),
         other => panic!("{other:?}"),
     }
 }

@@ -21,7 +21,7 @@ fn needed() -> World {
     lost().gone("d")
 }
 fn order(from: &str, to: &str) -> LogFetch {
-    LogFetch { epoch: Epoch(2), from: life(from, 1), to: life(to, 1), upto: at(2, END) }
+    LogFetch { epoch: Epoch(2), from: incarnation(from, 1), to: incarnation(to, 1), upto: at(2, END) }
 }
 fn chosen(plan: &Plan) -> Option<Incarnation> {
     match plan.change {
@@ -41,7 +41,7 @@ fn fetching() -> World {
 }
 
 #[test]
-fn who_lacks_least_and_is_well_fetches_and_leads() {
+fn the_healthy_candidate_that_lacks_least_fetches_and_leads() {
     let mut world = lost().recorded(|record| record.configs[0].sync_set.members = set(&["b"], 1).members);
     let change = world.decide_and_apply().expect("the record takes it");
     assert_eq!(change, Some(ClusterChange::FetchLog { fetch: order("b", "c") }));
@@ -51,34 +51,34 @@ fn who_lacks_least_and_is_well_fetches_and_leads() {
     assert_eq!(further.findings(), ["log_fetching"], "though it would be enough");
     world = further.recorded(|record| record.configs[0].sync_set.members = set(&["b"], 1).members);
     world = world.promised("c", 2, at(2, END)).report("c", |report| report.fetched = Some(Epoch(2)));
-    assert_eq!(chosen(&world.decide()), Some(life("c", 1)));
+    assert_eq!(chosen(&world.decide()), Some(incarnation("c", 1)));
 }
 
 #[test]
-fn nobody_fetches_where_the_others_are_enough_without_the_one_that_is_not_well() {
+fn no_wal_is_fetched_if_the_healthy_candidates_are_enough() {
     // With `k` = 2 of three standbys, any two of them have all acknowledged commits.
     let mut world = lost().recorded(|record| record.configs[0].sync_set.needed = 2);
-    assert_eq!(chosen(&world.decide()), Some(life("c", 1)));
+    assert_eq!(chosen(&world.decide()), Some(incarnation("c", 1)));
 }
 
 #[test]
-fn one_that_fetches_is_waited_for_while_it_is_here_and_not_for_ever() {
+fn a_fetch_is_awaited_until_its_deadline_while_its_node_is_reachable() {
     let mut world = fetching();
     assert_eq!(world.findings(), ["log_fetching"]);
     let deadline = world.policy.fetch_deadline;
     let mut late = fetching().later(deadline);
     late.decide();
     let moment = late.policy.promise_patience;
-    assert_eq!(chosen(&late.later(moment).decide()), Some(life("b", 1)), "it took too long");
-    assert_eq!(chosen(&fetching().gone("c").decide()), Some(life("b", 1)), "it is gone");
+    assert_eq!(chosen(&late.later(moment).decide()), Some(incarnation("b", 1)), "it took too long");
+    assert_eq!(chosen(&fetching().gone("c").decide()), Some(incarnation("b", 1)), "it is gone");
     // C has finished fetching and restarts with the WAL that it got.
     world = world.report("c", |report| report.fetched = Some(Epoch(2)));
     assert_eq!(world.findings(), ["log_fetching"]);
-    assert_eq!(chosen(&world.promised("c", 2, at(2, END - 100)).decide()), Some(life("b", 1)), "it did not get it");
+    assert_eq!(chosen(&world.promised("c", 2, at(2, END - 100)).decide()), Some(incarnation("b", 1)), "it did not get it");
 }
 
 #[test]
-fn pages_that_are_broken_do_not_break_the_log() {
+fn wal_is_fetched_from_a_member_with_corrupt_pages() {
     let broken = |world: World| world.report("b", |report| report.troubles = vec![Trouble::Corrupted { failures: 1 }]);
     let mut world = broken(needed().recorded(|record| record.configs[0].sync_set = set(&["b"], 1)));
     assert_eq!(world.decide().change, Some(ClusterChange::FetchLog { fetch: order("b", "c") }));
@@ -91,7 +91,7 @@ fn pages_that_are_broken_do_not_break_the_log() {
 }
 
 #[test]
-fn what_an_asynchronous_leader_acknowledged_is_fetched_from_one_that_is_passed_over() {
+fn an_asynchronous_leaders_wal_is_fetched_from_a_candidate_that_is_passed_over() {
     let mut world = needed().asynchronous();
     world.memory = Default::default();
     let lease = world.policy.lease.lease;
@@ -112,7 +112,7 @@ fn what_an_asynchronous_leader_acknowledged_is_fetched_from_one_that_is_passed_o
 fn another_timeline_is_not_fetched() {
     let mut world = needed().promised("c", 2, at(1, FORK - 10));
     let plan = world.recorded(|record| record.configs[0].sync_set = set(&["b"], 1)).decide();
-    assert_eq!(chosen(&plan), Some(life("b", 1)));
+    assert_eq!(chosen(&plan), Some(incarnation("b", 1)));
     world = needed();
     assert!(chosen(&world.decide()).is_none());
 }

@@ -27,8 +27,8 @@ fn counted(world: World, names: &[&str]) -> World {
         primary.sync_set = Some(set.clone());
     })
 }
-fn streams_not(world: World, name: &str) -> World {
-    world.with_primary(|primary| primary.senders.retain(|sender| sender.incarnation != Some(life(name, 1))))
+fn not_streaming(world: World, name: &str) -> World {
+    world.with_primary(|primary| primary.senders.retain(|sender| sender.incarnation != Some(incarnation(name, 1))))
 }
 fn corrupted(report: &mut MemberReport) {
     report.troubles.push(Trouble::Corrupted { failures: 1 });
@@ -56,7 +56,7 @@ fn set_to(names: &[&str]) -> Option<ClusterChange> {
 }
 
 #[test]
-fn the_last_numbered_leaves_and_before_it_whoever_is_of_less_use() {
+fn the_least_useful_member_leaves_and_otherwise_the_highest_number() {
     assert_eq!(asked(4).decide().change, None);
     assert_eq!(asked(3).decide().change, marks("d"));
     assert_eq!(asked(3).gone("b").decide().change, marks("b"));
@@ -74,7 +74,7 @@ fn the_last_numbered_leaves_and_before_it_whoever_is_of_less_use() {
 }
 
 #[test]
-fn nobody_leaves_before_the_leader_has_been_seen_well_for_a_while_in_one_session_of_its_daemon() {
+fn no_member_leaves_until_the_leader_has_been_healthy_for_a_while_in_one_daemon_run() {
     let restarted = |mut world: World| {
         world.decide();
         for name in ["a", "b", "c", "d"] {
@@ -86,31 +86,31 @@ fn nobody_leaves_before_the_leader_has_been_seen_well_for_a_while_in_one_session
     world = world.recorded(|record| record.spec.members = 3);
     let plan = world.decide();
     assert_eq!((plan.change, plan.wake_at), (None, Some(world.observed.now + world.policy.shrink_after)));
-    let while_ = world.policy.shrink_after;
-    assert_eq!(world.later(while_).decide().change, marks("d"));
+    let delay = world.policy.shrink_after;
+    assert_eq!(world.later(delay).decide().change, marks("d"));
     // A leaving member also stays in the sync set until the leader has been healthy for a while.
     let mut world = restarted(leaving(counted(asked(3), &["b", "c", "d"]), "d"));
     assert_eq!(world.decide().change, None);
-    assert_eq!(world.later(while_).decide().change, set_to(&["b", "c"]));
+    assert_eq!(world.later(delay).decide().change, set_to(&["b", "c"]));
 }
 
 #[test]
-fn a_copy_counts_once_it_has_been_seen_well_for_a_while_in_one_session_of_its_daemon() {
+fn a_copy_counts_once_it_has_been_healthy_for_a_while_in_one_daemon_run() {
     let two = || leaving(leaving(asked(2), "c"), "d").asynchronous();
     assert_eq!(two().decide().change, removes("c"));
     let mut world = two();
     world.decide();
     let mut world = world.report("b", |report| report.session = 2);
     let plan = world.decide();
-    let while_ = world.policy.shrink_after;
-    assert_eq!((plan.change, plan.wake_at), (None, Some(world.observed.now + while_)));
-    assert_eq!(world.later(while_).decide().change, removes("c"));
+    let delay = world.policy.shrink_after;
+    assert_eq!((plan.change, plan.wake_at), (None, Some(world.observed.now + delay)));
+    assert_eq!(world.later(delay).decide().change, removes("c"));
 }
 
 #[test]
 fn a_leaving_member_leaves_the_set_once_enough_others_stream_and_joins_it_no_more() {
     assert_eq!(leaving(asked(3), "d").decide().change, set_to(&["b", "c"]));
-    let alone = streams_not(streams_not(leaving(asked(3), "d"), "b"), "c");
+    let alone = not_streaming(not_streaming(leaving(asked(3), "d"), "b"), "c");
     let mut alone = counted(alone, &["d"]);
     let plan = alone.decide();
     assert_eq!(plan.change, None, "nobody else acknowledges");
@@ -124,9 +124,9 @@ fn a_leaving_member_leaves_the_set_once_enough_others_stream_and_joins_it_no_mor
 }
 
 #[test]
-fn it_is_removed_only_while_those_that_stay_have_it_all() {
+fn a_member_is_removed_only_while_the_remaining_standbys_have_all_commits() {
     let behind = counted(leaving(asked(3), "d"), &["b", "c"]).with_primary(|primary| {
-        primary.senders.iter_mut().for_each(|sender| sender.streaming = sender.incarnation == Some(life("d", 1)));
+        primary.senders.iter_mut().for_each(|sender| sender.streaming = sender.incarnation == Some(incarnation("d", 1)));
     });
     assert_eq!({ behind }.decide().change, None);
     let asynchronous = || leaving(asked(3), "d").asynchronous();
@@ -168,7 +168,7 @@ fn a_cluster_comes_down_to_one() {
 }
 
 #[test]
-fn one_that_leaves_is_chosen_only_where_nobody_else_could_be() {
+fn a_leaving_member_is_chosen_only_if_no_other_can_be() {
     let electing = || leaving(asked(3), "b").electing(EpochReason::NodeLost, None).gone("a");
     let chosen = |mut world: World| match world.decide().change {
         Some(ClusterChange::Choose { leader, .. }) => Some(leader.member),
@@ -183,7 +183,7 @@ fn one_that_leaves_is_chosen_only_where_nobody_else_could_be() {
 }
 
 #[test]
-fn a_departed_member_is_forgotten_when_its_node_says_so_by_a_record_that_knows_it() {
+fn a_departed_member_is_forgotten_only_after_a_report_that_knows_its_departure() {
     let departed = |world: World, name: &str| {
         world.recorded(|record| {
             let held = record.members.remove(&member(name)).unwrap();
@@ -217,7 +217,7 @@ fn a_departed_member_is_forgotten_when_its_node_says_so_by_a_record_that_knows_i
 }
 
 #[test]
-fn what_a_departed_member_has_goes_only_while_a_well_leader_and_others_have_it_all() {
+fn a_departed_members_data_is_released_only_while_healthy_members_have_all_commits() {
     let departed = || {
         counted(asked(3), &["b", "c"])
             .recorded(|record| {
@@ -244,12 +244,12 @@ fn what_a_departed_member_has_goes_only_while_a_well_leader_and_others_have_it_a
     assert_eq!((away.decide().change, away.findings().contains(&"removal_waits".to_string())), (None, true));
     assert_ne!(departed().report("a", full).decide().change, releases);
     assert_ne!(departed().gone("a").decide().change, releases);
-    assert_ne!({ streams_not(streams_not(departed(), "b"), "c") }.decide().change, releases);
+    assert_ne!({ not_streaming(not_streaming(departed(), "b"), "c") }.decide().change, releases);
     assert_ne!(departed().gone("b").gone("c").decide().change, releases);
 }
 
 #[test]
-fn what_a_lost_member_has_is_left_on_its_node_once_nothing_runs_on_it() {
+fn a_lost_members_volume_is_left_on_its_node_once_nothing_runs_on_it() {
     let lost = || {
         counted(asked(3), &["b", "c"]).recorded(|record| {
             let held = record.members.remove(&member("d")).unwrap();
@@ -279,7 +279,7 @@ fn the_operation_ends_when_every_new_member_streams() {
     };
     assert_eq!(joining("d").decide().ended, Some((OPERATION, None)));
     let copying = joining("d").with_primary(|primary| {
-        primary.senders.retain(|sender| sender.incarnation != Some(life("d", 1)));
+        primary.senders.retain(|sender| sender.incarnation != Some(incarnation("d", 1)));
     });
     assert_eq!({ copying }.decide().ended, None);
 }
@@ -318,23 +318,23 @@ fn an_update_or_a_move_waits_for_a_volume_that_can_be_removed_but_not_for_ever()
 }
 
 #[test]
-fn nobody_leaves_a_leader_that_is_not_well() {
-    for unwell in [corrupted, full] {
+fn no_member_leaves_under_an_unhealthy_leader() {
+    for unhealthy in [corrupted, full] {
         let pair = || world().leader("a").standby("b", lag(0)).recorded(|record| record.spec.members = 1);
-        let mut marked = leaving(pair().asynchronous(), "b").report("a", unwell);
+        let mut marked = leaving(pair().asynchronous(), "b").report("a", unhealthy);
         assert_eq!(marked.decide().change, None);
         assert!(marked.findings().contains(&"member_leaving".to_string()));
-        assert_eq!(pair().asynchronous().report("a", unwell).decide().change, None);
+        assert_eq!(pair().asynchronous().report("a", unhealthy).decide().change, None);
         // An unhealthy leader also keeps an unreachable standby in its sync set, because that standby may have to be elected.
         let spec = |world: World| world.recorded(|record| record.spec.sync_replicas = None);
-        let mut away = spec(counted(streams_not(pair(), "b"), &["b"])).report("a", unwell).gone("b");
+        let mut away = spec(counted(not_streaming(pair(), "b"), &["b"])).report("a", unhealthy).gone("b");
         away.decide();
         assert_eq!(away.later(Duration::from_secs(60)).decide().change, None);
     }
 }
 
 #[test]
-fn data_that_cannot_be_read_is_not_well() {
+fn a_member_with_unreadable_data_is_not_healthy() {
     let unreadable = |report: &mut MemberReport| report.data = DataSeen::Foreign { why: "EIO".into() };
     let pair = || world().leader("a").standby("b", lag(0)).recorded(|record| record.spec.members = 1);
     assert_eq!(pair().asynchronous().report("a", unreadable).decide().change, None);
@@ -347,12 +347,12 @@ fn data_that_cannot_be_read_is_not_well() {
 }
 
 #[test]
-fn one_that_was_leaving_counts_again_under_a_leader_that_is_not_well_and_takes_over_from_it() {
+fn a_leaving_member_counts_again_under_an_unhealthy_leader_and_takes_over() {
     let three = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).recorded(|record| {
         record.spec.members = 2;
         record.spec.sync_replicas = None;
     });
-    let mut world = leaving(counted(streams_not(three, "b"), &["b"]), "c").gone("b").report("a", corrupted);
+    let mut world = leaving(counted(not_streaming(three, "b"), &["b"]), "c").gone("b").report("a", corrupted);
     assert_eq!(world.decide().change, set_to(&["b", "c"]));
     for _ in 0..8 {
         match world.decide_and_apply().unwrap() {
@@ -367,7 +367,7 @@ fn one_that_was_leaving_counts_again_under_a_leader_that_is_not_well_and_takes_o
 }
 
 #[test]
-fn a_sound_member_leaves_only_where_as_many_sound_ones_stay() {
+fn a_healthy_member_leaves_only_if_enough_healthy_ones_stay() {
     let three = || leaving(world().leader("a").standby("b", lag(0)).standby("c", lag(0)), "b");
     let asked = |world: World| {
         world.recorded(|record| {
@@ -384,10 +384,10 @@ fn a_sound_member_leaves_only_where_as_many_sound_ones_stay() {
 }
 
 #[test]
-fn the_mark_moves_when_one_that_was_to_stay_is_lost() {
+fn a_lost_member_leaves_instead_of_the_marked_one() {
     let world = || {
         let three = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
-        leaving(counted(streams_not(three, "b"), &["c"]), "c").recorded(|record| {
+        leaving(counted(not_streaming(three, "b"), &["c"]), "c").recorded(|record| {
             record.spec.members = 2;
             record.spec.sync_replicas = None;
         })
@@ -425,11 +425,11 @@ fn moving_of(moving: Moving) -> World {
 
 #[test]
 fn the_old_member_leaves_once_the_new_one_counts() {
-    let mut waits = streams_not(counted(moving(), &["b", "c"]), "d");
+    let mut waits = not_streaming(counted(moving(), &["b", "c"]), "d");
     let plan = waits.decide();
     assert_eq!(plan.change, None);
     assert!(plan.findings.iter().any(|finding| finding.code == "member_moving"));
-    let add = ClusterChange::AddToSyncSet { epoch: Epoch(1), incarnation: life("d", 1) };
+    let add = ClusterChange::AddToSyncSet { epoch: Epoch(1), incarnation: incarnation("d", 1) };
     let added = counted(moving(), &["b", "c"]).decide().change;
     assert!(added == Some(add) || added == set_to(&["b", "c", "d"]), "{added:?}");
     assert_eq!(counted(moving(), &["b", "c", "d"]).decide().change, marks("c"));
@@ -438,15 +438,15 @@ fn the_old_member_leaves_once_the_new_one_counts() {
     // The new member was healthy briefly and is now lost, so the old member must stay.
     let mut lost = leaving(counted(moving(), &["b", "d"]), "c").gone("d");
     assert_eq!(lost.decide().change, None);
-    let while_ = lost.policy.shrink_after;
+    let delay = lost.policy.shrink_after;
     let stays = ClusterChange::MarkLeaving { member: member("d"), instead_of: Some(member("c")) };
-    assert_eq!(lost.later(while_).decide().change, Some(stays));
+    assert_eq!(lost.later(delay).decide().change, Some(stays));
     let mut done = counted(moving(), &["b", "d"]).recorded(|record| _ = record.members.remove(&member("c")));
     assert_eq!(done.decide().ended, Some((OperationId::from_u128(9), None)));
 }
 
 #[test]
-fn a_move_ends_as_its_old_member_comes_to_lead_and_goes_on_as_its_new_one_does() {
+fn a_move_is_cancelled_if_its_old_member_leads_and_continues_if_its_new_one_does() {
     let of = |from: &str, to: &str| {
         let moving = Moving { operation: OperationId::from_u128(9), member: member(from), to: member(to) };
         counted(moving_of(moving), &["b", "c", "d"])
@@ -458,9 +458,9 @@ fn a_move_ends_as_its_old_member_comes_to_lead_and_goes_on_as_its_new_one_does()
 
 #[test]
 fn a_move_is_given_up_when_the_new_member_is_lost_before_it_counts() {
-    let mut world = streams_not(counted(moving(), &["b", "c"]), "d").gone("d");
+    let mut world = not_streaming(counted(moving(), &["b", "c"]), "d").gone("d");
     assert_eq!(world.decide().change, None);
-    let while_ = world.policy.shrink_after;
-    let change = world.later(while_).decide().change;
+    let delay = world.policy.shrink_after;
+    let change = world.later(delay).decide().change;
     assert!(matches!(change, Some(ClusterChange::CancelMove { .. })), "{change:?}");
 }

@@ -37,7 +37,7 @@ fn holds(world: World) -> World {
             report.set_by = Some(SetBy { epoch: Epoch(1), revision });
         })
 }
-fn next(old: &World, new: &World) -> Option<PlaceStep> {
+fn next(old: &World, new: &World) -> Option<RollbackStep> {
     let mut record = Record::default();
     let mut observed = old.observed.clone();
     for world in [old, new] {
@@ -50,21 +50,21 @@ fn next(old: &World, new: &World) -> Option<PlaceStep> {
             observed.nodes.insert(seen.report.node, seen);
         }
     }
-    take_place(&record, NEW, &observed, &old.policy)
+    decide_rollback(&record, NEW, &observed, &old.policy)
 }
 fn waits(old: &World, new: &World) -> String {
     match next(old, new) {
-        Some(PlaceStep::Wait(finding)) => finding.message,
+        Some(RollbackStep::Wait(finding)) => finding.message,
         other => panic!("it does not wait: {other:?}"),
     }
 }
 
 #[test]
-fn it_goes_step_by_step() {
+fn a_rollback_sets_the_old_cluster_aside_waits_and_exchanges() {
     let set_aside = ClusterChange::SetAside { to: NEW };
-    assert_eq!(next(&old(), &new()), Some(PlaceStep::Change { cluster: OLD, revision: 10, change: set_aside }));
+    assert_eq!(next(&old(), &new()), Some(RollbackStep::Change { cluster: OLD, revision: 10, change: set_aside }));
     assert!(waits(&aside(old()), &new()).contains("has not said yet"));
-    let taken = PlaceStep::Take { cluster: NEW, revision: 10, of_revision: 11 };
+    let taken = RollbackStep::Take { cluster: NEW, revision: 10, of_revision: 11 };
     assert_eq!(next(&holds(aside(old())), &new()), Some(taken));
     // A cluster is not set aside while its leader is unreachable, because it could not report that it holds clients.
     assert!(waits(&old().gone("a"), &new()).contains("no leader that is seen"));
@@ -73,7 +73,7 @@ fn it_goes_step_by_step() {
 }
 
 #[test]
-fn it_waits_until_it_is_all_that_its_spec_says() {
+fn a_rollback_waits_until_the_new_cluster_matches_its_spec() {
     let made = |change: &dyn Fn(&mut ClusterRecord)| new().recorded(|record| change(record));
     assert!(waits(&old(), &made(&|record| record.creating = Some(OperationId::from_u128(1)))).contains("not all"));
     assert!(
@@ -90,11 +90,11 @@ fn it_waits_until_it_is_all_that_its_spec_says() {
     assert!(waits(&old(), &holding).contains("does not let clients in"));
     // A cluster that was kept aside may hold its clients until it is restored.
     let back = holding.recorded(|record| record.aside = Some(Aside { to: OLD, revision: 9 }));
-    assert!(matches!(next(&old(), &back), Some(PlaceStep::Change { cluster: OLD, .. })));
+    assert!(matches!(next(&old(), &back), Some(RollbackStep::Change { cluster: OLD, .. })));
 }
 
 #[test]
-fn it_waits_for_a_leader_that_is_not_heard_or_may_still_open() {
+fn a_rollback_waits_for_a_leader_that_is_unreachable_or_may_admit_clients() {
     let ready = || holds(aside(old()));
     assert!(waits(&ready().gone("a"), &new()).contains("has not said yet"));
     let open = ready().with_primary(|primary| primary.access = ClientAccess::Open);
@@ -108,15 +108,15 @@ fn it_waits_for_a_leader_that_is_not_heard_or_may_still_open() {
     assert!(waits(&of_older_epoch, &new()).contains("has not said yet"));
     let read_from = ready().on_standby("b", |standby| standby.access = ClientAccess::Open);
     assert!(waits(&read_from, &new()).contains("b has not said yet"));
-    assert!(matches!(next(&read_from.gone("b"), &new()), Some(PlaceStep::Take { .. })), "nobody waits for who is gone");
+    assert!(matches!(next(&read_from.gone("b"), &new()), Some(RollbackStep::Take { .. })), "nobody waits for who is gone");
     let electing = ready().recorded(|record| record.leadership = Leadership::Chosen { leader: member("b") });
     assert!(waits(&electing, &new()).contains("no confirmed leader"));
 }
 
 #[test]
-fn it_ends_when_there_is_nobody_whose_place_to_take() {
+fn a_rollback_is_cancelled_if_the_old_cluster_is_gone() {
     let gone = new().recorded(|record| record.takes_place.as_mut().unwrap().of = ClusterId::from_u128(9));
-    let Some(PlaceStep::Change { cluster, change: ClusterChange::CancelPlace { .. }, .. }) = next(&old(), &gone) else {
+    let Some(RollbackStep::Change { cluster, change: ClusterChange::CancelPlace { .. }, .. }) = next(&old(), &gone) else {
         panic!("it goes on");
     };
     assert_eq!(cluster, NEW);

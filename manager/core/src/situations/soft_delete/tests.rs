@@ -47,12 +47,12 @@ fn a_clock_that_is_put_forward_removes_nothing() {
 }
 
 #[test]
-fn nobody_alarms_about_a_deleted_cluster() {
+fn a_deleted_cluster_causes_no_alarms() {
     assert_eq!(deleted().gone("a").findings(), vec!["deleted".to_string()]);
 }
 
 #[test]
-fn what_still_runs_somewhere_is_not_removed_however_late_it_is() {
+fn a_deleted_cluster_is_never_removed_while_a_member_may_still_run() {
     let mut world = deleted().down("a", None).gone("b").later(DAY * 2);
     world.observed.wall = WallTime(0).plus(DAY * 2);
     assert!(world.decide().settled());

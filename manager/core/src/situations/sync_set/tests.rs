@@ -17,7 +17,7 @@ fn set_to(names: &[&str], needed: u8) -> Option<ClusterChange> {
 }
 /// The leader has no WAL sender for this standby.
 fn away(world: World, name: &str) -> World {
-    world.with_primary(|primary| primary.senders.retain(|sender| sender.incarnation != Some(life(name, 1))))
+    world.with_primary(|primary| primary.senders.retain(|sender| sender.incarnation != Some(incarnation(name, 1))))
 }
 fn available(world: World) -> World {
     world.recorded(|record| record.spec.durability = Durability::Available)
@@ -47,7 +47,7 @@ fn a_settled_set_is_left_alone() {
 }
 
 #[test]
-fn a_standby_that_is_away_for_long_leaves_while_another_streams() {
+fn a_standby_that_has_not_streamed_for_long_leaves_while_another_streams() {
     let mut world = away(world().leader("a").standby("b", lag(0)).standby("c", lag(0)), "c");
     let plan = world.decide();
     assert_eq!((plan.change, plan.wake_at.is_some()), (None, true));
@@ -64,7 +64,7 @@ fn strict_never_needs_fewer() {
 }
 
 #[test]
-fn available_needs_only_those_who_are_here_after_a_while() {
+fn available_degrades_to_the_streaming_standbys_after_a_while() {
     let mut world = available(away(world().leader("a").standby("b", lag(0)), "b"));
     assert_eq!(world.decide().change, None, "it may be back in a moment");
     world = world.later(Duration::from_secs(10));
@@ -94,7 +94,7 @@ fn a_leader_alone_is_degraded_and_asks_for_a_standby_again_when_one_has_caught_u
 }
 
 #[test]
-fn a_change_is_settled_only_when_the_senders_go_by_it_and_enough_have_what_came_before() {
+fn a_change_is_settled_only_when_all_senders_use_it_and_enough_standbys_have_the_earlier_wal() {
     let world = world().leader("a").standby("b", lag(50)).standby("c", lag(0));
     let mut world = changing(world, set(&["b", "c"], 1), set(&["b", "c"], 2))
         .recorded(|record| record.spec.sync_replicas = Some(2));
@@ -128,7 +128,7 @@ fn a_report_that_was_made_by_an_older_record_settles_nothing() {
 }
 
 #[test]
-fn what_the_leader_had_written_counts_from_a_report_of_this_very_change() {
+fn the_lsn_for_settling_comes_from_a_report_of_this_very_change() {
     let world = world().leader("a").standby("b", lag(0)).standby("c", lag(50));
     let two = |world: World| world.recorded(|record| record.spec.sync_replicas = Some(2));
     let mut world = two(changing(world, set(&["b", "c"], 1), set(&["b", "c"], 2)));
@@ -184,7 +184,7 @@ fn a_member_of_the_set_that_lost_its_data_leaves_in_place_while_another_streams(
 }
 
 #[test]
-fn a_change_that_cannot_be_settled_gives_way_to_another() {
+fn a_change_that_cannot_be_settled_is_replaced_by_another() {
     // The sync set was changing to {b}. Now b is gone and c streams, and durability `available` must not let commits wait.
     let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
     let mut world = changing(available(away(world, "b")), set(&["b", "c"], 1), set(&["b"], 1));
@@ -192,7 +192,7 @@ fn a_change_that_cannot_be_settled_gives_way_to_another() {
 }
 
 #[test]
-fn the_wait_before_commits_go_on_with_fewer_is_seen_all_the_while() {
+fn the_wait_before_degrading_must_be_observed_without_a_gap() {
     let waiting = || available(away(world().leader("a").standby("b", lag(0)), "b"));
     let short = Duration::from_secs(6);
     // The leader's node is unreachable for a while, so the controller cannot know whether b streamed meanwhile.
@@ -219,7 +219,7 @@ fn the_wait_before_commits_go_on_with_fewer_is_seen_all_the_while() {
 }
 
 #[test]
-fn a_leader_is_left_alone_only_under_a_lease_and_with_storage_that_is_well() {
+fn a_leader_commits_alone_only_under_a_lease_and_with_healthy_storage() {
     let due = |world: World| {
         let mut world = available(away(away(world, "b"), "c"));
         world.decide();
@@ -236,7 +236,7 @@ fn a_leader_is_left_alone_only_under_a_lease_and_with_storage_that_is_well() {
 }
 
 #[test]
-fn before_commits_go_on_with_fewer_another_leads_where_one_can() {
+fn a_failover_is_preferred_to_degrading() {
     let four = || {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).standby("d", lag(0));
         let world = world.recorded(|record| {
@@ -247,7 +247,7 @@ fn before_commits_go_on_with_fewer_another_leads_where_one_can() {
     };
     // b is reachable but cannot connect to the leader, and c is unreachable. One disconnected standby does not prove that the leader is
     // isolated. But commits hang, and b and d are enough to elect.
-    let mut world = away(away(four().deaf("b").gone("c"), "b"), "c");
+    let mut world = away(away(four().disconnected("b").gone("c"), "b"), "c");
     assert_eq!(world.decide().change, None);
     let mut world = world.later(Duration::from_secs(10));
     let change = world.decide().change;
@@ -256,10 +256,10 @@ fn before_commits_go_on_with_fewer_another_leads_where_one_can() {
         "{change:?}"
     );
     // With d gone too, no other member can be elected, so the set degrades. It also degrades if b is only replaying its local WAL.
-    let mut world = away(away(away(four().deaf("b").gone("c").gone("d"), "b"), "c"), "d");
+    let mut world = away(away(away(four().disconnected("b").gone("c").gone("d"), "b"), "c"), "d");
     world.decide();
     assert_eq!(world.later(Duration::from_secs(10)).decide().change, set_to(&[], 0));
-    let replaying = four().deaf("b").gone("c").on_standby("b", |standby| {
+    let replaying = four().disconnected("b").gone("c").on_standby("b", |standby| {
         standby.position = Some(at(2, 10 << 20));
         standby.replayed = Lsn(END);
     });
@@ -288,8 +288,8 @@ fn commits_that_went_on_with_fewer_wait_again_once_the_spec_is_strict() {
     let back = away(world, "b").with_primary(|primary| {
         primary.sync_set = Some(set(&["b"], 1));
         primary.senders.push(SenderSeen {
-            name: life("b", 1).to_string(),
-            incarnation: Some(life("b", 1)),
+            name: incarnation("b", 1).to_string(),
+            incarnation: Some(incarnation("b", 1)),
             streaming: true,
             flushed: Some(Lsn(END)),
             replayed: None,
@@ -310,7 +310,7 @@ fn commits_that_went_on_with_fewer_wait_again_once_the_spec_is_strict() {
 }
 
 #[test]
-fn strict_waits_for_a_standby_that_must_be_made_anew_as_well() {
+fn strict_also_waits_for_a_standby_that_needs_a_rebuild() {
     let broken = away(world().leader("a").standby("b", lag(0)), "b")
         .report("b", |report| report.troubles = vec![Trouble::RecoveryStuck { why: "x".into() }]);
     // The broken standby may be waiting for its next rebuild. Under `strict`, commits must wait for it all the same.
@@ -332,7 +332,7 @@ fn strict_waits_for_a_standby_that_must_be_made_anew_as_well() {
 }
 
 #[test]
-fn one_that_is_away_for_long_is_not_taken_back_while_enough_others_stream() {
+fn a_disconnected_standby_is_not_taken_back_while_enough_others_stream() {
     let world = away(world().leader("a").standby("b", lag(0)).standby("c", lag(0)), "c");
     let mut world =
         loaded(changing(world, SyncSet::default(), set(&["b"], 1)), SyncSet::default()).recorded(|record| {
@@ -343,7 +343,7 @@ fn one_that_is_away_for_long_is_not_taken_back_while_enough_others_stream() {
 }
 
 #[test]
-fn while_a_broken_standby_still_acknowledges_commits_get_longer_before_they_go_on_without() {
+fn degrading_waits_longer_while_a_broken_standby_still_acknowledges() {
     let world = available(away(world().leader("a").standby("b", lag(0)).standby("c", lag(0)), "c"));
     let mut world = world.report("b", |report| report.troubles = vec![Trouble::RecoveryStuck { why: "x".into() }]);
     let degrades = |world: &mut World| matches!(world.decide().change, Some(ClusterChange::SetSyncSet { set, .. }) if set.needed == 0);
@@ -356,7 +356,7 @@ fn while_a_broken_standby_still_acknowledges_commits_get_longer_before_they_go_o
 }
 
 #[test]
-fn a_change_that_a_restart_waits_for_is_seen_to_its_end_though_nobody_is_to_count_soon() {
+fn a_change_that_a_restart_waits_for_is_settled_although_the_spec_is_asynchronous() {
     let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
     let world = loaded(changing(world, set(&["b", "c"], 1), set(&["b", "c"], 2)), set(&["b", "c"], 2));
     let world = world.restart(&["a"], None).recorded(|record| {

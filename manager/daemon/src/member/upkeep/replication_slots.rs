@@ -288,7 +288,7 @@ fn measured(seen: &MemberReport, free: Bytes) -> Option<Space> {
         PostgresSeen::Standby(standby) => standby.position?.lsn,
         _ => return None,
     };
-    Some(Space { free, log: end.bytes_since(seen.oldest_log?) })
+    Some(Space { free, wal: end.bytes_since(seen.oldest_log?) })
 }
 
 #[cfg(test)]
@@ -319,7 +319,7 @@ mod tests {
     #[test]
     fn what_fills_the_volume_for_a_while_costs_no_slot() {
         let gib = |count: u64| Bytes(count << 30);
-        let room = |free: u64| Space { free: gib(free), log: Bytes(0) };
+        let room = |free: u64| Space { free: gib(free), wal: Bytes(0) };
         let begin = Tick::from_millis(1);
         let mut watch = SlotWatch::of(gib(8));
         watch.note_room(room(40), begin);
@@ -334,7 +334,7 @@ mod tests {
         watch.note_room(room(20), begin + LOWER_AFTER * 2);
         assert_eq!(watch.share, gib(4));
         // No time for that, and all the time in the world.
-        watch.note_room(Space { free: Bytes(ROOM_LITTLE.0 - 1), log: Bytes(0) }, begin + LOWER_AFTER * 2);
+        watch.note_room(Space { free: Bytes(ROOM_LITTLE.0 - 1), wal: Bytes(0) }, begin + LOWER_AFTER * 2);
         assert_eq!(watch.share, Bytes(512 << 20));
         watch.note_room(room(100), begin + LOWER_AFTER * 2);
         assert_eq!(watch.share, gib(24));

@@ -56,7 +56,7 @@ impl NodeBackend {
             let heard = drill
                 .leader()
                 .and_then(|member| nodes.get(&member.node))
-                .map_or(view.observed.elected, |seen| seen.heard);
+                .map_or(view.observed.elected, |seen| seen.reported_at);
             if Tick::now().since(heard) > LOST_AFTER {
                 ended.entry(drill.id).or_insert(RestoreEnd { took_ms: 0, failure: Some("its host was lost".into()) });
             }

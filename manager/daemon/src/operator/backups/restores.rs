@@ -11,7 +11,7 @@ use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{RestoreBody, RestorePurpose};
 use pgstead_api::view::{AcceptedView, RestoreView};
 use pgstead_backups::{Catalog, Plan, plan};
-use pgstead_core::{Who, place};
+use pgstead_core::{PlacementRequest, place};
 use pgstead_types::backups::{Moment, Target};
 use pgstead_types::placement::Against;
 use pgstead_types::record::{ClusterRecord, Command, Record, Restored, TakesPlace};
@@ -60,11 +60,11 @@ impl NodeBackend {
         }
         let source_spec = restored_spec::parse(source_spec)?;
         let (spec, left_out) = restored_spec::for_restore(&record, live, &source_spec, &asked)?;
-        let who = Who::Restore { of: cluster, major: plan.backup.postgres_major };
+        let placement = PlacementRequest::Restore { of: cluster, major: plan.backup.postgres_major };
         spec.check()?;
         refuse_apply_delay(&source_spec.settings, &spec.settings)?;
-        self.await_nodes(|record, facts| place(record, facts, &spec, who).refused.is_none()).await;
-        let mut new = self.new_cluster(spec.clone(), who).map_err(|why| self.with_lacking_software(why, &spec, who))?;
+        self.await_nodes(|record, facts| place(record, facts, &spec, placement).refused.is_none()).await;
+        let mut new = self.new_cluster(spec.clone(), placement).map_err(|why| self.with_lacking_software(why, &spec, placement))?;
         if live.is_none() {
             // pgstead chose that size for the source's hosts, and these may be smaller.
             let here = self.default_memory(&new);
@@ -141,8 +141,8 @@ impl NodeBackend {
     }
 
     /// `placement explain` cannot show this reason: it knows nothing of the spec in a backup.
-    fn with_lacking_software(&self, refusal: Rejected, spec: &ClusterSpec, who: Who<'_>) -> Rejected {
-        let placed = place(&self.consensus.record(), &self.facts().unwrap_or_default(), spec, who);
+    fn with_lacking_software(&self, refusal: Rejected, spec: &ClusterSpec, placement: PlacementRequest<'_>) -> Rejected {
+        let placed = place(&self.consensus.record(), &self.facts().unwrap_or_default(), spec, placement);
         let lacking = placed.judgement.nodes.iter().filter_map(|node| match &node.against {
             Some(Against::LacksSoftware { what }) => Some(what.as_str()),
             _ => None,

@@ -7,7 +7,7 @@ use super::memory::forks::{Begun, FORK_TIME_MAX};
 use crate::storage::SnapshotRequest;
 use futures::FutureExt;
 use pgstead_api::backend::{Accepted, Backend, ForkAsked, ForkOf, Rejected};
-use pgstead_core::{Who, place};
+use pgstead_core::{PlacementRequest, place};
 use pgstead_types::record::{Command, Forked, OperationKind, OperationRecord, Record, TakesPlace};
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::ClusterSpec;
@@ -61,7 +61,7 @@ impl NodeBackend {
         // What its standbys have could not stream from a Postgres with another identifier.
         let seeds_fit = of_leader && !asked.renumbered;
         let nowhere = BTreeSet::new();
-        let fork = |beside| Who::Fork { of: source, first: first_node, major: held.postgres_major, beside };
+        let fork = |beside| PlacementRequest::Fork { of: source, first: first_node, major: held.postgres_major, beside };
         self.await_nodes(|record, facts| place(record, facts, &spec, fork(&nowhere)).refused.is_none()).await;
         // Whoever asks again may have asked while the first one waited.
         if let Some(id) = asked.id
