@@ -102,7 +102,8 @@ pub fn check_throwaway(drill: &Drill) -> Result<(), Mistake> {
         };
         record.nodes.insert(node.id, node);
     }
-    let placed = place(&record, &Facts::default().with_all(record.nodes.keys().copied()), spec, PlacementRequest::New).nodes();
+    let placed =
+        place(&record, &Facts::default().with_all(record.nodes.keys().copied()), spec, PlacementRequest::New).nodes();
     let (members, _) =
         placed.map_err(|error| drill.spec_origin.refuses(format!("the hosts do not fit the cluster: {error}")))?;
     let voters = voters_to_survive(&record, spec.survive);

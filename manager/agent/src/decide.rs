@@ -1,8 +1,8 @@
 //! The agent's entry point: finds out whether a member must promise, lead, follow or be removed, and calls that module.
 
 use crate::action::Action;
-use crate::context::{Next, MemberContext, data_lost, may_replace_lost_data};
-use crate::{standby, leader, promise};
+use crate::context::{MemberContext, Next, data_lost, may_replace_lost_data};
+use crate::{leader, promise, standby};
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
 use pgstead_types::{Finding, MemberId};

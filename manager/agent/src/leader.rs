@@ -6,7 +6,7 @@
 
 use crate::action::Action;
 use crate::context;
-use crate::context::{Next, MemberContext};
+use crate::context::{MemberContext, Next};
 use pgstead_types::record::{EpochConfig, EpochReason, Leadership};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, PrimarySeen, SetBy, StandbySeen};
 use pgstead_types::{Finding, Incarnation, Trouble};

@@ -79,7 +79,12 @@ pub fn refusals_needed(cluster: &ClusterRecord, seen: &MemberReport) -> Option<R
         // While the sync set changes, only members of both the recorded and the target set count. The record moves to the target
         // only after this leader has loaded it, so the leader cannot miss the switch.
         let (recorded, loaded) = (&config.sync_set, config.loaded());
-        let counted = recorded.members.intersection(&loaded.members).filter(streams).map(|incarnation| incarnation.member).collect();
+        let counted = recorded
+            .members
+            .intersection(&loaded.members)
+            .filter(streams)
+            .map(|incarnation| incarnation.member)
+            .collect();
         (counted, if recorded.needed == 0 { 0 } else { usize::from(recorded.needed.max(loaded.needed)) })
     };
     (enough > 0 && ask.len() >= enough).then_some(Refusals { epoch, leader: config.leader, ask, enough })

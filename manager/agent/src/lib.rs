@@ -2,14 +2,14 @@
 //! The functions are pure and level-triggered, without I/O, clock or memory. The daemon and the simulation execute the actions.
 
 mod action;
+mod context;
 mod decide;
-mod standby;
 mod leader;
 pub mod lease;
 mod promise;
-mod context;
+mod standby;
 pub mod wal_budget;
 
 pub use action::Action;
-pub use decide::decide;
 pub use context::Next;
+pub use decide::decide;

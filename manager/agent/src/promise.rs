@@ -4,7 +4,7 @@
 //! receiver is gone. Only then does the node read the position and answer with it.
 
 use crate::action::Action;
-use crate::context::{Next, MemberContext};
+use crate::context::{MemberContext, Next};
 use pgstead_types::record::{EpochReason, LogFetch};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen};
 

@@ -2,7 +2,7 @@
 
 use crate::action::Action;
 use crate::context;
-use crate::context::{Next, MemberContext};
+use crate::context::{MemberContext, Next};
 use pgstead_types::record::Leadership;
 use pgstead_types::report::{ClientAccess, DataIdentity, DataSeen, PostgresSeen, StandbySeen, Unfinished, Upstream};
 use pgstead_types::{Finding, MemberId, Step, Trouble};

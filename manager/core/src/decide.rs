@@ -4,7 +4,10 @@
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
-use crate::situations::{deletion, election, remove_members, overridden_settings, promotion, record_behind, scheduled_switchover, steady_state, soft_delete};
+use crate::situations::{
+    deletion, election, overridden_settings, promotion, record_behind, remove_members, scheduled_switchover,
+    soft_delete, steady_state,
+};
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 
@@ -21,8 +24,8 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
         return plan;
     }
     // Overridden settings are recorded before any election step, because they change which promises the election needs.
-    let mut plan =
-        overridden_settings::plan(cluster, observed, policy).unwrap_or_else(|| situation(cluster, observed, policy, memory));
+    let mut plan = overridden_settings::plan(cluster, observed, policy)
+        .unwrap_or_else(|| situation(cluster, observed, policy, memory));
     plan.findings.extend(overridden_settings::findings(cluster, observed));
     if plan.settled() {
         plan.change = scheduled_switchover::missed(cluster, observed, policy);

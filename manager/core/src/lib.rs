@@ -4,8 +4,8 @@
 //! The layers, from the top: `decide` gives the order; `situations` and `placement` make plans; `assessments` answers their questions;
 //! `plan` and `memory` hold results; `observed`, `timeouts` and `quorum` are facts and arithmetic. No import goes up.
 
-mod decide;
 mod assessments;
+mod decide;
 mod memory;
 mod observed;
 mod placement;
@@ -14,9 +14,9 @@ mod quorum;
 mod situations;
 mod timeouts;
 
-pub use decide::decide;
 pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving};
 pub use assessments::slots::slots_just_made;
+pub use decide::decide;
 pub use memory::Memory;
 pub use observed::{Connection, NodeSeen, Observed};
 pub use placement::{
@@ -25,6 +25,6 @@ pub use placement::{
 pub use plan::Plan;
 pub use quorum::{Missing, electable};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
+pub use situations::rollback::{CLIENT_HOLD_MAX, RollbackStep, check_accepts_no_clients, decide_rollback};
 pub use situations::switchover_check::{Overrule, SwitchoverCheck, check_switchover, closest_standby};
-pub use situations::rollback::{CLIENT_HOLD_MAX, RollbackStep, decide_rollback, check_accepts_no_clients};
 pub use timeouts::Policy;

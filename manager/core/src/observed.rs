@@ -142,7 +142,11 @@ impl Observed {
             return if self.now >= until { Presence::Gone } else { Presence::Doubtful { until } };
         }
         let since = seen.reported_at.max(self.since);
-        if self.now.since(since) < policy.suspicion { Presence::Fresh } else { Presence::Silent { since: seen.reported_at } }
+        if self.now.since(since) < policy.suspicion {
+            Presence::Fresh
+        } else {
+            Presence::Silent { since: seen.reported_at }
+        }
     }
 
     /// Whether a report from the node is still expected: its daemon is not known to have exited, and it has been silent only briefly.
@@ -207,7 +211,12 @@ pub(crate) fn witnesses(cluster: &ClusterRecord, observed: &Observed, policy: &P
         // A cascaded standby streams from its relay, or is switching to it. Its silence says nothing about the leader.
         let is_cascaded =
             cluster.relay_of(*member).is_some() || standby.upstream.is_some_and(|upstream| upstream.relay.is_some());
-        match remaining_contact(standby, Upstream::of(leader, cluster.epoch), observed.report_age(cluster, *member), policy) {
+        match remaining_contact(
+            standby,
+            Upstream::of(leader, cluster.epoch),
+            observed.report_age(cluster, *member),
+            policy,
+        ) {
             Some(left) => {
                 count.connected += 1;
                 count.next = Some(count.next.map_or(left, |next| next.min(left)));
@@ -234,14 +243,20 @@ fn may_stream(
     let let_in = observed.last(cluster, leader).is_some_and(|report| {
         let primary = report.as_primary().filter(|primary| primary.epoch == Some(cluster.epoch));
         report.revision >= *revision
-            && primary.is_some_and(|primary| primary.admitted.contains(&incarnation) && primary.slots.contains(&incarnation))
+            && primary
+                .is_some_and(|primary| primary.admitted.contains(&incarnation) && primary.slots.contains(&incarnation))
     });
     let_in || observed.lease_is_over(cluster, leader, policy)
 }
 
 /// How much longer a standby counts as being in contact with `upstream`. `None` if its WAL receiver does not stream or has been silent too
 /// long.
-pub(crate) fn remaining_contact(standby: &StandbySeen, upstream: Upstream, age: Duration, policy: &Policy) -> Option<Duration> {
+pub(crate) fn remaining_contact(
+    standby: &StandbySeen,
+    upstream: Upstream,
+    age: Duration,
+    policy: &Policy,
+) -> Option<Duration> {
     let receiver = standby.receiver.filter(|receiver| receiver.streaming && standby.upstream == Some(upstream))?;
     let silent = Duration::from_millis(receiver.silent_ms).saturating_add(age);
     policy.witness_silence.checked_sub(silent).filter(|left| !left.is_zero())

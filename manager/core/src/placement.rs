@@ -3,15 +3,15 @@
 //! reports and integer arithmetic.
 
 mod node_facts;
+mod request;
 mod rules;
 mod score;
 mod voters;
-mod request;
 
 pub use node_facts::{Facts, NodeFacts};
+pub use request::PlacementRequest;
 pub use rules::PlacementError;
 pub use voters::{voters_to_survive, wanted_voters};
-pub use request::PlacementRequest;
 
 use pgstead_types::placement::{Against, Judged, Judgement, Load};
 use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, Record};
@@ -47,7 +47,9 @@ pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, request: Placem
         PlacementRequest::Fork { major, .. } | PlacementRequest::Restore { major, .. } => {
             Selection::new(record, facts, spec, request, Some(major)).filled(wanted)
         }
-        PlacementRequest::More { cluster, .. } | PlacementRequest::Replacement { cluster, .. } | PlacementRequest::Existing { cluster, .. } => {
+        PlacementRequest::More { cluster, .. }
+        | PlacementRequest::Replacement { cluster, .. }
+        | PlacementRequest::Existing { cluster, .. } => {
             Selection::new(record, facts, spec, request, Some(cluster.postgres_major)).filled(wanted)
         }
     };
@@ -116,7 +118,13 @@ struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    fn new(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, request: PlacementRequest<'a>, major: Option<u16>) -> Self {
+    fn new(
+        record: &'a Record,
+        facts: &Facts,
+        spec: &'a ClusterSpec,
+        request: PlacementRequest<'a>,
+        major: Option<u16>,
+    ) -> Self {
         let replaced = request.replaced();
         let load = load(record, replaced);
         let stays = request.cluster().into_iter().flat_map(|cluster| cluster.members.values());
@@ -167,7 +175,8 @@ impl<'a> Selection<'a> {
             judged.against.is_none() && forced.is_none_or(|forced| forced == node.id) && zone.against(node).is_none()
         };
         let remaining = self.remaining.iter().enumerate().filter(|(_, (node, judged))| may(node, judged));
-        let best = remaining.min_by_key(|(_, (node, judged))| self.rank(occupied, node, judged)).map(|(place, _)| place);
+        let best =
+            remaining.min_by_key(|(_, (node, judged))| self.rank(occupied, node, judged)).map(|(place, _)| place);
         let Some(place) = best else { return false };
         let (node, mut judged) = self.remaining.swap_remove(place);
         (judged.in_zone, judged.in_region) = self.count_neighbours(occupied, node);

@@ -56,7 +56,8 @@ pub(crate) fn electable_except(
                 absent.clear();
             }
             // The loop ends with the oldest unsatisfied configuration, which is the one that has acknowledged commits.
-            missing = Some(Missing { epoch: config.epoch, leader: config.leader, absent, more: needed - promised_count });
+            missing =
+                Some(Missing { epoch: config.epoch, leader: config.leader, absent, more: needed - promised_count });
         }
     }
     match missing {
@@ -189,7 +190,10 @@ mod tests {
         let configs = [config(1, 1, &[2, 3], 1), alone(2, 2)];
         let over = [Epoch(1), Epoch(2)].into();
         assert!(electable_except(&configs, &incarnations(&[3]), &over).is_err());
-        assert!(electable_except(&configs, &incarnations(&[2]), &over).is_ok(), "the later leader speaks for the earlier one");
+        assert!(
+            electable_except(&configs, &incarnations(&[2]), &over).is_ok(),
+            "the later leader speaks for the earlier one"
+        );
         // A synchronous set with `k` = 0 is not asynchronous, so an expired lease does not excuse it.
         assert!(electable_except(&[config(1, 1, &[2, 3], 0)], &incarnations(&[2, 3]), &[Epoch(1)].into()).is_err());
     }
@@ -201,8 +205,12 @@ mod tests {
                 let set: Vec<u128> = (2..2 + n as u128).collect();
                 let configs = [config(1, 1, &set, k as u8)];
                 for bits in 0u32..(1 << n) {
-                    let promised: BTreeSet<_> =
-                        set.iter().enumerate().filter(|(i, _)| bits & (1 << i) != 0).map(|(_, m)| incarnation(*m)).collect();
+                    let promised: BTreeSet<_> = set
+                        .iter()
+                        .enumerate()
+                        .filter(|(i, _)| bits & (1 << i) != 0)
+                        .map(|(_, m)| incarnation(*m))
+                        .collect();
                     let others = n - promised.len();
                     let could_acknowledge_without_them = others >= k;
                     assert_eq!(electable(&configs, &promised).is_ok(), !could_acknowledge_without_them, "n={n} k={k}");

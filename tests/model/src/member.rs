@@ -109,7 +109,10 @@ impl Primary {
     /// Whether the first `count` WAL records are acknowledged, under the loaded sync set or an older one that is still in use.
     pub fn acknowledges(&self, count: usize) -> bool {
         let enough = |set: &SyncSetHeld| {
-            let have = set.members.iter().filter(|incarnation| self.senders.get(incarnation).is_some_and(|at| *at >= Some(count)));
+            let have = set
+                .members
+                .iter()
+                .filter(|incarnation| self.senders.get(incarnation).is_some_and(|at| *at >= Some(count)));
             have.count() >= usize::from(set.needed)
         };
         enough(&self.sync) || self.before.iter().any(enough)

@@ -1,6 +1,6 @@
 //! Searches all states breadth first, so that the first path found to a violation is a shortest one.
 
-use crate::state::{Bounds, Transition, State};
+use crate::state::{Bounds, State, Transition};
 use std::collections::HashSet;
 use std::collections::VecDeque;
 
@@ -29,7 +29,8 @@ pub fn search(bounds: &Bounds, states_max: usize) -> Found {
     while let Some((number, state)) = open.pop_front() {
         for (transition, after) in state.next(bounds) {
             found.transitions += 1;
-            found.settled += usize::from(matches!(transition, Transition::Decide { change: "settle the sync set", .. }));
+            found.settled +=
+                usize::from(matches!(transition, Transition::Decide { change: "settle the sync set", .. }));
             let after = match after {
                 Ok(after) => after,
                 Err(why) => {

@@ -1,6 +1,8 @@
 //! One state of the exhaustive check, the transitions that can follow it, and the properties that it must satisfy.
 
-use crate::member::{Data, Entry, Member, Postgres, Primary, PromiseHeld, REVISION, SyncSetHeld, WalContent, member_id};
+use crate::member::{
+    Data, Entry, Member, Postgres, Primary, PromiseHeld, REVISION, SyncSetHeld, WalContent, member_id,
+};
 use pgstead_agent::Action;
 use pgstead_core::{Connection, Memory, NodeSeen, Observed, Policy};
 use pgstead_types::record::{ClusterChange, ClusterRecord, Command, EpochReason, Leadership, Record};
@@ -89,7 +91,8 @@ impl State {
     pub fn start(bounds: &Bounds) -> Self {
         let record = initial_record(bounds);
         let cluster = &record.clusters[&CLUSTER];
-        let wal = vec![Entry { timeline: 1, what: WalContent::Made }, Entry { timeline: 2, what: WalContent::EndOfRecovery }];
+        let wal =
+            vec![Entry { timeline: 1, what: WalContent::Made }, Entry { timeline: 2, what: WalContent::EndOfRecovery }];
         let incarnations: BTreeSet<Incarnation> =
             (1..bounds.members).map(|n| Incarnation { member: member_id(n), number: 1 }).collect();
         let upstream = pgstead_types::report::Upstream::of(member_id(0), Epoch(1));
@@ -186,7 +189,9 @@ impl State {
 
     /// A standby connects to the primary of its upstream's epoch, or receives the next WAL record from it.
     fn stream(&self, n: usize, next: &mut Next) {
-        let (Some(upstream), Some(incarnation)) = (self.members[n].upstream(), self.members[n].incarnation(n)) else { return };
+        let (Some(upstream), Some(incarnation)) = (self.members[n].upstream(), self.members[n].incarnation(n)) else {
+            return;
+        };
         let Some(leader) = self.index(upstream.leader) else { return };
         let Some(primary) = self.primary(leader).filter(|primary| primary.epoch == upstream.epoch) else { return };
         let (mine, theirs) = (self.members[n].wal(), self.members[leader].wal());
@@ -404,7 +409,8 @@ impl State {
                     record_form: 0,
                     findings: Vec::new(),
                 };
-                let node = NodeSeen { connection: Connection::Open, reported_at: now, report, ended_sessions: Vec::new() };
+                let node =
+                    NodeSeen { connection: Connection::Open, reported_at: now, report, ended_sessions: Vec::new() };
                 (node_id(n), node)
             });
             let observed = Observed { now, revision: REVISION, nodes: nodes.collect(), ..Observed::default() };

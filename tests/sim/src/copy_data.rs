@@ -65,7 +65,8 @@ impl World {
         }
         if work.step == 0 {
             let given_up = |incarnation| self.cluster().is_some_and(|cluster| cluster.is_abandoned(incarnation));
-            let held = self.machines[n].data().map(|data| data.incarnation).filter(|incarnation| given_up(*incarnation));
+            let held =
+                self.machines[n].data().map(|data| data.incarnation).filter(|incarnation| given_up(*incarnation));
             let disk = &mut self.machines[n].disk;
             disk.kept.extend(held.map(|incarnation| incarnation.number));
             if let Some(data) = disk.data.take().filter(|data| data.complete) {

@@ -234,8 +234,16 @@ impl World {
         }
         let session = daemon.session;
         let step = action.step();
-        daemon.work =
-            Some(Work { revision, serial, action, step: 0, attempt, began: now, source: None, lowers_max_connections: false });
+        daemon.work = Some(Work {
+            revision,
+            serial,
+            action,
+            step: 0,
+            attempt,
+            began: now,
+            source: None,
+            lowers_max_connections: false,
+        });
         self.count(crate::coverage::of_step(step));
         self.say(format!("{:<9} {step}", World::member_name(n)));
         let delay = self.rng.ms(1, 8);

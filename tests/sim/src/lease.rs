@@ -64,7 +64,8 @@ impl World {
                 if self.session(to) != Some(asked.session) {
                     return;
                 }
-                let held = HeldLease { end: asked.sent + Duration::from_millis(grant.lease_ms), revision: grant.revision };
+                let held =
+                    HeldLease { end: asked.sent + Duration::from_millis(grant.lease_ms), revision: grant.revision };
                 if let Some(daemon) = self.machines[to].daemon.as_mut()
                     && daemon.held.is_none_or(|now| now.end < held.end)
                 {

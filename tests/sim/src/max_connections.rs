@@ -99,7 +99,8 @@ impl World {
         let run = self.machines[n].run.as_ref()?;
         let streams = run.receiver.as_ref().is_some_and(|receiver| receiver.streaming);
         let named = |is_so: bool| is_so.then(|| SETTING.to_string()).into_iter().collect();
-        let (waiting, higher) = (named(run.max_connections != asked(cluster)), named(run.max_connections > asked(cluster)));
+        let (waiting, higher) =
+            (named(run.max_connections != asked(cluster)), named(run.max_connections > asked(cluster)));
         (run.is_primary() || streams).then_some(SettingsSeen {
             loaded: true,
             waiting,
@@ -112,7 +113,8 @@ impl World {
     pub(crate) fn stop_if_replay_paused(&mut self, n: usize) {
         let now = self.own(n);
         let machine = &mut self.machines[n];
-        let lacks = machine.run.as_ref().zip(machine.data()).is_some_and(|(run, data)| run.lacks_connection_slots(data));
+        let lacks =
+            machine.run.as_ref().zip(machine.data()).is_some_and(|(run, data)| run.lacks_connection_slots(data));
         let Some(daemon) = machine.daemon.as_mut() else { return };
         let since = *daemon.replay_paused_since.get_or_insert(now);
         if !lacks {

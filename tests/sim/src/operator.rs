@@ -168,8 +168,12 @@ pub fn course(world: &mut World) -> Result<(), String> {
         world.run_for(pause)?;
     }
     match world.rng.below(4) {
-        0 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::KillNode { node, closes_connections: true })),
-        1 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::KillNode { node, closes_connections: false })),
+        0 => [leader, other]
+            .into_iter()
+            .for_each(|node| world.inflict(Fault::KillNode { node, closes_connections: true })),
+        1 => [leader, other]
+            .into_iter()
+            .for_each(|node| world.inflict(Fault::KillNode { node, closes_connections: false })),
         2 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::Freeze(node))),
         // The worst case: the two members are partitioned off together, and keep serving clients on their side.
         _ => {

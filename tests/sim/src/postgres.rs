@@ -2,7 +2,7 @@
 //! postmaster until the guard kills them.
 
 use crate::faults::FaultKind;
-use crate::machine::{Mode, Receiver, Run, Sender, SyncNames, StandbyConfig};
+use crate::machine::{Mode, Receiver, Run, Sender, StandbyConfig, SyncNames};
 use crate::wal::WalRecord;
 use crate::world::{Event, PostgresEvent, World};
 use pgstead_types::report::{ClientAccess, Upstream};
@@ -152,7 +152,10 @@ impl World {
     pub(crate) fn hold_if_hung(&mut self, event: Event) -> Option<Event> {
         let node = match &event {
             // WAL senders keep sending keepalives while backends hang, and the guard keeps working too.
-            Event::Postgres { what: PostgresEvent::Fenced | PostgresEvent::LeaseOver | PostgresEvent::KeepAlive, .. } => return Some(event),
+            Event::Postgres {
+                what: PostgresEvent::Fenced | PostgresEvent::LeaseOver | PostgresEvent::KeepAlive,
+                ..
+            } => return Some(event),
             Event::Postgres { node, .. } => *node,
             Event::Wire { to, .. } | Event::ToPostgres { to, .. } => *to,
             _ => return Some(event),

@@ -14,7 +14,8 @@ const REPLACEMENT: ClusterId = ClusterId::from_u128(0xc2);
 
 /// Whether a rollback has replaced the simulated cluster.
 pub fn is_taken(record: &Record) -> bool {
-    let replacement = record.clusters.get(&REPLACEMENT).filter(|replacement| replacement.lifecycle == Lifecycle::Active);
+    let replacement =
+        record.clusters.get(&REPLACEMENT).filter(|replacement| replacement.lifecycle == Lifecycle::Active);
     let aside = record.clusters.get(&CLUSTER).is_some_and(|cluster| cluster.aside.is_some());
     aside && replacement.is_some_and(|replacement| replacement.takes_place.is_none())
 }
@@ -32,7 +33,12 @@ pub fn next(record: &Record, observed: &Observed, policy: &Policy, now: Tick) ->
         }
         Some(aside) => {
             check_accepts_no_clients(of, aside, observed, policy).ok()?;
-            Some(Command::TakePlace { at, cluster: REPLACEMENT, revision: replacement.revision, of_revision: of.revision })
+            Some(Command::TakePlace {
+                at,
+                cluster: REPLACEMENT,
+                revision: replacement.revision,
+                of_revision: of.revision,
+            })
         }
     }
 }
@@ -51,7 +57,8 @@ impl World {
 
     /// Requests the deletion of the replacement cluster. Returns false if its deletion is already recorded, or it does not exist.
     pub fn undo_rollback(&mut self) -> bool {
-        let replacement = self.record.clusters.get(&REPLACEMENT).filter(|replacement| replacement.lifecycle == Lifecycle::Active);
+        let replacement =
+            self.record.clusters.get(&REPLACEMENT).filter(|replacement| replacement.lifecycle == Lifecycle::Active);
         let Some(revision) = replacement.map(|replacement| replacement.revision) else { return false };
         let (operation, at) = (self.next_operation(), WallTime(self.now.as_millis() as i64));
         let change = ClusterChange::RequestDelete { operation };

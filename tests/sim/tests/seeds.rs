@@ -1,9 +1,9 @@
 //! The simulation seeds that every `cargo test` runs: fixed ranges, and each seed that has ever shown a bug.
 
 use pgstead_sim::lost_hosts::run_lost_seed;
+use pgstead_sim::max_connections::run_settings_seed;
 use pgstead_sim::overrides::run_overrides_seed;
 use pgstead_sim::pending_operations::run_pending_seed;
-use pgstead_sim::max_connections::run_settings_seed;
 use pgstead_sim::regions::run_region_seed;
 use pgstead_sim::run::{RunResult, run_moving_seed, run_seed};
 

@@ -5,8 +5,13 @@ use pgstead_tidy::{assert_none, files_ending, read};
 use std::path::Path;
 
 /// From the bottom. A module may use its own layer and those below.
-const CORE: &[&[&str]] =
-    &[&["quorum", "timeouts", "observed"], &["plan", "memory"], &["assessments"], &["situations", "placement"], &["decide"]];
+const CORE: &[&[&str]] = &[
+    &["quorum", "timeouts", "observed"],
+    &["plan", "memory"],
+    &["assessments"],
+    &["situations", "placement"],
+    &["decide"],
+];
 
 const DAEMON: &[&[&str]] = &[
     &["error_chain", "printing", "stop", "pki"],

@@ -16,10 +16,10 @@ use pgstead_types::{
 };
 use std::collections::BTreeSet;
 
-mod kept_aside;
 mod data_directory;
-mod promises;
 mod fork_seeds;
+mod kept_aside;
+mod promises;
 
 pub(crate) const A: MemberId = MemberId::from_u128(1);
 pub(crate) const B: MemberId = MemberId::from_u128(2);
@@ -133,7 +133,8 @@ fn chosen() -> ClusterRecord {
 }
 
 pub(crate) fn seen(member: MemberId, promised: u64, postgres: PostgresSeen) -> MemberReport {
-    let identity = DataIdentity { incarnation: incarnation(member, 1), system_identifier: "7".into(), postgres_major: 15 };
+    let identity =
+        DataIdentity { incarnation: incarnation(member, 1), system_identifier: "7".into(), postgres_major: 15 };
     MemberReport {
         cluster: ClusterId::from_u128(1),
         member,

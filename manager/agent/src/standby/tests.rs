@@ -2,7 +2,7 @@
 
 use crate::action::Action;
 use crate::decide::decide;
-use crate::decide::tests::{A, B, C, FORK, alone, at, leads, incarnation, others, primary_seen, seen, standby, step};
+use crate::decide::tests::{A, B, C, FORK, alone, at, incarnation, leads, others, primary_seen, seen, standby, step};
 use crate::lease::{may_refuse, refusals_needed};
 use pgstead_types::lease::LeaseTimes;
 use pgstead_types::record::{ClusterRecord, EpochReason, Leadership, SyncSet};

@@ -44,12 +44,15 @@ pub(crate) fn rank(
         without(&is_suspect),
     ];
     // A fork's standby that has only its seed may promise, since it has acknowledged nothing. It must not lead: its data predates the fork.
-    let may_lead =
-        |incarnation: &&Incarnation| promises.get(incarnation).is_some_and(|answer| !cluster.precedes_fork(**incarnation, answer.position));
+    let may_lead = |incarnation: &&Incarnation| {
+        promises.get(incarnation).is_some_and(|answer| !cluster.precedes_fork(**incarnation, answer.position))
+    };
     // A recovered record may lack the last configuration and cannot tell which promises are enough, so no candidate is passed over.
     let others = fields.iter().filter(|_| cluster.recovering().is_none());
-    let field = { others }
-        .find(|field| field.iter().any(|incarnation| may_lead(&incarnation)) && electable_except(&cluster.configs, field, over).is_ok());
+    let field = { others }.find(|field| {
+        field.iter().any(|incarnation| may_lead(&incarnation))
+            && electable_except(&cluster.configs, field, over).is_ok()
+    });
     let field = field.unwrap_or(&all);
     let best = field
         .iter()

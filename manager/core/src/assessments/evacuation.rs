@@ -109,7 +109,9 @@ pub fn is_being_copied(cluster: &ClusterRecord, member: &MemberRecord) -> bool {
 /// How long a node has not reported. `None` while its reports arrive.
 fn silence(node: NodeId, observed: &Observed, policy: &Policy) -> Option<Duration> {
     let reported_at = match observed.nodes.get(&node) {
-        Some(seen) if seen.connection == Connection::Open && observed.now.since(seen.reported_at) < policy.suspicion => {
+        Some(seen)
+            if seen.connection == Connection::Open && observed.now.since(seen.reported_at) < policy.suspicion =>
+        {
             return None;
         }
         // Silence counts only from this controller's election, because it received no reports before.
@@ -145,7 +147,9 @@ mod tests {
         });
         all.with_primary(|primary| {
             let lost = [member("b"), member("c")];
-            primary.senders.retain(|sender| sender.incarnation.is_none_or(|incarnation| !lost.contains(&incarnation.member)));
+            primary
+                .senders
+                .retain(|sender| sender.incarnation.is_none_or(|incarnation| !lost.contains(&incarnation.member)));
         })
         .gone("b")
         .gone("c")

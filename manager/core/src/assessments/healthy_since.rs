@@ -1,7 +1,7 @@
 //! Tracks how long each member has been healthy. A member may leave only after the remaining ones have been healthy for some time.
 
 use super::health;
-use crate::memory::{Memory, HealthySince};
+use crate::memory::{HealthySince, Memory};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::ClusterRecord;
@@ -30,7 +30,8 @@ pub(crate) fn trusted_from(
 ) -> Option<Tick> {
     let healthy = memory.healthy.get(&member).filter(|healthy| healthy.epoch == cluster.epoch)?;
     // The memory may be out of date, so the latest report is checked again.
-    health::is_healthy(cluster, observed, policy, member).then_some(healthy.since.max(observed.since) + policy.shrink_after)
+    health::is_healthy(cluster, observed, policy, member)
+        .then_some(healthy.since.max(observed.since) + policy.shrink_after)
 }
 
 /// The time from which surplus members may leave the sync set and the cluster: when the leader has been healthy for `shrink_after`.

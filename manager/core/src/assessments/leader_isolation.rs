@@ -24,7 +24,9 @@ pub(crate) fn disconnected_standbys<'a>(
     let upstream = Upstream::of(leader, cluster.epoch);
     let is_disconnected = move |standby: &StandbySeen, member: MemberId| {
         let age = observed.report_age(cluster, member);
-        standby.upstream == Some(upstream) && !is_replaying(standby) && remaining_contact(standby, upstream, age, policy).is_none()
+        standby.upstream == Some(upstream)
+            && !is_replaying(standby)
+            && remaining_contact(standby, upstream, age, policy).is_none()
     };
     let members = set.members.iter().filter_map(|incarnation| cluster.members.get(&incarnation.member));
     members.filter(move |member| {
@@ -59,7 +61,8 @@ pub(crate) fn another_could_lead(
     let unfit = health::unfit(cluster, observed);
     let is_other = |incarnation: &Incarnation| incarnation.member != leader && !unfit.contains(&incarnation.member);
     let others: BTreeSet<Incarnation> = could_promise(cluster, observed, policy).into_iter().filter(is_other).collect();
-    let tried = |incarnation: &Incarnation| cluster.configs.iter().any(|config| config.leader.member == incarnation.member);
+    let tried =
+        |incarnation: &Incarnation| cluster.configs.iter().any(|config| config.leader.member == incarnation.member);
     cluster.configs.len() <= cluster.members.len()
         && others.iter().any(|incarnation| !tried(incarnation))
         && electable(&cluster.configs, &others).is_ok()

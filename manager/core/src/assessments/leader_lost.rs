@@ -1,7 +1,7 @@
 //! Decides whether the leader is lost: its Postgres has exited or hangs, its node is disconnected or silent, or its standbys cannot
 //! reach it. Only an exit that its own node reports needs no standby as a witness.
 
-use super::{lease, leader_isolation};
+use super::{leader_isolation, lease};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence, witnesses};
 use crate::timeouts::Policy;
@@ -70,8 +70,10 @@ pub(crate) fn leader_seen<'a>(
                 );
                 return LeaderSeen::Unsure { until: None, finding: about(Finding::error("no_witness", text)) };
             }
-            let text =
-                format!("the node of leader {name} {what}, and {} standbys hear nothing of its Postgres", standbys.disconnected);
+            let text = format!(
+                "the node of leader {name} {what}, and {} standbys hear nothing of its Postgres",
+                standbys.disconnected
+            );
             return LeaderSeen::Lost { reason, finding: about(Finding::error("leader_lost", text)) };
         }
     }
@@ -119,10 +121,17 @@ pub(crate) fn leader_seen<'a>(
 }
 
 /// Whether the whole sync set has lost the leader while it has neighbours. Their contact is useless, because they do not acknowledge.
-fn only_neighbours_are_connected(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> bool {
+fn only_neighbours_are_connected(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    leader: MemberId,
+) -> bool {
     let set = cluster.config().map(|config| &config.sync_set).filter(|set| set.needed > 0);
     !observed.neighbours(cluster, leader).is_empty()
-        && set.is_some_and(|set| leader_isolation::disconnected_standbys(cluster, observed, policy, leader, set).count() == set.members.len())
+        && set.is_some_and(|set| {
+            leader_isolation::disconnected_standbys(cluster, observed, policy, leader, set).count() == set.members.len()
+        })
 }
 
 /// Treats a running leader as lost if its reachable standbys cannot connect to it. A failover is preferred to degraded durability.

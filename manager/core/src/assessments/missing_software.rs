@@ -14,7 +14,10 @@ fn of_node(observed: &Observed, node: NodeId) -> Option<&SoftwareSeen> {
 }
 
 /// The software that the cluster uses, from the report with the newest epoch. That is the previous leader's until the new one has checked.
-pub(crate) fn used<'a>(reports: impl Iterator<Item = &'a SoftwareSeen>, cluster: ClusterId) -> Option<&'a SoftwareUsed> {
+pub(crate) fn used<'a>(
+    reports: impl Iterator<Item = &'a SoftwareSeen>,
+    cluster: ClusterId,
+) -> Option<&'a SoftwareUsed> {
     reports.filter_map(|seen| seen.used.get(&cluster)).max_by_key(|used| used.epoch)
 }
 

@@ -2,16 +2,16 @@
 //! record.
 
 pub mod candidate;
-pub mod health;
-pub mod leader_lost;
-pub mod lease;
 pub mod evacuation;
-pub mod promises;
+pub mod health;
 pub mod healthy_since;
 pub mod leader_isolation;
+pub mod leader_lost;
+pub mod lease;
+pub mod missing_software;
+pub mod promises;
 pub mod rebuild;
 pub mod recovered_record;
 pub mod slots;
-pub mod missing_software;
 pub mod streaming;
 pub(crate) mod zone_survival;

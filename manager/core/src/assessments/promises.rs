@@ -20,9 +20,15 @@ pub(crate) fn could_promise(cluster: &ClusterRecord, observed: &Observed, policy
 }
 
 /// The reachable members that have their current data. Those that refuse elections are included: they promise when the refusal expires.
-pub(crate) fn reachable_with_data(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> BTreeSet<Incarnation> {
+pub(crate) fn reachable_with_data(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+) -> BTreeSet<Incarnation> {
     let has_data = |incarnation: &Incarnation| {
-        observed.fresh(cluster, incarnation.member, policy).is_some_and(|report| report.incarnation() == Some(*incarnation))
+        observed
+            .fresh(cluster, incarnation.member, policy)
+            .is_some_and(|report| report.incarnation() == Some(*incarnation))
     };
     cluster.members.values().map(|member| member.current()).filter(has_data).collect()
 }

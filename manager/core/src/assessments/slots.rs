@@ -34,7 +34,10 @@ pub(crate) fn findings(
         if slot.lost {
             return vec![lost_finding(cluster, seen, slot)];
         }
-        let kept = budget_finding(cluster, seen, slot).into_iter().chain(xmin_finding(cluster, slot)).chain(ahead_finding(slot));
+        let kept = budget_finding(cluster, seen, slot)
+            .into_iter()
+            .chain(xmin_finding(cluster, slot))
+            .chain(ahead_finding(slot));
         kept.chain(failover_finding(cluster, observed, policy, leader, slot)).collect()
     };
     let on_leader = |finding: Finding| finding.on_cluster(cluster.id).on_member(leader);
@@ -337,19 +340,20 @@ fn budget_finding(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) ->
     // The percentage is rounded down to tens, so that the finding's text does not change with every report.
     let percent =
         percent(slot, budget).filter(|_| budget.0 > 0).filter(|percent| *percent >= NEAR_PERCENT)?.min(100) / 10 * 10;
-    let (whose, outcome) = match slot.member_incarnation().and_then(|incarnation| cluster.members.get(&incarnation.member)) {
-        Some(member) => {
-            (format!("the slot of {}", member.name), format!("{0} is rebuilt; bring {0} back", member.name))
-        }
-        None if slot.name.starts_with(SLOT_PREFIX) => (
-            "the slot of a backup repository".to_string(),
-            "the backups will have a gap; bring the repository back".to_string(),
-        ),
-        None => (
-            describe(slot),
-            "its consumer must start over; resume the consumer, or drop the slot if it is not needed".to_string(),
-        ),
-    };
+    let (whose, outcome) =
+        match slot.member_incarnation().and_then(|incarnation| cluster.members.get(&incarnation.member)) {
+            Some(member) => {
+                (format!("the slot of {}", member.name), format!("{0} is rebuilt; bring {0} back", member.name))
+            }
+            None if slot.name.starts_with(SLOT_PREFIX) => (
+                "the slot of a backup repository".to_string(),
+                "the backups will have a gap; bring the repository back".to_string(),
+            ),
+            None => (
+                describe(slot),
+                "its consumer must start over; resume the consumer, or drop the slot if it is not needed".to_string(),
+            ),
+        };
     let used = if slot.active { "" } else { ", which no client streams from now," };
     let first = seen.slots.iter().filter(|other| !other.lost).max_by_key(|other| other.retained);
     let order = if first.is_some_and(|first| first.name == slot.name) { " It would be lost first." } else { "" };

@@ -36,7 +36,9 @@ pub(crate) fn streams(primary: &PrimarySeen, member: &MemberRecord) -> bool {
 
 /// The number of standbys in the recorded sync set that stream from the leader.
 pub(crate) fn acknowledging(primary: &PrimarySeen, config: &EpochConfig) -> usize {
-    let streams = |incarnation: &&Incarnation| primary.senders.iter().any(|s| s.incarnation == Some(**incarnation) && s.streaming);
+    let streams = |incarnation: &&Incarnation| {
+        primary.senders.iter().any(|s| s.incarnation == Some(**incarnation) && s.streaming)
+    };
     config.sync_set.members.iter().filter(streams).count()
 }
 
@@ -45,7 +47,9 @@ pub(crate) const CAUGHT_UP: Bytes = Bytes(1 << 20);
 
 pub(crate) fn flushed_past(primary: &PrimarySeen, incarnation: Incarnation, lsn: Lsn) -> bool {
     primary.senders.iter().any(|sender| {
-        sender.incarnation == Some(incarnation) && sender.streaming && sender.flushed.is_some_and(|flushed| flushed >= lsn)
+        sender.incarnation == Some(incarnation)
+            && sender.streaming
+            && sender.flushed.is_some_and(|flushed| flushed >= lsn)
     })
 }
 

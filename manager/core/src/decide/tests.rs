@@ -322,7 +322,10 @@ fn broken_and_unreachable_members_of_a_set_are_counted_together() {
     // The leader's own promise elects it again. The new sync set names the next incarnation of the diverged standby.
     let mut world = world.promised("b", 3, at(3, END + 100)).promised("a", 3, at(2, END + 50)).gone("c");
     world.decide_and_apply().expect("the record takes it");
-    assert_eq!(world.record.configs.last().unwrap().sync_set.members, [incarnation("a", 2), incarnation("c", 1)].into());
+    assert_eq!(
+        world.record.configs.last().unwrap().sync_set.members,
+        [incarnation("a", 2), incarnation("c", 1)].into()
+    );
 }
 
 // --- a confirmed epoch: standbys join and are rebuilt

@@ -14,7 +14,7 @@ use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::{ClusterId, Epoch, Incarnation, Lsn, OperationId, Position, Secret, Timeline, VolumeId, WallTime};
 
 use crate::decide::decide;
-use crate::memory::{Memory, HealthySince};
+use crate::memory::{HealthySince, Memory};
 use crate::plan::Plan;
 use std::collections::BTreeSet;
 
@@ -119,7 +119,8 @@ impl World {
         self.record.spec.members += 1;
         // The member has been healthy since time zero.
         self.memory.healthy.insert(id, HealthySince { epoch: Epoch(1), session: 1, since: Tick::from_millis(0) });
-        let identity = DataIdentity { incarnation: incarnation(name, 1), system_identifier: "7".into(), postgres_major: 15 };
+        let identity =
+            DataIdentity { incarnation: incarnation(name, 1), system_identifier: "7".into(), postgres_major: 15 };
         let report = MemberReport {
             cluster: self.record.id,
             member: id,

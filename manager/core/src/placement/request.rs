@@ -26,7 +26,9 @@ impl<'a> PlacementRequest<'a> {
     pub(super) fn cluster(&self) -> Option<&'a ClusterRecord> {
         match self {
             Self::New | Self::Restore { .. } | Self::Fork { .. } => None,
-            Self::More { cluster, .. } | Self::Replacement { cluster, .. } | Self::Existing { cluster, .. } => Some(cluster),
+            Self::More { cluster, .. } | Self::Replacement { cluster, .. } | Self::Existing { cluster, .. } => {
+                Some(cluster)
+            }
         }
     }
     /// The cluster whose databases the new members will have, and whose software they therefore need.

@@ -89,14 +89,27 @@ pub(super) struct Rules<'a> {
 }
 
 impl<'a> Rules<'a> {
-    pub(super) fn new(facts: &'a Facts, spec: &'a ClusterSpec, request: PlacementRequest<'_>, major: Option<u16>) -> Self {
+    pub(super) fn new(
+        facts: &'a Facts,
+        spec: &'a ClusterSpec,
+        request: PlacementRequest<'_>,
+        major: Option<u16>,
+    ) -> Self {
         let own = match request {
             PlacementRequest::Existing { member, .. } => Some(member),
-            PlacementRequest::New | PlacementRequest::Restore { .. } | PlacementRequest::Fork { .. } | PlacementRequest::More { .. } | PlacementRequest::Replacement { .. } => None,
+            PlacementRequest::New
+            | PlacementRequest::Restore { .. }
+            | PlacementRequest::Fork { .. }
+            | PlacementRequest::More { .. }
+            | PlacementRequest::Replacement { .. } => None,
         };
         let data = match request {
             PlacementRequest::Fork { first, .. } => Some(first),
-            PlacementRequest::New | PlacementRequest::Restore { .. } | PlacementRequest::More { .. } | PlacementRequest::Replacement { .. } | PlacementRequest::Existing { .. } => None,
+            PlacementRequest::New
+            | PlacementRequest::Restore { .. }
+            | PlacementRequest::More { .. }
+            | PlacementRequest::Replacement { .. }
+            | PlacementRequest::Existing { .. } => None,
         };
         let cluster = request.cluster();
         let members = cluster.into_iter().flat_map(|cluster| cluster.members.values());
@@ -211,7 +224,12 @@ impl<'a> ZoneRule<'a> {
 }
 
 /// Builds the error for a placement that found too few nodes.
-pub(super) fn why_refused(record: &Record, judgement: &Judgement, request: PlacementRequest<'_>, found: usize) -> PlacementError {
+pub(super) fn why_refused(
+    record: &Record,
+    judgement: &Judgement,
+    request: PlacementRequest<'_>,
+    found: usize,
+) -> PlacementError {
     // The version is also unset if other rules excluded every node. Postgres is to blame only if it excluded them all.
     let lacks = |node: &Judged| matches!(node.against, Some(Against::NoPostgres { .. }));
     if judgement.major.is_none() && judgement.nodes.iter().all(lacks) {

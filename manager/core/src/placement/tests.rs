@@ -184,7 +184,8 @@ fn more_members_go_where_the_cluster_is_not() {
 fn a_fork_begins_where_its_data_is() {
     let mut all = nodes(&["a", "a", "b", "c"]);
     let fork = |all: &Nodes, members: u8, major: u16| {
-        let request = PlacementRequest::Fork { of: ClusterId::default(), first: id(2), major, beside: &BTreeSet::new() };
+        let request =
+            PlacementRequest::Fork { of: ClusterId::default(), first: id(2), major, beside: &BTreeSet::new() };
         numbers(super::place(&all.record, &all.facts(), &spec(members), request))
     };
     assert_eq!(fork(&all, 3, 15), Ok(vec![2, 3, 4]));

@@ -97,7 +97,9 @@ pub(crate) fn plan(
     let mut plan = Plan::default();
     let Some(config) = cluster.config().filter(|_| may_cascade(cluster, observed)) else { return plan };
     // A standby is cascaded only after it has left both the recorded sync set and the set that Postgres is to load.
-    let counts = |incarnation: &Incarnation| config.sync_set.members.contains(incarnation) || config.loaded().members.contains(incarnation);
+    let counts = |incarnation: &Incarnation| {
+        config.sync_set.members.contains(incarnation) || config.loaded().members.contains(incarnation)
+    };
     let next: BTreeMap<Incarnation, Incarnation> =
         wanted.iter().filter(|(member, _)| !counts(member)).map(|(member, relay)| (*member, *relay)).collect();
     let stable_from = stable_from(policy, memory);
@@ -261,7 +263,8 @@ impl<'a> View<'a> {
             // A relay survives a short break of its stream, but not if its Postgres is no longer a standby. If only its daemon is
             // unreachable, it continues while it streams from the leader and some standby streams from it.
             let has_cascaded_standby = || {
-                let cascaded = cluster.upstreams.iter().filter(|(_, by)| **by == incarnation).map(|(cascaded, _)| cascaded.member);
+                let cascaded =
+                    cluster.upstreams.iter().filter(|(_, by)| **by == incarnation).map(|(cascaded, _)| cascaded.member);
                 let seen = |id| observed.fresh(cluster, id, policy).and_then(|report| report.as_standby());
                 cascaded.filter_map(seen).any(|standby| receives(cluster, standby, Some(id)))
             };
@@ -271,13 +274,18 @@ impl<'a> View<'a> {
                 Presence::Gone | Presence::Silent { .. } => direct && has_cascaded_standby(),
             };
             let relays_on = relays && is_there && !is_broken;
-            if is_healthy && relay.is_none() && (relays_on || (receives_direct && !paused && caught_up(primary, incarnation))) {
+            if is_healthy
+                && relay.is_none()
+                && (relays_on || (receives_direct && !paused && caught_up(primary, incarnation)))
+            {
                 view.able.insert(id);
             }
             if relay.is_some() && is_healthy && !is_broken {
                 view.cascaded.insert(id);
             }
-            if view.cascaded.contains(&id) || (is_healthy && receives_direct && caught_up(primary, incarnation) && !paused) {
+            if view.cascaded.contains(&id)
+                || (is_healthy && receives_direct && caught_up(primary, incarnation) && !paused)
+            {
                 view.cascadable.insert(id);
             }
             let settled = member.standing == Standing::Settled;

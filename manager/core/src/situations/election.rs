@@ -5,7 +5,7 @@ use super::new_epoch::{begin, hold};
 use super::{fetch_wal, forced_failover};
 use crate::assessments::candidate::{choice, rank};
 use crate::assessments::promises::{Promises, could_promise, has_lost_data};
-use crate::assessments::{health, lease, recovered_record, missing_software};
+use crate::assessments::{health, lease, missing_software, recovered_record};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -42,7 +42,9 @@ pub(crate) fn plan(
     let leases = lease::leases(cluster, observed, policy, memory);
     let promises = promises(cluster, observed, policy, memory);
     let lacking = recovered_record::waits_for(cluster, observed, policy, &promises.keys().copied().collect());
-    if reason == EpochReason::Forced && (lacking.is_some() || !forced_failover::needs_no_force(cluster, observed, &promises)) {
+    if reason == EpochReason::Forced
+        && (lacking.is_some() || !forced_failover::needs_no_force(cluster, observed, &promises))
+    {
         return forced_failover::plan(cluster, observed, policy, memory, &promises, preferred, &leases);
     }
     if lacking.is_some() {
@@ -127,7 +129,8 @@ pub(crate) fn plan(
 
 /// The finding for a fork whose candidates all have only their seeds, which are older than the forked state.
 fn only_seeds(cluster: &ClusterRecord, promises: &Promises) -> Option<Finding> {
-    let precedes = |(incarnation, answer): (&Incarnation, &PromiseAnswer)| cluster.precedes_fork(*incarnation, answer.position);
+    let precedes =
+        |(incarnation, answer): (&Incarnation, &PromiseAnswer)| cluster.precedes_fork(*incarnation, answer.position);
     if promises.is_empty() || !promises.iter().all(precedes) {
         return None;
     }
@@ -173,16 +176,19 @@ fn worth_waiting(
         (Some(incarnation.member) != suspect || suspect_counts)
             && !promises.contains_key(incarnation)
             && observed.last(cluster, incarnation.member).is_some_and(|report| {
-                matches!(report.postgres, PostgresSeen::Standby(_)) || (suspect_counts && Some(incarnation.member) == suspect)
+                matches!(report.postgres, PostgresSeen::Standby(_))
+                    || (suspect_counts && Some(incarnation.member) == suspect)
             })
     };
-    let is_preferred = |incarnation: &Incarnation| Some(incarnation.member) == preferred && !promises.contains_key(incarnation);
+    let is_preferred =
+        |incarnation: &Incarnation| Some(incarnation.member) == preferred && !promises.contains_key(incarnation);
     let same_again = Some(chosen.member) == suspect
         && !reason.is_planned()
         && preferred != suspect
         && lease::asynchronous_config(cluster).is_none();
     // The election also waits for a wanted candidate whose node has only just become unreachable.
-    let named = |incarnation: &Incarnation| is_preferred(incarnation) || (same_again && Some(incarnation.member) != suspect);
+    let named =
+        |incarnation: &Incarnation| is_preferred(incarnation) || (same_again && Some(incarnation.member) != suspect);
     let doubtful = cluster.members.values().filter_map(|member| match observed.presence(member.node, policy) {
         Presence::Doubtful { until } if named(&member.current()) => Some(until),
         _ => None,

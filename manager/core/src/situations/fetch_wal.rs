@@ -123,7 +123,8 @@ fn best_healthy(
     holder: PromiseAnswer,
 ) -> Option<PromiseAnswer> {
     let is_healthy = |member| !unfit.contains(&member) && health::wants_other_data(cluster, observed, member).is_none();
-    let lacking = promises.values().filter(|answer| lacks_some(answer, &holder) && is_healthy(answer.incarnation.member));
+    let lacking =
+        promises.values().filter(|answer| lacks_some(answer, &holder) && is_healthy(answer.incarnation.member));
     lacking.max_by_key(|answer| answer.position).copied()
 }
 

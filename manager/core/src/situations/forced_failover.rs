@@ -3,7 +3,7 @@
 
 use super::soft_delete;
 use crate::assessments::lease::Leases;
-use crate::assessments::promises::{Promises, reachable_with_data, missing_finding};
+use crate::assessments::promises::{Promises, missing_finding, reachable_with_data};
 use crate::assessments::{health, lease, recovered_record, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
@@ -159,9 +159,11 @@ fn finds_uncorrupted_leader(
     needed: usize,
     reaches: impl Fn(&Incarnation) -> Option<Position>,
 ) -> bool {
-    let enough = |members: &BTreeSet<Incarnation>| lease::could_elect(cluster, members).is_ok() && members.len() > needed;
+    let enough =
+        |members: &BTreeSet<Incarnation>| lease::could_elect(cluster, members).is_ok() && members.len() > needed;
     let is_corrupted = |incarnation: &Incarnation| health::is_corrupted(cluster, observed, incarnation.member);
-    let sound: BTreeSet<Incarnation> = members.iter().copied().filter(|incarnation| !is_corrupted(incarnation)).collect();
+    let sound: BTreeSet<Incarnation> =
+        members.iter().copied().filter(|incarnation| !is_corrupted(incarnation)).collect();
     let furthest = members.iter().filter_map(&reaches).max();
     let as_far = || sound.iter().any(|incarnation| reaches(incarnation) == furthest);
     enough(members) && (cluster.members.len() == 1 || sound.len() == members.len() || enough(&sound) || as_far())
@@ -244,7 +246,7 @@ fn choice(cluster: &ClusterRecord, observed: &Observed, promises: &Promises, cho
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::testing::{World, at, lag, incarnation, member, set, world};
+    use crate::observed::testing::{World, at, incarnation, lag, member, set, world};
     use pgstead_types::record::EpochReason;
     use pgstead_types::{Bytes, Trouble};
 
@@ -307,7 +309,10 @@ mod tests {
         assert_eq!((found.refused, found.loss.bytes), (vec![], Some(Bytes(300))));
         let open = broken.promised("b", 2, at(2, 1000)).promised("c", 2, at(2, 700)).electing_forced("c");
         let chosen = open.later(Policy::default().preferred_patience).decide().change;
-        assert!(matches!(&chosen, Some(ClusterChange::Choose { leader, .. }) if *leader == incarnation("c", 1)), "{chosen:?}");
+        assert!(
+            matches!(&chosen, Some(ClusterChange::Choose { leader, .. }) if *leader == incarnation("c", 1)),
+            "{chosen:?}"
+        );
     }
 
     #[test]
@@ -369,7 +374,10 @@ mod tests {
         assert_eq!((plan.settled(), plan.findings[0].code.as_str()), (true, "lease_runs"));
         let mut world = world.later(9 * second).silent("a", 12 * second);
         let change = world.decide().change;
-        assert!(matches!(&change, Some(ClusterChange::Choose { leader, .. }) if *leader == incarnation("b", 1)), "{change:?}");
+        assert!(
+            matches!(&change, Some(ClusterChange::Choose { leader, .. }) if *leader == incarnation("b", 1)),
+            "{change:?}"
+        );
     }
 
     fn policy_patience() -> std::time::Duration {

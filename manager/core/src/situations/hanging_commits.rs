@@ -38,7 +38,8 @@ pub(crate) fn plan(
 
 /// The highest LSN that `k` standbys of the sync set have flushed.
 fn reached(set: &SyncSet, primary: &PrimarySeen) -> Option<Lsn> {
-    let mut flushed: Vec<Lsn> = set.members.iter().filter_map(|incarnation| flushed_by(*incarnation, primary)).collect();
+    let mut flushed: Vec<Lsn> =
+        set.members.iter().filter_map(|incarnation| flushed_by(*incarnation, primary)).collect();
     flushed.sort_unstable_by(|a, b| b.cmp(a));
     flushed.get(usize::from(set.needed).checked_sub(1)?).copied()
 }

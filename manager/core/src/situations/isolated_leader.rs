@@ -2,7 +2,7 @@
 //! A failover is preferred to degraded durability.
 
 use super::change_leader;
-use crate::assessments::leader_isolation::{another_could_lead, loaded_sync_set, finding, count_healthy_disconnected};
+use crate::assessments::leader_isolation::{another_could_lead, count_healthy_disconnected, finding, loaded_sync_set};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -23,7 +23,8 @@ pub(crate) fn unconfirmed(
 ) -> Option<Plan> {
     let set = loaded_sync_set(cluster, primary)?;
     let disconnected = count_healthy_disconnected(cluster, observed, policy, leader, set);
-    if set.needed == 0 || disconnected < set.promises_needed() || !another_could_lead(cluster, observed, policy, leader) {
+    if set.needed == 0 || disconnected < set.promises_needed() || !another_could_lead(cluster, observed, policy, leader)
+    {
         memory.cut = None;
         return None;
     }

@@ -72,7 +72,7 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Find
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::testing::{END, World, at, lag, incarnation, set, world};
+    use crate::observed::testing::{END, World, at, incarnation, lag, set, world};
     use pgstead_types::record::EpochReason;
     use pgstead_types::report::SetBy;
     use pgstead_types::settings::Overrides;

@@ -191,11 +191,14 @@ fn degrade(
     if observed.now < until {
         return Plan::default().until(until);
     }
-    if let Some(plan) = isolated_leader::fail_over_instead_of_degrading(cluster, observed, policy, memory, leader, primary) {
+    if let Some(plan) =
+        isolated_leader::fail_over_instead_of_degrading(cluster, observed, policy, memory, leader, primary)
+    {
         return plan;
     }
     let loaded = config.loaded();
-    let has_it = |incarnation: &&Incarnation| streaming::flushed_past(primary, **incarnation, promotion.end_of_recovery);
+    let has_it =
+        |incarnation: &&Incarnation| streaming::flushed_past(primary, **incarnation, promotion.end_of_recovery);
     let members: BTreeSet<Incarnation> = loaded.members.iter().filter(has_it).copied().collect();
     let set = SyncSet { needed: u8::try_from(members.len()).unwrap_or(u8::MAX), members };
     if set == *loaded || (set.needed == 0 && !sync_set::enforces_lease(cluster, observed, policy, leader)) {

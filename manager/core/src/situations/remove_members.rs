@@ -47,7 +47,8 @@ pub(crate) fn volumes_are_as_asked(cluster: &ClusterRecord, observed: &Observed)
         let node = observed.nodes.get(&member.node).filter(|node| node.connection == Connection::Open)?;
         Some(node.report.members.iter().find(|report| report.member == member.id))
     });
-    reachable.into_iter()
+    reachable
+        .into_iter()
         .all(|report| report.is_some_and(|seen| holds(seen.volume_size, data) && holds(seen.wal_volume_size, wal)))
 }
 

@@ -3,7 +3,7 @@
 
 use super::{new_epoch, settings};
 use crate::assessments::streaming::streams;
-use crate::assessments::{slots, missing_software, zone_survival};
+use crate::assessments::{missing_software, slots, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;

@@ -24,7 +24,12 @@ pub enum RollbackStep {
 }
 
 /// Returns the next step of a rollback. `None` if `cluster` is not meant to replace another cluster.
-pub fn decide_rollback(record: &Record, cluster: ClusterId, observed: &Observed, policy: &Policy) -> Option<RollbackStep> {
+pub fn decide_rollback(
+    record: &Record,
+    cluster: ClusterId,
+    observed: &Observed,
+    policy: &Policy,
+) -> Option<RollbackStep> {
     let replacement = record.clusters.get(&cluster)?;
     let replaces = replacement.takes_place.as_ref()?;
     let Some(of) = record.clusters.get(&replaces.of) else {

@@ -3,13 +3,13 @@
 
 use super::new_epoch::leave_set;
 use super::{
-    cascade, change_leader, hanging_commits, deletion, remove_members, move_member, new_epoch, roles_and_databases, restart, scheduled_switchover, settings,
-    switchover, sync_set,
+    cascade, change_leader, deletion, hanging_commits, move_member, new_epoch, remove_members, restart,
+    roles_and_databases, scheduled_switchover, settings, switchover, sync_set,
 };
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{acknowledging, streams};
-use crate::assessments::{health, lease, healthy_since, slots, missing_software, streaming, zone_survival};
+use crate::assessments::{health, healthy_since, lease, missing_software, slots, streaming, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -79,7 +79,9 @@ pub(crate) fn plan(
         return plan;
     }
     plan.findings.extend(lease::may_have_lost(cluster));
-    for changing in [settings::plan(cluster, observed, policy), roles_and_databases::plan(cluster, observed, policy, leader)] {
+    for changing in
+        [settings::plan(cluster, observed, policy), roles_and_databases::plan(cluster, observed, policy, leader)]
+    {
         plan.findings.extend(changing.findings);
         if changing.change.is_some() {
             plan.change = changing.change;
@@ -226,9 +228,13 @@ fn maintain_standbys(
 /// Whether a broken standby can leave the sync set without an election: enough others stream, or durability `available` will degrade the
 /// set.
 fn can_do_without(cluster: &ClusterRecord, primary: &PrimarySeen, config: &EpochConfig, broken: &MemberRecord) -> bool {
-    let others = config.loaded().members.iter().filter(|incarnation| incarnation.member != broken.id).filter(|incarnation| {
-        cluster.members.get(&incarnation.member).is_some_and(|member| member.current() == **incarnation && streams(primary, member))
-    });
+    let others =
+        config.loaded().members.iter().filter(|incarnation| incarnation.member != broken.id).filter(|incarnation| {
+            cluster
+                .members
+                .get(&incarnation.member)
+                .is_some_and(|member| member.current() == **incarnation && streams(primary, member))
+        });
     cluster.spec.durability == Durability::Available || others.count() >= usize::from(config.loaded().needed)
 }
 

@@ -1,10 +1,10 @@
 //! Lists everything that blocks a switchover, as findings. The operator can overrule warnings but not errors. Other findings only inform.
 
-use super::switchover::LAG_MAX;
 use super::soft_delete;
+use super::switchover::LAG_MAX;
 use crate::assessments::promises::could_promise;
 use crate::assessments::streaming::streams;
-use crate::assessments::{lease, slots, missing_software, streaming};
+use crate::assessments::{lease, missing_software, slots, streaming};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, Standing};
@@ -291,7 +291,10 @@ fn promises(
 ) {
     let reachable = could_promise(cluster, observed, policy);
     let neighbours = observed.neighbours(cluster, member.id);
-    let after = reachable.iter().filter(|incarnation| incarnation.member != member.id && !neighbours.contains(&incarnation.member)).count();
+    let after = reachable
+        .iter()
+        .filter(|incarnation| incarnation.member != member.id && !neighbours.contains(&incarnation.member))
+        .count();
     let needed = usize::from(cluster.spec.needed());
     if after < needed {
         let text = format!(
@@ -301,7 +304,8 @@ fn promises(
         check.findings.push(Finding::error("too_few_members", text).on_cluster(cluster.id));
         return;
     }
-    let without: BTreeSet<Incarnation> = reachable.iter().copied().filter(|incarnation| Some(incarnation.member) != check.from).collect();
+    let without: BTreeSet<Incarnation> =
+        reachable.iter().copied().filter(|incarnation| Some(incarnation.member) != check.from).collect();
     if lease::could_elect(cluster, &without).is_err() {
         let text = "if the leader were lost on the way, too few others are here to elect anyone until it is back";
         let alone = cluster.members.len() <= 2;
@@ -314,7 +318,7 @@ fn promises(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::testing::{World, lag, incarnation, member, set, world};
+    use crate::observed::testing::{World, incarnation, lag, member, set, world};
     use pgstead_types::Epoch;
     use pgstead_types::report::Upstream;
     use pgstead_types::spec::Cascade;

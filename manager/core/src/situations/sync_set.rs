@@ -7,7 +7,7 @@
 use super::isolated_leader;
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{caught_up, flushed_past};
-use crate::assessments::{health, lease, healthy_since};
+use crate::assessments::{health, healthy_since, lease};
 use crate::memory::{Memory, SetMemory};
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -59,11 +59,15 @@ pub(crate) fn plan(
         let Some(change) = &config.target else { return plan };
         return settle(cluster, memory.set.of(cluster.epoch), primary, is_applied(change), change, plan);
     }
-    let may_leave = healthy_since::may_leave_from(cluster, observed, policy, memory).is_some_and(|from| observed.now >= from);
+    let may_leave =
+        healthy_since::may_leave_from(cluster, observed, policy, memory).is_some_and(|from| observed.now >= from);
     let mut view = View::new(cluster, observed, policy, primary, config, leader, may_leave);
     view.spare(spared);
     let due = view.is_degrading_due(memory.set.of(cluster.epoch), observed, policy, &mut plan);
-    if due && let Some(other) = isolated_leader::fail_over_instead_of_degrading(cluster, observed, policy, memory, leader, primary) {
+    if due
+        && let Some(other) =
+            isolated_leader::fail_over_instead_of_degrading(cluster, observed, policy, memory, leader, primary)
+    {
         return other;
     }
     let memory = memory.set.of(cluster.epoch);
@@ -259,7 +263,9 @@ impl View {
     }
 
     fn goal(&self, memory: &mut SetMemory, now: Tick, policy: &Policy, plan: &mut Plan) -> SyncSet {
-        memory.away.retain(|incarnation, _| self.now.members.contains(incarnation) && !self.streaming.contains(incarnation));
+        memory
+            .away
+            .retain(|incarnation, _| self.now.members.contains(incarnation) && !self.streaming.contains(incarnation));
         for incarnation in self.now.members.difference(&self.streaming) {
             memory.away.entry(*incarnation).or_insert(now);
         }
@@ -282,8 +288,9 @@ impl View {
         }
         // A standby leaves the set if it needs a rebuild, is to be cascaded or has not streamed for long, provided that `k` others stream.
         // Neither commits nor elections then wait for it.
-        let long_away =
-            |incarnation: &Incarnation| memory.away.get(incarnation).is_some_and(|since| now >= *since + policy.shrink_after);
+        let long_away = |incarnation: &Incarnation| {
+            memory.away.get(incarnation).is_some_and(|since| now >= *since + policy.shrink_after)
+        };
         let may_go = |members: &BTreeSet<Incarnation>, incarnation: &Incarnation| {
             let rest: BTreeSet<Incarnation> = members.iter().copied().filter(|other| other != incarnation).collect();
             rest.len() >= usize::from(needed) && self.count_streaming(&rest) >= usize::from(needed)
@@ -295,7 +302,8 @@ impl View {
             }
         }
         for incarnation in self.now.members.iter() {
-            let goes = self.leaving.contains(incarnation) || self.spared.contains(incarnation) || long_away(incarnation);
+            let goes =
+                self.leaving.contains(incarnation) || self.spared.contains(incarnation) || long_away(incarnation);
             if goes && may_go(&members, incarnation) {
                 members.remove(incarnation);
             }

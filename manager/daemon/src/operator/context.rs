@@ -15,7 +15,7 @@ use crate::storage::{Pools, SnapshotRequest};
 use bytes::Bytes;
 use pgstead_api::backend::Rejected;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
-use pgstead_core::{Connection, Policy, PlacementRequest, place};
+use pgstead_core::{Connection, PlacementRequest, Policy, place};
 use pgstead_types::memory::MemorySize;
 use pgstead_types::record::{
     BACKUPS, ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, SURVIVAL,
@@ -176,7 +176,11 @@ impl NodeBackend {
         MemorySize::of_hosts(left?.into_iter().min()?)
     }
 
-    pub(crate) fn new_cluster(&self, spec: ClusterSpec, placement: PlacementRequest<'_>) -> Result<NewCluster, Rejected> {
+    pub(crate) fn new_cluster(
+        &self,
+        spec: ClusterSpec,
+        placement: PlacementRequest<'_>,
+    ) -> Result<NewCluster, Rejected> {
         spec.check()?;
         self.check_supported(&spec)?;
         let record = self.consensus.record();

@@ -5,7 +5,9 @@ use super::context::NodeBackend;
 use super::memory::drains::Key;
 use crate::controller::View;
 use pgstead_api::backend::{Accepted, Rejected, SwitchoverAsked};
-use pgstead_core::{Evacuation, Facts, PlacementRequest, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, place};
+use pgstead_core::{
+    Evacuation, Facts, PlacementRequest, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, place,
+};
 use pgstead_types::record::{
     ClusterChange, ClusterRecord, MemberRecord, NodeRecord, Record, SAFEGUARDS, SEVERAL_MOVES, Standing,
 };

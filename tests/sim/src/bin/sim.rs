@@ -1,12 +1,12 @@
 //! Runs many seeds of the simulation on all cores, counts the faults and steps in them, and reports those that never occurred.
 
+use pgstead_sim::coverage::{Tally, required};
 use pgstead_sim::lost_hosts::run_lost_seed;
+use pgstead_sim::max_connections::run_settings_seed;
 use pgstead_sim::overrides::run_overrides_seed;
 use pgstead_sim::pending_operations::run_pending_seed;
-use pgstead_sim::max_connections::run_settings_seed;
 use pgstead_sim::regions::run_region_seed;
 use pgstead_sim::run::{RunResult, run_moving_seed, run_seed};
-use pgstead_sim::coverage::{Tally, required};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

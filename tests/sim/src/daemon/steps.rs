@@ -2,7 +2,7 @@
 
 use super::{Part, STOP_LIMIT};
 use crate::faults::FaultKind;
-use crate::machine::{Mode, SyncNames, StandbyConfig, Work};
+use crate::machine::{Mode, StandbyConfig, SyncNames, Work};
 use crate::wal::WalContent;
 use crate::world::{Event, World};
 use pgstead_agent::Action;

@@ -191,7 +191,11 @@ impl World {
             self.both(Span { at, until }, Fault::CutPostgres(away, other), Fault::JoinPostgres(away, other));
         }
         let back = at + self.later.ms(300, 4000);
-        self.both(Span { at, until: back }, Fault::KillNode { node: first, closes_connections: true }, Fault::StartNode(first));
+        self.both(
+            Span { at, until: back },
+            Fault::KillNode { node: first, closes_connections: true },
+            Fault::StartNode(first),
+        );
         let mut next = at;
         for _ in 0..2 + self.later.below(2) {
             self.at(next, Event::Fault(Fault::KillLeaderIn(Phase::Promoted)));
@@ -280,7 +284,11 @@ impl World {
                     0 => self.at(span.at, Event::Fault(Fault::KillPostmaster(member))),
                     1 => self.at(span.at, Event::Fault(Fault::Switchover(standby))),
                     2 => self.at(span.at, Event::Fault(Fault::Restart)),
-                    _ => self.both(span, Fault::KillNode { node: leader, closes_connections: true }, Fault::StartNode(leader)),
+                    _ => self.both(
+                        span,
+                        Fault::KillNode { node: leader, closes_connections: true },
+                        Fault::StartNode(leader),
+                    ),
                 }
             }
             Draw::Node => {

@@ -1,17 +1,17 @@
 //! The invariants that the simulation checks after each event, one per file. `Checks` holds the state that they need.
 
+mod a_complete_copy_exists;
 mod acknowledged_once_confirmed;
-mod enough_copies;
 mod cluster_heals;
+mod commit_survives_zone_loss;
+mod enough_copies;
 mod history_is_whole;
 mod lease_before_replacement;
 mod leaves_set_before_rebuild;
 mod never_streams_older_epoch;
+mod no_relay_chains;
 mod no_row_lost;
 mod one_leader_per_epoch;
-mod no_relay_chains;
-mod a_complete_copy_exists;
-mod commit_survives_zone_loss;
 mod rpo_zero_is_true;
 mod set_covers_senders;
 
@@ -22,8 +22,8 @@ use pgstead_types::{Epoch, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use cluster_heals::{final_state, unsettled};
-pub use no_row_lost::lost_rows;
 pub use commit_survives_zone_loss::acknowledging_outside;
+pub use no_row_lost::lost_rows;
 pub use rpo_zero_is_true::{Window, acknowledging_unnoticed};
 
 #[derive(Default)]

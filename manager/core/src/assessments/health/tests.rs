@@ -91,7 +91,8 @@ fn a_member_that_is_no_better_after_a_copy_waits_ever_longer_for_the_next() {
 #[test]
 fn a_copy_made_under_an_earlier_leader_is_no_reason_to_wait() {
     let refused = || Trouble::StreamRefused { why: "requested WAL segment has already been removed".into() };
-    let mut world = three().out("c").with_trouble("c", refused()).recorded(|record| record.history.push(led_by("a", 1)));
+    let mut world =
+        three().out("c").with_trouble("c", refused()).recorded(|record| record.history.push(led_by("a", 1)));
     let (now, held) = (world.observed.now, world.record.members[&member("c")].clone());
     let before = pgstead_types::record::MemberRecord { incarnation: 0, ..held };
     super::note_rebuild(&world.record, &world.policy, &mut world.memory, &before, now);
@@ -157,7 +158,8 @@ fn a_leader_on_a_full_pool_hands_over_only_to_free_space_and_without_loss() {
     let on_full = || Trouble::PoolFull { brimming: false };
     assert_eq!(begins(&three().with_trouble("a", on_full()).decide()), Some(EpochReason::StorageFailed));
     // The election chooses the candidate whose storage pool has free space.
-    let world = three().with_trouble("a", on_full()).with_trouble("b", on_full()).electing(EpochReason::StorageFailed, None);
+    let world =
+        three().with_trouble("a", on_full()).with_trouble("b", on_full()).electing(EpochReason::StorageFailed, None);
     let world = world.promised("a", 2, at(2, END)).promised("b", 2, at(2, END));
     assert_eq!(chosen(&world.promised("c", 2, at(2, END)).decide()), Some(member("c")));
     // A leader on a full pool stays if all pools are full, or if a failover could lose commits.
@@ -248,7 +250,10 @@ fn a_corrupted_candidate_is_not_in_the_new_set() {
     }
     match world.decide().change {
         Some(ClusterChange::Choose { leader, sync_set, rebuild, .. }) => {
-            assert!(leader.member != member("c") && sync_set.members.iter().all(|incarnation| incarnation.member != member("c")));
+            assert!(
+                leader.member != member("c")
+                    && sync_set.members.iter().all(|incarnation| incarnation.member != member("c"))
+            );
             assert!(rebuild.is_empty(), "it is made anew once the epoch is confirmed");
         }
         other => panic!("expected a choice, found {other:?}"),

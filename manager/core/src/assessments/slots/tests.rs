@@ -44,7 +44,8 @@ fn slots_within_their_budget_are_nothing_to_talk_of() {
 fn a_slot_near_its_budget_is_reported_with_its_owner_and_advice() {
     let member = incarnation("b", 1).to_string();
     let mut world = with(vec![slot(&member, SlotKind::Physical, 987), slot("warehouse", SlotKind::Logical, 712)]);
-    let slot_findings: Vec<_> = slot_findings(&mut world).into_iter().filter(|(code, _)| code == "slot_near_budget").collect();
+    let slot_findings: Vec<_> =
+        slot_findings(&mut world).into_iter().filter(|(code, _)| code == "slot_near_budget").collect();
     let [(_, first), (_, second)] = &slot_findings[..] else { panic!("{slot_findings:?}") };
     assert!(first.contains("the slot of b") && first.contains("over 90 %") && first.contains("lost first"), "{first}");
     assert!(second.contains("the logical slot warehouse of database app") && second.contains("over 70 %"), "{second}");
@@ -55,7 +56,10 @@ fn a_slot_near_its_budget_is_reported_with_its_owner_and_advice() {
 fn a_lost_slot_is_named() {
     let lost = SlotSeen { lost: true, retained: None, ..slot("warehouse", SlotKind::Logical, 0) };
     let slot_findings = slot_findings(&mut with(vec![lost]));
-    assert!(matches!(&slot_findings[..], [(code, text)] if code == "slot_lost" && text.contains("warehouse")), "{slot_findings:?}");
+    assert!(
+        matches!(&slot_findings[..], [(code, text)] if code == "slot_lost" && text.contains("warehouse")),
+        "{slot_findings:?}"
+    );
 }
 
 #[test]
@@ -235,7 +239,8 @@ fn too_many_user_slots_are_reported_before_members_lack_any() {
 
 #[test]
 fn any_slot_that_keeps_old_rows_is_reported() {
-    let member = SlotSeen { rows_age: Some(25_000_000), ..slot(&incarnation("b", 1).to_string(), SlotKind::Physical, 1) };
+    let member =
+        SlotSeen { rows_age: Some(25_000_000), ..slot(&incarnation("b", 1).to_string(), SlotKind::Physical, 1) };
     let young = SlotSeen { rows_age: Some(9_999_999), ..slot("barman", SlotKind::Physical, 1) };
     let found = findings_of(&mut with(vec![member, young]), "slot_keeps_rows");
     assert!(matches!(&found[..], [text] if text.contains("the slot of b") && text.contains("20000000")), "{found:?}");

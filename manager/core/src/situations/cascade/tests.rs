@@ -180,7 +180,8 @@ fn a_relay_continues_while_only_its_daemon_is_unreachable() {
 fn k_is_raised_only_after_cascaded_standbys_have_returned() {
     // With `k` = 2, standbys b, c and e are enough without d. With `k` = 3, d must return to the leader.
     let mut world = cascaded(five(), "d", "b").recorded(|record| {
-        record.configs[0].sync_set = SyncSet { members: ["b", "c", "e"].map(|name| incarnation(name, 1)).into(), needed: 2 };
+        record.configs[0].sync_set =
+            SyncSet { members: ["b", "c", "e"].map(|name| incarnation(name, 1)).into(), needed: 2 };
         record.spec.sync_replicas = Some(3);
     });
     let set = world.record.configs[0].sync_set.clone();
@@ -314,7 +315,9 @@ fn a_cascaded_standby_returns_first_if_the_set_cannot_spare_a_leaving_member() {
     assert_eq!(orders(&mut few), none());
     let mut enough = leaving(counted(cascaded(five(), "d", "b"), &["b", "c", "e"]), "e");
     match enough.decide().change {
-        Some(ClusterChange::SetSyncSet { set, .. }) => assert_eq!(set.members, [incarnation("b", 1), incarnation("c", 1)].into()),
+        Some(ClusterChange::SetSyncSet { set, .. }) => {
+            assert_eq!(set.members, [incarnation("b", 1), incarnation("c", 1)].into())
+        }
         other => panic!("{other:?}"),
     }
 }

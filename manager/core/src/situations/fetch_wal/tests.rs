@@ -74,7 +74,11 @@ fn a_fetch_is_awaited_until_its_deadline_while_its_node_is_reachable() {
     // C has finished fetching and restarts with the WAL that it got.
     world = world.report("c", |report| report.fetched = Some(Epoch(2)));
     assert_eq!(world.findings(), ["log_fetching"]);
-    assert_eq!(chosen(&world.promised("c", 2, at(2, END - 100)).decide()), Some(incarnation("b", 1)), "it did not get it");
+    assert_eq!(
+        chosen(&world.promised("c", 2, at(2, END - 100)).decide()),
+        Some(incarnation("b", 1)),
+        "it did not get it"
+    );
 }
 
 #[test]

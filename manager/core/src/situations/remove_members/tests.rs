@@ -126,7 +126,10 @@ fn a_leaving_member_leaves_the_set_once_enough_others_stream_and_joins_it_no_mor
 #[test]
 fn a_member_is_removed_only_while_the_remaining_standbys_have_all_commits() {
     let behind = counted(leaving(asked(3), "d"), &["b", "c"]).with_primary(|primary| {
-        primary.senders.iter_mut().for_each(|sender| sender.streaming = sender.incarnation == Some(incarnation("d", 1)));
+        primary
+            .senders
+            .iter_mut()
+            .for_each(|sender| sender.streaming = sender.incarnation == Some(incarnation("d", 1)));
     });
     assert_eq!({ behind }.decide().change, None);
     let asynchronous = || leaving(asked(3), "d").asynchronous();

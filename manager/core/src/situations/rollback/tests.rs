@@ -108,7 +108,10 @@ fn a_rollback_waits_for_a_leader_that_is_unreachable_or_may_admit_clients() {
     assert!(waits(&of_older_epoch, &new()).contains("has not said yet"));
     let read_from = ready().on_standby("b", |standby| standby.access = ClientAccess::Open);
     assert!(waits(&read_from, &new()).contains("b has not said yet"));
-    assert!(matches!(next(&read_from.gone("b"), &new()), Some(RollbackStep::Take { .. })), "nobody waits for who is gone");
+    assert!(
+        matches!(next(&read_from.gone("b"), &new()), Some(RollbackStep::Take { .. })),
+        "nobody waits for who is gone"
+    );
     let electing = ready().recorded(|record| record.leadership = Leadership::Chosen { leader: member("b") });
     assert!(waits(&electing, &new()).contains("no confirmed leader"));
 }
@@ -116,7 +119,8 @@ fn a_rollback_waits_for_a_leader_that_is_unreachable_or_may_admit_clients() {
 #[test]
 fn a_rollback_is_cancelled_if_the_old_cluster_is_gone() {
     let gone = new().recorded(|record| record.takes_place.as_mut().unwrap().of = ClusterId::from_u128(9));
-    let Some(RollbackStep::Change { cluster, change: ClusterChange::CancelPlace { .. }, .. }) = next(&old(), &gone) else {
+    let Some(RollbackStep::Change { cluster, change: ClusterChange::CancelPlace { .. }, .. }) = next(&old(), &gone)
+    else {
         panic!("it goes on");
     };
     assert_eq!(cluster, NEW);

@@ -64,7 +64,9 @@ impl NodeBackend {
         spec.check()?;
         refuse_apply_delay(&source_spec.settings, &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, placement).refused.is_none()).await;
-        let mut new = self.new_cluster(spec.clone(), placement).map_err(|why| self.with_lacking_software(why, &spec, placement))?;
+        let mut new = self
+            .new_cluster(spec.clone(), placement)
+            .map_err(|why| self.with_lacking_software(why, &spec, placement))?;
         if live.is_none() {
             // pgstead chose that size for the source's hosts, and these may be smaller.
             let here = self.default_memory(&new);
@@ -141,7 +143,12 @@ impl NodeBackend {
     }
 
     /// `placement explain` cannot show this reason: it knows nothing of the spec in a backup.
-    fn with_lacking_software(&self, refusal: Rejected, spec: &ClusterSpec, placement: PlacementRequest<'_>) -> Rejected {
+    fn with_lacking_software(
+        &self,
+        refusal: Rejected,
+        spec: &ClusterSpec,
+        placement: PlacementRequest<'_>,
+    ) -> Rejected {
         let placed = place(&self.consensus.record(), &self.facts().unwrap_or_default(), spec, placement);
         let lacking = placed.judgement.nodes.iter().filter_map(|node| match &node.against {
             Some(Against::LacksSoftware { what }) => Some(what.as_str()),

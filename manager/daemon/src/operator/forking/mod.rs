@@ -61,7 +61,8 @@ impl NodeBackend {
         // What its standbys have could not stream from a Postgres with another identifier.
         let seeds_fit = of_leader && !asked.renumbered;
         let nowhere = BTreeSet::new();
-        let fork = |beside| PlacementRequest::Fork { of: source, first: first_node, major: held.postgres_major, beside };
+        let fork =
+            |beside| PlacementRequest::Fork { of: source, first: first_node, major: held.postgres_major, beside };
         self.await_nodes(|record, facts| place(record, facts, &spec, fork(&nowhere)).refused.is_none()).await;
         // Whoever asks again may have asked while the first one waited.
         if let Some(id) = asked.id
