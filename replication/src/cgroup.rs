@@ -1,4 +1,4 @@
-//! Processes in a control group (cgroups(7), version 2). Who makes the group and what it is limited to is the daemon's business.
+//! Moves processes into a cgroup (version 2). The daemon creates the cgroup and sets its limits.
 
 use crate::proc::{self, ProcessId};
 use std::collections::BTreeSet;
@@ -6,10 +6,10 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// What is being forked is found by the next pass; each finds far less than the one before.
+/// A pass can miss processes that are being forked. The next pass finds them, and each pass finds far fewer than the one before.
 const PASSES_MAX: usize = 10;
 
-/// Puts a process into the group, and with it whatever it starts from now on. False when it is gone.
+/// Moves a process into the cgroup. Its future children inherit the cgroup. Returns false if the process is gone.
 pub fn enter(group: &Path, pid: i32) -> io::Result<bool> {
     let entered = OpenOptions::new().write(true).open(group.join("cgroup.procs"));
     match entered.and_then(|mut file| file.write_all(pid.to_string().as_bytes())) {
@@ -19,7 +19,8 @@ pub fn enter(group: &Path, pid: i32) -> io::Result<bool> {
     }
 }
 
-/// Puts a guard with all of its processes into the group. The guard goes last: while it is outside, something else may be.
+/// Moves a guard and all its descendants into the cgroup. The guard moves last, so a guard inside the cgroup shows that the move is
+/// complete.
 pub fn move_guard_into(group: &Path, guard: ProcessId) -> io::Result<()> {
     for _ in 0..PASSES_MAX {
         let inside = processes(group)?;
@@ -38,7 +39,7 @@ pub fn move_guard_into(group: &Path, guard: ProcessId) -> io::Result<()> {
     Err(io::Error::other(format!("some of its processes are still outside the cgroup after {PASSES_MAX} passes")))
 }
 
-/// Without those that have ended and were not reaped yet, which are in no group's list.
+/// The pids in the cgroup. The kernel does not list zombies.
 pub fn processes(group: &Path) -> io::Result<BTreeSet<i32>> {
     let text = std::fs::read_to_string(group.join("cgroup.procs"))?;
     Ok(text.lines().filter_map(|line| line.trim().parse().ok()).collect())

@@ -1,4 +1,4 @@
-//! Files that are either the old or the new whole, with the right owner and mode from their first byte.
+//! Replaces files atomically. A new file has its final owner and mode before any content is written.
 
 use crate::user::RunAs;
 use pgstead_nofollow::{self as fs, File};
@@ -10,26 +10,26 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// What must be true when a write returns.
+/// How durable a write must be when the function returns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Survives {
-    /// The end of this process. Enough for what a start writes anew anyway.
+    /// The write survives a crash of the daemon, without fsync. This is enough for files that every start of Postgres rewrites.
     Processes,
-    /// A power cut.
+    /// The write is fsynced and survives a power loss.
     PowerLoss,
 }
 
-/// On the file system of `path`, without what is kept for root.
+/// The free space on the file system of `path`, without the blocks that are reserved for root.
 pub fn free_for_postgres(path: &Path) -> io::Result<Bytes> {
     let found = fs::statvfs(path)?;
     Ok(Bytes(found.f_bavail.saturating_mul(found.f_frsize)))
 }
 
-/// Replaces `path`. Readable by its owner alone.
+/// Replaces `path` atomically with a file that only `owner` can read.
 pub fn replace(path: &Path, bytes: &[u8], owner: RunAs, survives: Survives) -> io::Result<()> {
     let fresh = path.with_file_name(format!("{}.new", path.file_name().unwrap_or_default().to_string_lossy()));
     remove(&fresh)?;
-    // Exclusive: the folder belongs to the user that Postgres runs as, and root must not follow a link it finds there.
+    // Create the file exclusively: Postgres' OS user owns the directory, and root must not follow a symlink placed there.
     let mut file = fs::create_new(&fresh)?;
     give_to(&file, owner)?;
     file.write_all(bytes)?;
@@ -43,12 +43,12 @@ pub fn replace(path: &Path, bytes: &[u8], owner: RunAs, survives: Survives) -> i
     Ok(())
 }
 
-/// [`replace`] where anything is not as that would make it; else the file is left alone.
+/// Calls [`replace`] unless the file already has this content, owner and mode.
 pub fn ensure(path: &Path, bytes: &[u8], owner: RunAs, survives: Survives) -> io::Result<()> {
     if is_as_wanted(path, bytes, owner).unwrap_or(false) { Ok(()) } else { replace(path, bytes, owner, survives) }
 }
 
-/// Never follows a link and never waits, whatever the folder's user has put there.
+/// Compares a file without following a symlink or blocking on a FIFO, which the directory's owner could have placed there.
 fn is_as_wanted(path: &Path, bytes: &[u8], owner: RunAs) -> io::Result<bool> {
     let mut file = fs::open(path)?;
     let found = file.metadata()?;
@@ -63,8 +63,8 @@ fn is_as_wanted(path: &Path, bytes: &[u8], owner: RunAs) -> io::Result<bool> {
     Ok(held == bytes)
 }
 
-/// Gives each of `paths`, which must not exist and lie in one folder, the same content: names of one file, so that a thousand
-/// cost no more syncs than one. It survives a power cut.
+/// Durably creates all `paths` with the same content. They must not exist yet, and must be in one directory. They are hard links to one
+/// file, so a thousand paths need no more fsyncs than one.
 pub fn create_identical(paths: &[PathBuf], bytes: &[u8], owner: RunAs) -> io::Result<()> {
     let Some(first) = paths.first() else { return Ok(()) };
     let model = first.with_extension("model");
@@ -82,7 +82,7 @@ pub fn replace_json<T: Serialize>(path: &Path, value: &T, owner: RunAs, survives
     replace(path, &bytes, owner, survives)
 }
 
-/// `None` when there is no such file; an error when it is there and cannot be understood.
+/// Returns `None` if the file does not exist, and an error if it cannot be parsed.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match read_plain(path) {
         Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(io::Error::other),
@@ -91,19 +91,19 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     }
 }
 
-/// For a file in a folder of the user that Postgres runs as: no link is followed, and nothing waited for.
+/// Opens a regular file in a directory of Postgres' OS user. It follows no symlink and does not block on a FIFO.
 pub fn open_plain(path: &Path) -> io::Result<File> {
     fs::open(path)
 }
 
-/// All of it; what pgstead keeps in such files is small.
+/// Reads a regular file like [`open_plain`], up to 64 MiB. pgstead only reads small files this way.
 pub fn read_plain(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     open_plain(path)?.take(64 << 20).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-/// Removes a file; false when there was none.
+/// Removes a file. Returns false if the file did not exist.
 pub fn remove(path: &Path) -> io::Result<bool> {
     match fs::remove_file(path) {
         Ok(()) => Ok(true),
@@ -112,7 +112,7 @@ pub fn remove(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// A folder with all that is in it; nothing happens when there is none.
+/// Removes a directory recursively. A missing directory is not an error.
 pub fn remove_directory(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
@@ -120,7 +120,7 @@ pub fn remove_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes a folder that only its owner can enter, or gives an existing one to it.
+/// Creates a directory if it is missing, and gives it to `owner` with mode 0700.
 pub fn ensure_directory(path: &Path, owner: RunAs) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),

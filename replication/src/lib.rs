@@ -1,6 +1,6 @@
-//! One Postgres instance of a cluster: made, started, followed, promoted, rewound, watched; and the guard that is its
-//! postmaster's parent. What to do and when is decided elsewhere: here every step is idempotent, safe when it is cut
-//! short, and either done and seen in effect or an error.
+//! Operates one Postgres instance of a cluster, and contains the guard, the parent process of its postmaster.
+//! Other crates decide which step to run and when. Every step here is idempotent and safe to interrupt. A step either verifies that its
+//! change is in effect or returns an error.
 
 pub mod cgroup;
 mod files;

@@ -1,5 +1,5 @@
-//! The one place where outside programs are run. An error holds the arguments, the exit status, what the program said
-//! and how long it took. Secrets never go through arguments or the environment: both can be read by others.
+//! The only module that spawns external programs for the daemon. An error includes the arguments, exit status, stderr and elapsed time.
+//! Secrets are never passed in arguments or the environment, because other users can read both.
 
 use crate::user::RunAs;
 use pgstead_nofollow as fs;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 
-/// Of what a program says, this much of the end is kept: enough for any error, and bounded.
+/// At most this many bytes from the end of a program's stderr are kept. That is enough for any error message.
 const STDERR_BYTES_MAX: usize = 16 * 1024;
 
 #[derive(Debug, thiserror::Error)]
@@ -31,11 +31,11 @@ pub enum RunError {
     TooSlow { program: PathBuf, args: Vec<String>, stderr: String, elapsed: Duration },
 }
 
-/// What a program that succeeded has said.
+/// The output of a program that has succeeded.
 #[derive(Debug)]
 pub struct Output {
     pub stdout: String,
-    /// Only its end, where it is long.
+    /// Only the last part, if the program wrote much.
     pub stderr: String,
 }
 
@@ -72,21 +72,20 @@ impl<'a> Run<'a> {
         self.deadline = deadline;
         self
     }
-    /// Called with every line of standard error as it comes.
+    /// Sets a callback that receives each line of stderr while the program runs.
     pub fn on_line(mut self, on_line: &'a (dyn Fn(&str) + Send + Sync)) -> Self {
         self.on_line = Some(on_line);
         self
     }
 
-    /// Runs it to its end. When the deadline passes, or the returned future is dropped, the program and its children are
-    /// killed.
+    /// Runs the program until it exits. If the deadline passes or the future is dropped, the program and its children are killed.
     #[expect(clippy::disallowed_methods, reason = "this is the command module")]
     pub async fn output(self) -> Result<Output, RunError> {
         let begun = Tick::now();
         let mut command = Command::new(&self.program);
         command.args(&self.args).env_clear().envs(plain_environment());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        // A group of its own, so that pg_basebackup's second process can be killed with the first.
+        // Use a new process group, so that pg_basebackup's WAL-streaming child is killed together with its parent.
         command.process_group(0).kill_on_drop(true);
         become_user(&mut command, self.run_as);
         let spawn_error = |error| RunError::Spawn { program: self.program.clone(), args: self.args.clone(), error };
@@ -98,7 +97,7 @@ impl<'a> Run<'a> {
         let mut stderr_tail = String::new();
         let work = async {
             let write_stdin = async {
-                // A program that ends without reading everything is judged by its exit status.
+                // A program may exit without reading all its input. Only its exit status decides about success.
                 let _ = stdin.write_all(&self.stdin).await;
                 drop(stdin);
             };
@@ -149,13 +148,13 @@ impl KillGroup {
 impl Drop for KillGroup {
     fn drop(&mut self) {
         if let Some(group) = self.0 {
-            // It may have ended meanwhile.
+            // The process group may be gone already.
             let _ = rustix::process::kill_process_group(group, Signal::KILL);
         }
     }
 }
 
-/// Starts a program that goes on when this process ends; what it says is appended to `log`.
+/// Starts a program that outlives this process. Its stdout and stderr are appended to `log`.
 #[expect(clippy::disallowed_methods, reason = "this is the command module")]
 pub fn spawn_lasting(program: &Path, args: &[OsString], run_as: &RunAs, log: &Path) -> io::Result<Child> {
     let log = fs::open_to_append(log)?;
@@ -175,14 +174,14 @@ pub fn output_blocking(program: &Path, arg: &str, run_as: RunAs) -> io::Result<s
     command.as_std_mut().output()
 }
 
-/// Switching users also drops root's supplementary groups: the standard library does that when it sets a uid.
+/// Switches the child to `run_as`. The standard library also drops root's supplementary groups when it sets a uid.
 fn become_user(command: &mut Command, run_as: Option<RunAs>) {
     if let Some(user) = run_as.filter(|user| user.is_someone_else()) {
         command.uid(user.uid).gid(user.gid);
     }
 }
 
-/// Nothing of the daemon's own environment, which may hold secrets, and messages in one language.
+/// A fixed environment for child processes. The daemon's own may hold secrets, and `LC_ALL=C` keeps messages in English.
 fn plain_environment() -> [(&'static str, &'static str); 3] {
     [("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"), ("LC_ALL", "C"), ("TZ", "UTC")]
 }
@@ -198,7 +197,7 @@ fn keep_end(stderr_tail: &mut String, more: &str) {
     }
 }
 
-/// The end of a log, for an error message.
+/// The last lines of a log file, for an error message.
 pub fn tail_of(log: &Path) -> String {
     const TAIL_BYTES: u64 = 2000;
     let read = || -> io::Result<String> {
@@ -212,8 +211,7 @@ pub fn tail_of(log: &Path) -> String {
     read().unwrap_or_else(|error| format!("(no log: {error})"))
 }
 
-/// The name of a user, as Postgres' `peer` authentication will see it. Asked of `id`, which knows every source of users
-/// that the host has.
+/// The name of an OS user, as Postgres' `peer` authentication sees it. `id` is used because it knows all of the host's user databases.
 pub(crate) async fn name_of(uid: u32) -> Result<String, RunError> {
     let args = ["-un".to_string(), uid.to_string()];
     let output = Run::new(Path::new("id"), args).deadline(Duration::from_secs(10)).output().await?;

@@ -1,6 +1,6 @@
-//! The operating system's user that Postgres runs as.
+//! The OS user that Postgres runs as.
 
-/// A user by its numbers; everything that Postgres touches belongs to it.
+/// The uid and gid of the OS user that owns all of Postgres' files and processes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RunAs {
     pub uid: u32,
@@ -8,11 +8,11 @@ pub struct RunAs {
 }
 
 impl RunAs {
-    /// The user of this process: for a daemon that is not root.
+    /// The user of this process. A daemon that is not root runs Postgres as this user.
     pub fn myself() -> Self {
         Self { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
     }
-    /// Whether switching to it takes root's rights.
+    /// True if this is not the user of this process, so that switching to it needs root.
     pub(crate) fn is_someone_else(self) -> bool {
         self != Self::myself()
     }

@@ -1,4 +1,4 @@
-//! Processes as `/proc` shows them. A pid alone is never identity: it goes with the start time.
+//! Reads processes from `/proc`. A process is identified by its pid together with its start time, because the kernel reuses pids.
 
 use rustix::process::{Pid, Signal, pidfd_open, pidfd_send_signal};
 use serde::{Deserialize, Serialize};
@@ -7,11 +7,11 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::{fs, io};
 
-/// One process for as long as it lives: pids are used again, pairs of pid and start time are not.
+/// Identifies one process. The kernel reuses pids, but not a pair of pid and start time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ProcessId {
     pub pid: i32,
-    /// Field 22 of `/proc/<pid>/stat`: clock ticks from boot to its start.
+    /// Field 22 of `/proc/<pid>/stat`: the clock ticks from boot to the start of the process.
     pub start_time: u64,
 }
 
@@ -24,21 +24,21 @@ impl ProcessId {
         let pid = rustix::process::getpid().as_raw_nonzero().get();
         Self { pid, start_time: Stat::read(pid).map_or(0, |stat| stat.start_time) }
     }
-    /// Whether it still exists and is more than a zombie.
+    /// True if the process still exists and is not a zombie.
     pub fn is_alive(self) -> bool {
         Stat::read(self.pid).is_some_and(|stat| stat.start_time == self.start_time && stat.state != 'Z')
     }
-    /// A file descriptor of this very process; `None` when it is gone. It is readable once the process has ended.
+    /// Opens a pidfd, which becomes readable when the process exits. Returns `None` if the process is gone.
     pub fn open(self) -> io::Result<Option<OwnedFd>> {
         let Some(pid) = Pid::from_raw(self.pid) else { return Ok(None) };
         match pidfd_open(pid, rustix::process::PidfdFlags::empty()) {
-            // The pid may have changed hands between the look at its start time and the open: look again.
+            // Another process may have got the pid before `pidfd_open`, so check the start time after opening.
             Ok(fd) if Self::of(self.pid) == Some(self) => Ok(Some(fd)),
             Ok(_) | Err(rustix::io::Errno::SRCH) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
-    /// Sends a signal to this very process; false when it is gone.
+    /// Sends a signal, never to another process that has reused the pid. Returns false if the process is gone.
     pub fn signal(self, signal: Signal) -> io::Result<bool> {
         let Some(fd) = self.open()? else { return Ok(false) };
         match pidfd_send_signal(&fd, signal) {
@@ -49,7 +49,7 @@ impl ProcessId {
     }
 }
 
-/// What is needed of `/proc/<pid>/stat`.
+/// The fields of `/proc/<pid>/stat` that pgstead uses.
 #[derive(Clone, Copy, Debug)]
 pub struct Stat {
     pub pid: i32,
@@ -63,7 +63,7 @@ impl Stat {
         Self::of(pid, &fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
     }
     fn of(pid: i32, text: &str) -> Option<Self> {
-        // The name stands in parentheses and may itself hold spaces and parentheses.
+        // The command name is in parentheses, and may itself contain spaces and parentheses.
         let (_, rest) = text.rsplit_once(") ")?;
         let fields: Vec<&str> = rest.split(' ').collect();
         Some(Self {
@@ -78,7 +78,7 @@ impl Stat {
     }
 }
 
-/// Every process of the host. One that cannot be read, for want of file descriptors or memory, is an error: it is not gone.
+/// Lists every process of the host. Failing to read one, for lack of file descriptors or memory, is an error: the process may still run.
 pub fn all() -> io::Result<Vec<Stat>> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc")? {
@@ -86,7 +86,7 @@ pub fn all() -> io::Result<Vec<Stat>> {
         let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else { continue };
         match fs::read_to_string(format!("/proc/{pid}/stat")) {
             Ok(text) => found.extend(Stat::of(pid, &text)),
-            // Gone since it was listed, or somebody else's that is hidden from this user.
+            // The process has exited since the listing, or belongs to another user and is hidden.
             Err(error) if is_gone(&error) || error.kind() == io::ErrorKind::PermissionDenied => {}
             Err(error) => return Err(error),
         }
@@ -98,7 +98,7 @@ fn is_gone(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(rustix::io::Errno::SRCH.raw_os_error())
 }
 
-/// Those of `processes` that still exist and are more than zombies.
+/// Returns the subset of `processes` that still exist and are not zombies.
 pub fn alive_of(processes: &[ProcessId]) -> io::Result<Vec<ProcessId>> {
     if processes.is_empty() {
         return Ok(Vec::new());
@@ -107,13 +107,12 @@ pub fn alive_of(processes: &[ProcessId]) -> io::Result<Vec<ProcessId>> {
     Ok(alive.filter(|id| processes.contains(id)).collect())
 }
 
-/// The direct children of `parent`.
 pub fn children_of(parent: i32) -> io::Result<Vec<Stat>> {
     Ok(all()?.into_iter().filter(|stat| stat.parent == parent).collect())
 }
 
-/// Children, their children and so on, as one pass over `/proc` shows them. A pass can miss what is being forked, so an
-/// empty answer proves nothing.
+/// Lists all descendants of `ancestor` in one pass over `/proc`. A pass can miss a process that is being forked, so an empty result does
+/// not prove that none exists.
 pub fn descendants_of(ancestor: i32) -> io::Result<Vec<Stat>> {
     let mut by_parent: BTreeMap<i32, Vec<Stat>> = BTreeMap::new();
     for stat in all()? {
@@ -133,14 +132,14 @@ pub fn descendants_of(ancestor: i32) -> io::Result<Vec<Stat>> {
     Ok(found)
 }
 
-/// The words of a process' command line. For a Postgres process the first holds its whole title.
+/// The arguments of a process. For a Postgres process, the first one holds the whole process title.
 pub fn command_line(pid: i32) -> Vec<String> {
     let bytes = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     bytes.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).trim().to_string()).collect()
 }
 
-/// Postgres processes, whoever started them, that work in `data_dir`: the postmaster and its children have it as their
-/// current folder. This finds what an earlier guard has left behind.
+/// Lists the Postgres processes whose working directory is `data_dir`: a postmaster and its children. This also finds processes that an
+/// earlier guard has left behind.
 pub fn postgres_in(data_dir: &Path) -> io::Result<Vec<Stat>> {
     let Ok(data_dir) = data_dir.canonicalize() else { return Ok(Vec::new()) };
     let works_there = |stat: &Stat| {
@@ -151,7 +150,7 @@ pub fn postgres_in(data_dir: &Path) -> io::Result<Vec<Stat>> {
     Ok(all()?.into_iter().filter(works_there).collect())
 }
 
-/// Programs such as `pg_basebackup` that a dead daemon has left running on `data_dir`: they name it in their arguments.
+/// Lists the Postgres programs that have `data_dir` among their arguments, such as a `pg_basebackup` that a killed daemon left running.
 pub fn programs_on(data_dir: &Path) -> io::Result<Vec<Stat>> {
     const PROGRAMS: [&str; 5] = ["initdb", "pg_basebackup", "pg_resetwal", "pg_rewind", "postgres"];
     let data_dir = data_dir.to_string_lossy();

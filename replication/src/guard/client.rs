@@ -1,4 +1,4 @@
-//! The daemon's side of a guard: finding it, starting it, asking it, hearing from it.
+//! The daemon's side of the guard protocol: starts a guard or connects to a running one, sends requests, and receives events.
 
 use super::GuardPaths;
 use super::protocol::{GuardEvent, GuardStatus, Reply, ReplyLine, Request, RequestLine, StopMode};
@@ -19,9 +19,9 @@ use tokio::net::UnixStream;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{broadcast, oneshot};
 
-/// A guard that takes longer for a plain answer is hung or starved: its work is a few system calls.
+/// A request costs the guard a few system calls. A guard that takes longer to answer is hung or starved of CPU.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
-/// From spawning a guard to its first answer. Far more than the few milliseconds it takes, for starved hosts.
+/// The time from spawning a guard to its first answer. It normally takes a few milliseconds; the margin is for overloaded hosts.
 const LAUNCH_TIME_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
@@ -59,13 +59,13 @@ pub enum GuardError {
 pub struct GuardLaunch {
     /// The pgstead binary.
     pub program: PathBuf,
-    /// What comes before `--run-dir` and `--data-dir`: `["guard"]`.
+    /// The arguments before `--run-dir` and `--data-dir`, normally `["guard"]`.
     pub args: Vec<String>,
-    /// The control group that it is put into before it starts anything, and all that it starts with it.
+    /// The cgroup that the guard enters before it starts Postgres. All processes of that Postgres inherit it.
     pub cgroup: Option<PathBuf>,
 }
 
-/// A connection to a guard. Cloning shares it.
+/// A connection to a guard. Clones share the connection.
 #[derive(Clone)]
 pub struct GuardClient {
     guard: ProcessId,
@@ -74,16 +74,16 @@ pub struct GuardClient {
 
 struct Shared {
     writer: tokio::sync::Mutex<OwnedWriteHalf>,
-    /// `None` once the connection has closed.
+    /// The requests that await a reply, by request id. `None` after the connection has closed.
     waiting: Mutex<Option<BTreeMap<u64, oneshot::Sender<Reply>>>>,
     next: AtomicU64,
-    /// The newest that the guard speaks.
+    /// The newest protocol version that the guard supports.
     version: AtomicU32,
 }
 
 impl GuardClient {
-    /// Connects to the guard of this run folder, checks that it is the one in the state file, and subscribes to its
-    /// events, which go to `events` from now on. The last one, when the connection closes, is [`GuardEvent::GuardLost`].
+    /// Connects to the guard of this run directory, and checks that the socket's peer is the process named in `guard.json`. The guard's
+    /// events then go to `events`. When the connection closes, the last event is [`GuardEvent::GuardLost`].
     pub async fn connect(run_dir: &Path, events: broadcast::Sender<GuardEvent>) -> Result<Self, GuardError> {
         let paths = GuardPaths::under(run_dir);
         let unreachable = |error| GuardError::Unreachable { socket: paths.socket.clone(), error };
@@ -108,7 +108,7 @@ impl GuardClient {
             let mut lines = BufReader::new(reader).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 match serde_json::from_str::<ReplyLine>(&line) {
-                    // Nobody may be listening, which is their business.
+                    // An event without subscribers is not an error.
                     Ok(ReplyLine { reply: Reply::Event(event), .. }) => drop(events.send(event)),
                     Ok(ReplyLine { id: Some(id), reply, .. }) => {
                         if let Some(asker) = listener.take(id) {
@@ -118,7 +118,7 @@ impl GuardClient {
                     Ok(_) | Err(_) => tracing::warn!(%line, "a guard sent an unknown message"),
                 }
             }
-            // Drops the senders, so that everyone who waits for an answer learns that there will be none.
+            // Dropping the senders makes every pending request fail at once.
             listener.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
             drop(events.send(GuardEvent::GuardLost));
         });
@@ -135,8 +135,8 @@ impl GuardClient {
         }
     }
 
-    /// Starts a guard, as the user of `run_as` and without the daemon's supplementary groups, and connects to it. It goes
-    /// on living when this process ends. Fails when a guard holds the run folder already.
+    /// Starts a guard as `run_as`, without the daemon's supplementary groups, and connects to it. The guard outlives the daemon. Fails if
+    /// another guard holds the lock of the run directory.
     pub async fn spawn(
         launch: &GuardLaunch,
         run_as: &RunAs,
@@ -152,19 +152,19 @@ impl GuardClient {
         if let (Some(group), Some(pid)) = (&launch.cgroup, child.id())
             && let Err(error) = cgroup::enter(group, pid.cast_signed())
         {
-            // It is brought in later; a member without limits is better than none.
+            // The daemon moves the guard into the cgroup later. A member without resource limits is better than no member.
             tracing::warn!(group = %group.display(), %error, "a guard cannot be moved into its cgroup");
         }
         let begun = Tick::now();
         loop {
             match Self::connect(run_dir, events.clone()).await {
                 Ok(client) if i64::from(client.guard.pid) == child.id().map_or(-1, i64::from) => return Ok(client),
-                // Someone else's guard: this one will say so and end.
+                // If another guard answered, the new guard will fail to get the lock and exit.
                 Ok(_) | Err(_) => {}
             }
             let waited = Tick::now().since(begun);
             if child.try_wait().map_err(failed)?.is_some() || waited > LAUNCH_TIME_MAX {
-                // Harmless when it has ended, and one that hangs must not come up later.
+                // A guard that hangs must not come up later. Killing a guard that has exited is harmless.
                 let _ = child.start_kill();
                 return Err(GuardError::NotUp { waited, log: run::tail_of(&paths.own_log) });
             }
@@ -175,26 +175,26 @@ impl GuardClient {
     pub fn process(&self) -> ProcessId {
         self.guard
     }
-    /// Whether the connection has closed.
+    /// True if the connection to the guard has closed.
     pub fn is_lost(&self) -> bool {
         self.shared.waiting.lock().unwrap_or_else(PoisonError::into_inner).is_none()
     }
 
-    /// Has the guard run the postmaster.
+    /// Asks the guard to start the postmaster.
     pub async fn start(&self, program: PathBuf, args: Vec<String>) -> Result<ProcessId, GuardError> {
         match self.ask("start", Request::Start { program, args }, ANSWER_TIME_MAX).await? {
             Reply::Started { postmaster } => Ok(postmaster),
             other => Err(confused("start", &other)),
         }
     }
-    /// Tells the postmaster to shut down, and does not wait for it.
+    /// Asks the guard to signal a shutdown to the postmaster. Does not wait for the shutdown.
     pub async fn stop(&self, mode: StopMode) -> Result<(), GuardError> {
         match self.ask("stop", Request::Stop { mode }, ANSWER_TIME_MAX).await? {
             Reply::Stopping => Ok(()),
             other => Err(confused("stop", &other)),
         }
     }
-    /// Returns once no process is left. When the deadline passes first the guard goes on killing.
+    /// Kills all processes of this Postgres, and returns when none is left. If the deadline passes first, the guard continues killing.
     pub async fn fence(&self, deadline: Duration) -> Result<(), GuardError> {
         match self.ask("fence", Request::Fence, deadline).await? {
             Reply::Fenced => Ok(()),
@@ -207,8 +207,7 @@ impl GuardClient {
             other => Err(confused("tell its status", &other)),
         }
     }
-    /// Has the guard end every process at `end` (`None`: not any more), and a jump of the wall clock too where it is
-    /// `strict`.
+    /// Tells the guard to kill Postgres at `end`; `None` cancels the lease. With `strict`, a forward jump of the wall clock also kills it.
     pub async fn set_lease(&self, end: Option<Tick>, strict: bool) -> Result<(), GuardError> {
         let request = Request::Lease { end_boottime_ns: end.map(Tick::as_nanos), strict };
         match self.ask("count a lease", request, ANSWER_TIME_MAX).await? {
@@ -216,7 +215,7 @@ impl GuardClient {
             other => Err(confused("count a lease", &other)),
         }
     }
-    /// Ends the guard; refused while it has processes.
+    /// Asks the guard to exit. The guard refuses while any Postgres process is left.
     pub async fn quit(&self) -> Result<(), GuardError> {
         match self.ask("quit", Request::Quit, ANSWER_TIME_MAX).await? {
             Reply::Quitting => Ok(()),
@@ -246,7 +245,7 @@ impl GuardClient {
         match reply {
             Ok(Ok(Reply::Refused { why })) => Err(GuardError::Refused { request: what, why }),
             Ok(Err(GuardError::Lost)) => {
-                // The listening task may not have run yet, and whoever asks next must not be sent to a dead guard.
+                // Mark the connection as lost now. The reader task may not have noticed yet, and the next caller must not reuse it.
                 self.shared.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
                 Err(GuardError::Lost)
             }

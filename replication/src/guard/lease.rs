@@ -1,8 +1,8 @@
-//! The guard's own count of its Postgres' lease: at the end it ends every process, whatever has become of the daemon.
+//! The guard's lease timer. When the lease expires, the guard kills Postgres, even if the daemon is frozen or dead.
 //!
-//! The end is a point on `CLOCK_BOOTTIME`, which runs on while the host sleeps and which daemon and guard share. It does
-//! not run while a virtual machine is paused. What can be seen of that is a wall clock that is set forward afterwards, and
-//! a leader that acknowledges alone is ended by it.
+//! The lease ends at a point on `CLOCK_BOOTTIME`, which daemon and guard share and which advances while the host is suspended. It stands
+//! still while a virtual machine is paused. The only sign of such a pause is that the wall clock is set forward afterwards, so that jump
+//! kills a leader that commits without a standby.
 
 use pgstead_types::Tick;
 use rustix::io::Errno;
@@ -13,14 +13,14 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-/// A wall clock that gains so much on the boot clock while a lease is counted was set: by a person, or because time passed
-/// that this host has not seen. Clocks that are merely disciplined gain far less.
+/// If the wall clock gains more than this on the boot clock during a lease, it was set: by an administrator, or after the host was paused.
+/// NTP's gradual adjustment gains far less.
 const WALL_JUMP_MAX: Duration = Duration::from_millis(1000);
 
 pub struct LeaseTimer {
-    /// Readable once the lease is over.
+    /// A timerfd that becomes readable when the lease expires.
     end: OwnedFd,
-    /// Readable once the wall clock was set.
+    /// A timerfd that becomes readable when the wall clock is set.
     wall: OwnedFd,
     lease: Option<Lease>,
 }
@@ -28,7 +28,7 @@ pub struct LeaseTimer {
 #[derive(Clone, Copy)]
 struct Lease {
     end: Tick,
-    /// Ended by a jump of the wall clock, too.
+    /// If true, a forward jump of the wall clock also ends the lease.
     strict: bool,
     wall_ahead: Duration,
 }
@@ -43,8 +43,8 @@ impl LeaseTimer {
         })
     }
 
-    /// Counts a lease until `end`, instead of the one before. Not where that one is over: another may lead since, so the
-    /// processes are to end, however late this one, which may not have been scheduled, comes to see it. Says whether it does.
+    /// Replaces the current lease with one that lasts until `end`. Returns false if the current lease has expired: another member may have
+    /// been promoted since, so Postgres must be killed even if the guard notices the expiry late.
     pub fn try_set(&mut self, end: Tick, strict: bool, now: Tick) -> io::Result<bool> {
         if self.over(now)?.is_some() {
             return Ok(false);
@@ -56,7 +56,7 @@ impl LeaseTimer {
         Ok(true)
     }
 
-    /// Counts none any more.
+    /// Cancels the lease.
     pub fn forget(&mut self) -> io::Result<()> {
         if self.lease.take().is_some() {
             timerfd_settime(&self.end, TimerfdTimerFlags::empty(), &at(0))?;
@@ -69,7 +69,7 @@ impl LeaseTimer {
         self.lease.map(|lease| lease.end)
     }
 
-    /// Why Postgres must end now, if it must.
+    /// Returns the reason why Postgres must be killed now, or `None` while the lease is valid.
     pub fn over(&mut self, now: Tick) -> io::Result<Option<&'static str>> {
         let Some(lease) = self.lease else { return Ok(None) };
         if now >= lease.end {
@@ -80,7 +80,7 @@ impl LeaseTimer {
         }
         let mut set = [0u8; 8];
         if rustix::io::read(&self.wall, &mut set) == Err(Errno::CANCELED) {
-            // Set by less, or back: from here on that is how it is.
+            // The wall clock was set without ending the lease. Measure future jumps from its new offset.
             self.lease = Some(Lease { wall_ahead: Tick::wall_ahead(), ..lease });
             self.watch_wall()?;
         }
@@ -88,13 +88,13 @@ impl LeaseTimer {
     }
 
     fn watch_wall(&self) -> io::Result<()> {
-        // Never reached: it is only to be cancelled by a clock that is set.
+        // This timer never expires. It only exists so that the kernel cancels it when the wall clock is set.
         let never = at(u64::MAX / 2);
         let flags = TimerfdTimerFlags::ABSTIME | TimerfdTimerFlags::CANCEL_ON_SET;
         Ok(timerfd_settime(&self.wall, flags, &never).map(drop)?)
     }
 
-    /// What wakes the guard for it.
+    /// The file descriptors that the guard polls for the lease.
     pub fn fds(&self) -> [BorrowedFd<'_>; 2] {
         [self.end.as_fd(), self.wall.as_fd()]
     }
@@ -132,10 +132,10 @@ mod tests {
         let end = Tick::now() + Duration::from_secs(3600);
         let later = end + Duration::from_secs(3600);
         assert!(timer.try_set(end, true, end_before(end)).unwrap());
-        // The request for a later one was there before this process was scheduled again.
+        // The lease expired before the guard was scheduled to read the renewal.
         assert!(!timer.try_set(later, true, end).unwrap());
         assert_eq!((timer.end(), timer.over(end).unwrap()), (Some(end), Some("its lease is over")));
-        // Nor one that a wall clock has ended, which a new count would begin to measure anew.
+        // A lease that a clock jump has ended is not renewed either, although a renewal would reset the clock offset.
         let lease = timer.lease.as_mut().unwrap();
         lease.wall_ahead = lease.wall_ahead.saturating_sub(Duration::from_secs(5));
         assert!(!timer.try_set(later, true, end_before(end)).unwrap());
@@ -152,7 +152,7 @@ mod tests {
         for strict in [true, false] {
             assert!(timer.try_set(end, strict, Tick::now()).unwrap());
             let lease = timer.lease.as_mut().unwrap();
-            // As if the wall clock had stood further back when the lease began.
+            // Simulate a forward jump of the wall clock by 5 s since the lease began.
             lease.wall_ahead = lease.wall_ahead.saturating_sub(Duration::from_secs(5));
             assert_eq!(timer.over(Tick::now()).unwrap().is_some(), strict);
             timer.forget().unwrap();

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Two files of this size are kept. Smaller loses the story of a bad night, larger fills small system disks when a node
-/// has dozens of members.
+/// The guard keeps two log files of this size. Smaller files could lose the log of an incident. Larger files could fill a small system disk
+/// on a node with dozens of members.
 const LOG_BYTES_MAX: u64 = 16 << 20;
 
 pub struct ServerLog {
@@ -19,13 +19,13 @@ impl ServerLog {
         Self { path: path.to_path_buf(), bytes_max: LOG_BYTES_MAX }
     }
 
-    /// An appending handle for the postmaster.
+    /// Opens the log for appending, as the postmaster's stdout and stderr.
     pub fn open(&self) -> io::Result<File> {
         OpenOptions::new().create(true).append(true).mode(0o600).open(&self.path)
     }
 
-    /// Moves the content aside when the file has grown past its bound. The postmaster keeps its handle, so the file is
-    /// copied and cut rather than renamed; lines written between the two are lost, which a log can bear.
+    /// Rotates the log if it exceeds its size limit. The postmaster keeps the file open, so it is copied and truncated instead of renamed.
+    /// Lines that are written between the copy and the truncation are lost.
     pub fn rotate_if_large(&self) -> io::Result<bool> {
         match fs::metadata(&self.path) {
             Ok(now) if now.len() > self.bytes_max => {}

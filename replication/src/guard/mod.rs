@@ -1,8 +1,8 @@
-//! The guard: one small process per member, the parent of its postmaster. It outlives the daemon, tells of the
-//! postmaster's end at once, and knows for certain when no process of it is left.
+//! The guard is one small process per member, the parent of its postmaster. It outlives the daemon, reports the postmaster's exit at once,
+//! and knows for certain when no Postgres process is left.
 //!
-//! `protocol` is what the two say to each other, `server` the guard itself, `tree` its processes, `lease` the time for which
-//! they may run, `log` the server log, `client` the daemon's side.
+//! `server` is the guard's main loop, `client` the daemon's side, and `protocol` their messages. `tree` tracks the Postgres processes,
+//! `lease` limits how long they may run, and `log` rotates the server log.
 
 mod client;
 mod lease;
@@ -17,17 +17,17 @@ pub use server::{GuardOptions, guard_main};
 
 use std::path::{Path, PathBuf};
 
-/// Where a guard keeps its things in the member's run folder.
+/// The guard's files in the member's run directory.
 #[derive(Clone, Debug)]
 pub struct GuardPaths {
     pub socket: PathBuf,
-    /// Held locked for as long as the guard lives.
+    /// The guard holds a lock on this file while it runs, so that a member has only one guard.
     pub lock: PathBuf,
-    /// Who the guard is ([`crate::proc::ProcessId`]), for the check of whoever answers on the socket.
+    /// Holds the guard's [`crate::proc::ProcessId`]. The daemon compares it with the peer of the socket.
     pub state: PathBuf,
-    /// What Postgres writes to its standard error.
+    /// The standard error of Postgres.
     pub server_log: PathBuf,
-    /// What the guard has to say itself.
+    /// The standard error of the guard.
     pub own_log: PathBuf,
 }
 

@@ -1,22 +1,22 @@
-//! What daemon and guard say to each other: JSON objects, one per line, each with the version of the protocol.
+//! The messages between daemon and guard: one JSON object per line, each with a protocol version.
 //!
-//! A guard lives through upgrades of the daemon, so a new daemon meets old guards: fields are only ever added, and a
-//! request of a version that the guard does not know is refused rather than guessed at.
+//! A guard keeps running when the daemon is upgraded, so a new daemon must work with old guards. Fields are therefore only added, and a
+//! guard refuses a request of a newer version than it knows.
 
 use crate::proc::ProcessId;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// The newest version spoken here. 2 has leases.
+/// The newest protocol version of this build. Version 2 added leases.
 pub const VERSION: u32 = 2;
-/// No line is longer; a peer that sends a longer one is cut off.
+/// The guard disconnects a client that sends a longer line.
 pub const LINE_BYTES_MAX: usize = 256 * 1024;
 
-/// Daemon to guard.
+/// One request from the daemon to the guard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RequestLine {
     pub v: u32,
-    /// Comes back with the answer.
+    /// The guard repeats this id in its reply.
     pub id: u64,
     pub request: Request,
 }
@@ -25,33 +25,33 @@ pub struct RequestLine {
 #[serde(rename_all = "snake_case")]
 pub enum Request {
     Hello,
-    /// Run the postmaster. Refused while any process of an earlier one is left.
+    /// Starts the postmaster. Refused while any process of an earlier postmaster is left.
     Start {
         program: PathBuf,
         args: Vec<String>,
     },
-    /// Tell the postmaster to shut down. The answer says that it was told; its end is an event.
+    /// Signals a shutdown to the postmaster. The reply only confirms the signal; an event reports the exit.
     Stop {
         mode: StopMode,
     },
-    /// SIGKILL to every process; answered when none is left.
+    /// Sends SIGKILL to every Postgres process. The guard replies when none is left.
     Fence,
     Status,
-    /// Version 2. End every process at that point of `CLOCK_BOOTTIME`, unless a later one is given before; `None`: not any
-    /// more. Refused where no process runs, or the point has passed.
+    /// Since version 2. The guard kills Postgres at this point of `CLOCK_BOOTTIME`, unless the lease is renewed first. `None` cancels the
+    /// lease. Refused if no postmaster runs, or if the point has passed.
     Lease {
         end_boottime_ns: Option<u64>,
-        /// A jump of the wall clock ends them too.
+        /// If true, a forward jump of the wall clock also kills Postgres.
         strict: bool,
     },
-    /// Events on this connection from now on.
+    /// Makes the guard send its events on this connection.
     Subscribe,
-    /// End the guard. Refused while any process is left.
+    /// Makes the guard exit. Refused while any Postgres process is left.
     Quit,
 }
 
 impl Request {
-    /// The version that a guard must know for it. Everything else is asked in the first one, so that older guards answer.
+    /// The oldest protocol version that has this request. The daemon sends that version, so that older guards still answer.
     pub fn version(&self) -> u32 {
         match self {
             Request::Lease { .. } => 2,
@@ -70,13 +70,13 @@ impl Request {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopMode {
-    /// SIGINT: sessions end, a shutdown checkpoint is written, standbys receive everything.
+    /// SIGINT: Postgres ends all sessions, writes a shutdown checkpoint, and sends all WAL to its standbys.
     Fast,
-    /// SIGQUIT: no checkpoint, recovery at the next start.
+    /// SIGQUIT: Postgres writes no checkpoint, and needs crash recovery at the next start.
     Immediate,
 }
 
-/// Guard to daemon: an answer (with `id`) or an event.
+/// One message from the guard to the daemon: a reply, which has an `id`, or an event.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ReplyLine {
     pub v: u32,
@@ -90,14 +90,14 @@ pub struct ReplyLine {
 pub enum Reply {
     Hello {
         guard: ProcessId,
-        /// The newest version that this guard speaks.
+        /// The newest protocol version that this guard supports.
         version: u32,
     },
     Started {
         postmaster: ProcessId,
     },
     Stopping,
-    /// No process is left.
+    /// No Postgres process is left.
     Fenced,
     Status(GuardStatus),
     LeaseCounted,
@@ -109,40 +109,41 @@ pub enum Reply {
     Event(GuardEvent),
 }
 
-/// The guard's processes.
+/// The state of the Postgres processes that a guard supervises.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GuardStatus {
     /// The postmaster, while it runs.
     pub postmaster: Option<ProcessId>,
-    /// No process of any postmaster is left. It is never true while `postmaster` is set.
+    /// True if no Postgres process is left, of this or an earlier postmaster. Never true while `postmaster` is set.
     pub tree_empty: bool,
-    /// How the last postmaster of this guard ended.
+    /// How the last postmaster of this guard exited.
     pub last_exit: Option<ExitSeen>,
-    /// Where on `CLOCK_BOOTTIME` the lease ends that it counts.
+    /// The end of the current lease on `CLOCK_BOOTTIME`, if the guard enforces one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_end_boottime_ns: Option<u64>,
 }
 
-/// A postmaster's end.
+/// How a postmaster exited.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ExitSeen {
     pub postmaster: ProcessId,
-    /// Its exit status, when it ended by itself.
+    /// The postmaster's exit status, unless a signal killed it.
     pub code: Option<i32>,
-    /// The signal that ended it.
+    /// The signal that killed the postmaster.
     pub signal: Option<i32>,
 }
 
-/// Pushed to subscribers.
+/// An event that the guard sends to its subscribed clients.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GuardEvent {
-    /// The postmaster ended. Backends that are left (`tree_empty` false) are being killed and may still acknowledge.
+    /// The postmaster has exited. If `tree_empty` is false, backends remain. The guard is killing them, but they may still acknowledge
+    /// commits.
     Exited { exit: ExitSeen, tree_empty: bool },
-    /// No process is left, after there were some when the postmaster ended or a fence began.
+    /// The last Postgres process is gone, after a fence or after backends had outlived their postmaster.
     Emptied,
-    /// The guard ends Postgres by itself.
+    /// The lease has expired, and the guard is killing Postgres.
     LeaseOver { why: String },
-    /// Made by the client, never sent: the guard's connection closed, and Postgres ends with the guard.
+    /// The connection to the guard has closed; Postgres dies with its guard. The client generates this event, the guard never sends it.
     GuardLost,
 }

@@ -1,7 +1,7 @@
-//! The guard itself: one thread, one poll loop over the postmaster's pidfd, the listener and its clients.
+//! The guard's main loop: one thread polls the postmaster's pidfd, the lease timer, the listening socket and its clients.
 //!
-//! No runtime and no second thread, on purpose: a node runs one guard per member, and the parent-death signal of the
-//! postmaster is bound to the thread that spawned it.
+//! It deliberately has no async runtime and no second thread. A node runs one guard per member, and the postmaster's parent-death signal is
+//! tied to the thread that spawned it.
 
 use super::GuardPaths;
 use super::lease::LeaseTimer;
@@ -23,20 +23,20 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How a guard is run: `pgstead guard --run-dir <run_dir> --data-dir <data_dir>`, as the user that Postgres runs as.
+/// The options of `pgstead guard --run-dir <run_dir> --data-dir <data_dir>`, which runs as Postgres' OS user.
 #[derive(Clone, Debug)]
 pub struct GuardOptions {
-    /// The member's folder outside its volume: socket, lock, logs.
+    /// The member's run directory, outside its volume. It holds the guard's socket, lock and logs.
     pub run_dir: PathBuf,
-    /// Where the postmaster will work; processes that an earlier guard has left there are fenced as well.
+    /// The postmaster's data directory. A fence also kills processes that an earlier guard has left there.
     pub data_dir: PathBuf,
 }
 
-/// Between two looks while processes are being killed: short, because a failover waits for the last of them.
+/// The poll interval while processes are being killed. It is short because a failover waits for the last process.
 const FENCING_PAUSE: Duration = Duration::from_millis(4);
-/// Between two looks at rest, for orphans to reap and the size of the log. Everything that matters wakes the loop.
+/// The poll interval when idle, for reaping orphans and checking the size of the log. All urgent events wake the loop at once.
 const RESTING_PAUSE: Duration = Duration::from_secs(2);
-/// A client that does not read its answers is cut off beyond this.
+/// The guard disconnects a client that leaves more than this many bytes of replies unread.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
 
 /// Runs the guard until it is told to quit. It must be the only thread of its process.
@@ -50,7 +50,7 @@ pub fn guard_main(options: GuardOptions) -> ExitCode {
     }
 }
 
-/// Why a guard ended.
+/// An error that makes the guard exit.
 #[derive(Debug, thiserror::Error)]
 enum GuardFailure {
     #[error("refusing to run as root; expected the user that Postgres runs as (run_as in the node's configuration)")]
@@ -72,9 +72,9 @@ struct Guard {
     lease: LeaseTimer,
     listener: UnixListener,
     clients: Vec<Client>,
-    /// Who waits for the tree to be empty.
+    /// The fence requests to answer when no Postgres process is left, as client id and request id.
     fencing: Vec<(u64, u64)>,
-    /// Killing goes on until nothing is left, even when whoever asked has gone.
+    /// While true, the guard kills processes until none is left, even if the requesting client has disconnected.
     killing: bool,
     next_client: u64,
     quit: bool,
@@ -96,7 +96,7 @@ impl Guard {
             return Err(GuardFailure::Root);
         }
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
-        // Away from the daemon's session, so that nothing sent to that ends the guard. Fails when it leads one already.
+        // Leave the daemon's session, so that signals to that session do not kill the guard. This fails for a session leader.
         let _ = rustix::process::setsid();
         let paths = GuardPaths::under(&options.run_dir);
         let lock = OpenOptions::new()
@@ -112,14 +112,14 @@ impl Guard {
             Err(error) => return Err(cannot("lock the lock file")(error.into())),
         }
         let tree = Tree::new(&options.data_dir).map_err(cannot("become the reaper of orphans"))?;
-        // Under the lock, so the socket is an earlier guard's and nobody listens on it.
+        // This guard holds the lock, so an existing socket belongs to an earlier guard and has no listener.
         match fs::remove_file(&paths.socket) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(cannot("remove the old socket")(error)),
             _ => {}
         }
         let me = serde_json::to_vec(&ProcessId::of_self()).expect("two numbers are always JSON");
         let fresh = paths.state.with_extension("json.new");
-        // The state file before the socket: whoever can connect can also check whom it has reached.
+        // Write the state file before binding the socket, so that every client that can connect can also verify its peer.
         fs::write(&fresh, me)
             .and_then(|()| fs::rename(&fresh, &paths.state))
             .map_err(cannot("write the state file"))?;
@@ -162,7 +162,7 @@ impl Guard {
         }
     }
 
-    /// Reaps, tells of ends, and goes on killing where that was asked for.
+    /// Reaps exited children, reports the postmaster's exit, enforces the lease, and continues a fence that is in progress.
     fn supervise_processes(&mut self) -> io::Result<()> {
         if let Some(exit) = self.tree.reap()? {
             self.publish_exit(exit);
@@ -189,7 +189,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Nobody is asked: the daemon may be frozen or dead.
+    /// Kills Postgres if its lease has expired. The guard does not consult the daemon, which may be frozen or dead.
     fn enforce_lease(&mut self) -> io::Result<()> {
         if self.tree.is_empty() {
             return self.lease.forget();
@@ -206,7 +206,7 @@ impl Guard {
 
     fn publish_exit(&mut self, exit: ExitSeen) {
         let tree_empty = self.tree.is_empty();
-        // Backends without a postmaster serve nobody and can still acknowledge commits: end them without being asked.
+        // Backends that outlive their postmaster can still acknowledge commits, so the guard kills them without a request.
         self.killing |= !tree_empty;
         self.publish(GuardEvent::Exited { exit, tree_empty });
     }
@@ -250,7 +250,7 @@ impl Guard {
         }
     }
 
-    /// The answer, or `None` where it comes later.
+    /// Handles one request. Returns `None` for a fence, which is answered when the last process is gone.
     fn answer(&mut self, client: u64, line: &RequestLine) -> Option<Reply> {
         let refused = |why: String| Some(Reply::Refused { why });
         if line.v > VERSION {
@@ -346,7 +346,7 @@ impl Client {
         }
     }
 
-    /// Reads what is there and returns the whole lines in it.
+    /// Reads the available bytes from the client, and returns the requests of all complete lines.
     fn receive(&mut self) -> Vec<RequestLine> {
         let mut chunk = [0; 8192];
         loop {

@@ -1,4 +1,4 @@
-//! The guard's processes: starting the postmaster, reaping everything, killing everything, and knowing when none is left.
+//! The process tree below a guard: starts the postmaster, reaps and kills processes, and knows when none is left.
 
 use super::protocol::{ExitSeen, StopMode};
 use crate::proc::{self, ProcessId};
@@ -10,24 +10,23 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The guard and its postmaster have the daemon's protection from the kernel when memory is short. Postgres takes it off every other process
-/// by these: a query that eats the memory is to be ended first, and not everything else on the host.
+/// The guard and the postmaster inherit the daemon's protection from the OOM killer. These variables make Postgres remove it from all other
+/// processes, so that the kernel kills a memory-hungry query before other programs on the host.
 const OOM_SCORE: [(&str, &str); 2] = [("PG_OOM_ADJUST_FILE", "/proc/self/oom_score_adj"), ("PG_OOM_ADJUST_VALUE", "0")];
 
 pub struct Tree {
     data_dir: PathBuf,
     postmaster: Option<(ProcessId, OwnedFd)>,
     pub last_exit: Option<ExitSeen>,
-    /// The kernel's word that this process has no child. As the guard adopts every orphan below it, no child means no
-    /// descendant.
+    /// True if `wait` reported that the guard has no child. The guard is a subreaper and adopts all orphans, so it then has no descendant.
     childless: bool,
-    /// Postgres processes that an earlier guard has left in the data directory. They are not below this guard, so it cannot
-    /// reap them and has to look.
+    /// Postgres processes that an earlier guard has left in the data directory. They are not descendants of this guard, so it cannot reap
+    /// them and watches them in `/proc`.
     strays: Vec<ProcessId>,
 }
 
 impl Tree {
-    /// Makes this process the one that adopts orphans.
+    /// Makes the guard a subreaper, so that it adopts backends whose postmaster has died.
     pub fn new(data_dir: &Path) -> io::Result<Self> {
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
         let data_dir = data_dir.to_path_buf();
@@ -39,7 +38,7 @@ impl Tree {
     pub fn postmaster(&self) -> Option<ProcessId> {
         self.postmaster.as_ref().map(|(id, _)| *id)
     }
-    /// Readable when the postmaster has ended.
+    /// A pidfd that becomes readable when the postmaster exits.
     pub fn postmaster_fd(&self) -> Option<BorrowedFd<'_>> {
         self.postmaster.as_ref().map(|(_, fd)| fd.as_fd())
     }
@@ -47,7 +46,7 @@ impl Tree {
         self.childless && self.strays.is_empty()
     }
 
-    /// Spawns the postmaster. The caller has seen that the tree is empty.
+    /// Spawns the postmaster. The caller must have checked that no Postgres process is left.
     #[expect(
         clippy::disallowed_methods,
         reason = "the guard's one program is the postmaster; it has no command module"
@@ -58,7 +57,7 @@ impl Tree {
         sys::quit_when_parent_dies(&mut command);
         let child = command.spawn()?;
         let pid = i32::try_from(child.id()).expect("Linux pids fit an i32");
-        // A child that nobody has reaped yet keeps its pid, so both reads below are of this child.
+        // The pid of an unreaped child cannot be reused, so both calls below refer to this child.
         let id = ProcessId::of(pid).ok_or_else(|| io::Error::other("the postmaster is not in /proc"))?;
         let fd = id.open()?.ok_or_else(|| io::Error::other("the postmaster cannot be opened"))?;
         self.postmaster = Some((id, fd));
@@ -66,7 +65,7 @@ impl Tree {
         Ok(id)
     }
 
-    /// Tells the postmaster to shut down; false when there is none.
+    /// Signals a shutdown to the postmaster. Returns false if no postmaster runs.
     pub fn stop(&self, mode: StopMode) -> io::Result<bool> {
         let signal = match mode {
             StopMode::Fast => Signal::INT,
@@ -75,7 +74,7 @@ impl Tree {
         self.postmaster().map_or(Ok(false), |id| id.signal(signal))
     }
 
-    /// Reaps every child that has ended. Returns the postmaster's end, if it was among them.
+    /// Reaps every child that has exited. Returns the postmaster's exit if it was among them.
     pub fn reap(&mut self) -> io::Result<Option<ExitSeen>> {
         let mut exit = None;
         loop {
@@ -107,10 +106,10 @@ impl Tree {
         Ok(exit)
     }
 
-    /// SIGKILL to every process that is found now. Called again and again until [`Tree::is_empty`]: one pass can miss
-    /// what is being forked.
+    /// Sends SIGKILL to every Postgres process. One pass can miss a process that is being forked, so the caller repeats this until
+    /// [`Tree::is_empty`].
     pub fn kill_all(&mut self) -> io::Result<()> {
-        // The postmaster first: it is the one that makes new ones.
+        // Kill the postmaster first, because it forks new backends.
         if let Some(id) = self.postmaster() {
             id.signal(Signal::KILL)?;
         }
@@ -125,9 +124,9 @@ impl Tree {
         Ok(())
     }
 
-    /// Looks again for processes of an earlier guard. Before each start, as the data directory may have been replaced.
+    /// Searches the data directory for processes of an earlier guard. This runs before each start, as the directory may have been replaced.
     ///
-    /// One that was seen once is waited for by its id: a process that is ending has left its folder before it is gone.
+    /// A process that was found once is then tracked by its id, because an exiting process loses its working directory before it is gone.
     pub fn look_for_strays(&mut self) -> io::Result<()> {
         let mine: Vec<i32> = proc::descendants_of(ProcessId::of_self().pid)?.iter().map(|stat| stat.pid).collect();
         let here = proc::postgres_in(&self.data_dir)?;

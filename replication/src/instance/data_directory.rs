@@ -1,4 +1,5 @@
-//! The data directory, its marker and its identity. The folder alone never says that it is complete.
+//! Tells whether a data directory is complete and to which incarnation it belongs, and discards unwanted data. Two files beside the
+//! directory decide this: an identity file, and a marker that exists while the data is unfinished.
 
 use super::disk::blocking_io::on_disk;
 use super::disk::control_data::ControlData;
@@ -14,21 +15,22 @@ impl InstanceConfig {
     pub(crate) fn marker(&self) -> std::path::PathBuf {
         self.beside_data("partial")
     }
-    /// Names the incarnation whose restore has written the unfinished data. Without it that data is good for nothing.
+    /// The file that names the incarnation whose restore wrote the unfinished data. Without it, an interrupted restore cannot be resumed.
     pub(crate) fn restore_note(&self) -> std::path::PathBuf {
         self.beside_data("restore")
     }
     fn identity_file(&self) -> std::path::PathBuf {
         self.beside_data("identity")
     }
-    /// Which incarnation's data was complete here last, kept outside the volume: a volume that comes back empty has lost it.
+    /// The file that names the last incarnation with complete data. It is outside the volume, so an emptied volume is recognized as data
+    /// loss.
     fn completed_note(&self) -> std::path::PathBuf {
         self.run_file("completed.json")
     }
 }
 
 impl Instance {
-    /// What is in the data directory. `expected` is the cluster's system identifier, where the record knows it.
+    /// Inspects the data directory. `expected` is the cluster's system identifier, if the record has it.
     pub async fn data_seen(&self, expected: Option<&str>) -> DataSeen {
         let config = self.config();
         if fs::exists(config.marker()) {
@@ -71,7 +73,8 @@ impl Instance {
         DataSeen::Present(identity)
     }
 
-    /// Whether a copy of the volume is a copy of the data: it is complete, and nothing of it lies elsewhere, where two would share it.
+    /// Checks that a copy of the volume would hold all the data: the data is complete, and no symlink or tablespace points outside the
+    /// volume.
     pub async fn check_self_contained(&self) -> Result<(), InstanceError> {
         self.present_data().await?;
         let config = self.config();
@@ -81,7 +84,7 @@ impl Instance {
         }
     }
 
-    /// The identity of complete data, or why there is none.
+    /// Returns the identity of the data directory if it is complete, and otherwise an error with the reason.
     pub(crate) async fn present_data(&self) -> Result<DataIdentity, InstanceError> {
         let config = self.config();
         match self.data_seen(None).await {
@@ -96,7 +99,7 @@ impl Instance {
         }
     }
 
-    /// Removes unfinished data; never touches data without the mark. False when there was nothing to remove.
+    /// Removes the data directory if it is marked as unfinished. Returns false, and removes nothing, if the marker is absent.
     pub async fn discard_partial(&self) -> Result<bool, InstanceError> {
         let config = self.config();
         if !fs::exists(config.marker()) {
@@ -105,7 +108,7 @@ impl Instance {
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;
         on_disk("discard", &config.data_dir.clone(), move || {
-            // First: no restore may go on in a folder that is half removed.
+            // Remove the restore file first, so that no restore resumes in a half-removed directory.
             if files::remove(&config.restore_note())? {
                 files::sync_parent(&config.data_dir)?;
             }
@@ -116,7 +119,7 @@ impl Instance {
             config.remove_unused_wal()?;
             files::remove(&config.identity_file())?;
             files::sync_parent(&config.data_dir)?;
-            // Last: a removal that is cut short is still a partial folder.
+            // Remove the marker last, so that an interrupted removal leaves the directory marked as unfinished.
             files::remove(&config.marker())?;
             files::sync_parent(&config.data_dir)
         })
@@ -124,8 +127,8 @@ impl Instance {
         Ok(true)
     }
 
-    /// Gives up the complete data of an earlier incarnation of this member, so that a copy can take its place. False when there
-    /// is none. The caller has made sure that it is not the only copy of anything.
+    /// Removes the complete data of an earlier incarnation of this member, to make way for a new copy. Returns false if there is no such
+    /// data. The caller must have made sure that this is not the only copy of any commit.
     pub async fn discard_superseded(&self) -> Result<bool, InstanceError> {
         let config = self.config();
         match self.data_seen(None).await {
@@ -140,12 +143,12 @@ impl Instance {
     }
 }
 
-/// By the node's own note, which is not on the volume.
+/// Decides whether an empty data directory means data loss, using `completed.json` outside the volume.
 fn absent_or_lost(config: &InstanceConfig) -> DataSeen {
     match files::read_json::<Incarnation>(&config.completed_note()) {
         Ok(None) => DataSeen::Absent,
         Ok(Some(incarnation)) if incarnation == config.incarnation => DataSeen::Lost { incarnation },
-        // An earlier life of this member: the next one begins with nothing.
+        // The missing data was an earlier incarnation's. A new incarnation is expected to start empty.
         Ok(Some(_)) => DataSeen::Absent,
         Err(error) => {
             DataSeen::Foreign { why: format!("{} cannot be understood: {error}", config.completed_note().display()) }
@@ -153,7 +156,7 @@ fn absent_or_lost(config: &InstanceConfig) -> DataSeen {
     }
 }
 
-/// Marks the data as unfinished, on disk, before the first byte of it changes.
+/// Durably marks the data directory as unfinished. This must happen before any of its files change.
 pub(crate) async fn mark_partial(config: &InstanceConfig, what: &'static str) -> Result<(), InstanceError> {
     let config = config.clone();
     let marker = config.marker();
@@ -161,7 +164,7 @@ pub(crate) async fn mark_partial(config: &InstanceConfig, what: &'static str) ->
         .await
 }
 
-/// The data is complete: writes whose it is, then takes the mark away.
+/// Marks the data directory as complete: writes the identity file, and then removes the unfinished-data marker.
 pub(crate) async fn mark_complete(config: &InstanceConfig) -> Result<DataIdentity, InstanceError> {
     let config = config.clone();
     let control = ControlData::read(&config).await?;
@@ -172,7 +175,7 @@ pub(crate) async fn mark_complete(config: &InstanceConfig) -> Result<DataIdentit
     };
     let written = identity.clone();
     on_disk("complete", &config.data_dir.clone(), move || {
-        // Configuration that came with the data is not ours, and would be used by whoever starts it by hand.
+        // Replace the `postgresql.conf` that came with the data. pgstead does not use it, but a manual start of Postgres would.
         let stub = b"# pgstead keeps the configuration in the member's run folder.\nlisten_addresses = ''\n";
         files::replace(&config.data_dir.join("postgresql.conf"), stub, config.owner(), Survives::PowerLoss)?;
         files::replace_json(&config.identity_file(), &written, config.owner(), Survives::PowerLoss)?;
@@ -185,7 +188,7 @@ pub(crate) async fn mark_complete(config: &InstanceConfig) -> Result<DataIdentit
     Ok(identity)
 }
 
-/// An empty data directory for a program to fill, belonging to the user that it runs as.
+/// Creates the data directory, owned by Postgres' OS user, for `initdb`, `pg_basebackup` or a restore to fill.
 pub(crate) async fn create_data_directory(config: &InstanceConfig) -> Result<(), InstanceError> {
     let config = config.clone();
     on_disk("make", &config.data_dir.clone(), move || files::ensure_directory(&config.data_dir, config.owner())).await

@@ -1,4 +1,4 @@
-//! Why a step on an instance did not succeed.
+//! The errors of all operations on an [`Instance`](crate::Instance).
 
 use crate::guard::GuardError;
 use crate::run::RunError;
@@ -134,8 +134,8 @@ pub enum InstanceError {
 }
 
 impl InstanceError {
-    /// For `or_else`: all that is wrong is that no slot can be made, since there are as many as there can be. That must keep nobody
-    /// from leading.
+    /// For `or_else`: logs and ignores the error that `max_replication_slots` is exhausted. A lack of slots must not stop a member from
+    /// leading.
     pub(crate) fn without_slots(self) -> Result<(), Self> {
         match &self {
             Self::Sql { error, .. } if error.code() == Some(&SqlState::CONFIGURATION_LIMIT_EXCEEDED) => {
@@ -145,11 +145,12 @@ impl InstanceError {
             _ => Err(self),
         }
     }
-    /// Every connection that there can be is taken.
+    /// True if Postgres refused the login because no connection slot is free.
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, Self::Sql { error, .. } if error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS))
     }
-    /// The role is not there, may not log in, or is no superuser any more, whose sessions alone may set some of what ours do.
+    /// True if the login failed because the role is missing, may not log in, or has lost the superuser right that pgstead's session options
+    /// need.
     pub(crate) fn refuses_role(&self) -> bool {
         let refusals = [
             SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
@@ -158,17 +159,17 @@ impl InstanceError {
         ];
         matches!(self, Self::Sql { error, .. } if error.code().is_some_and(|code| refusals.contains(code)))
     }
-    /// The database that was asked for is not there, or lets nobody in.
+    /// True if the requested database does not exist or accepts no connections.
     pub(crate) fn lacks_database(&self) -> bool {
         let lacking = [SqlState::INVALID_CATALOG_NAME, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE];
         matches!(self, Self::Sql { error, .. } if error.code().is_some_and(|code| lacking.contains(code)))
     }
-    /// For `map_err` on file operations.
+    /// For `map_err`: wraps the error of a file operation with its purpose and path.
     pub(crate) fn file(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
         let path = path.to_path_buf();
         move |error| Self::File { doing, path, error }
     }
-    /// For `map_err` on statements.
+    /// For `map_err`: wraps the error of an SQL statement with its purpose.
     pub(crate) fn sql(doing: &'static str) -> impl FnOnce(tokio_postgres::Error) -> Self {
         move |error| Self::Sql { doing, error }
     }

@@ -1,4 +1,4 @@
-//! What a caller says of one Postgres: its directories, programs, user and certificates.
+//! The description of one Postgres that the daemon passes in: its directories, programs, OS user, settings and certificates.
 
 use crate::guard::GuardLaunch;
 use crate::postgres_programs::PostgresPrograms;
@@ -7,39 +7,39 @@ use pgstead_types::{Incarnation, Secret};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Where a member's Postgres is and who it is.
+/// The location, identity and settings of a member's Postgres.
 #[derive(Clone, Debug)]
 pub struct InstanceConfig {
-    /// With `postgres`, `initdb`, `pg_basebackup` and so on.
+    /// The directory with `postgres`, `initdb`, `pg_basebackup` and the other programs.
     pub bin_dir: PathBuf,
     /// The major version that the programs and the data must have.
     pub major: u16,
-    /// The data directory, on the member's volume. Its parent belongs to the user that Postgres runs as, and holds the
-    /// folder's marker and identity beside it.
+    /// The data directory, on the member's volume. Its parent belongs to Postgres' OS user, and also holds the identity file and the
+    /// unfinished-data marker.
     pub data_dir: PathBuf,
-    /// A folder of the same user on another file system of the volume, where that has one for the log.
+    /// A directory of Postgres' OS user on the WAL volume, if the member has a separate file system for its WAL.
     pub wal_dir: Option<PathBuf>,
-    /// Outside the volume and of a short path (at most [`RUN_DIR_BYTES_MAX`]): sockets, logs, configuration, TLS files.
+    /// The directory for sockets, logs, configuration and TLS files, outside the volume. Its path has at most [`RUN_DIR_BYTES_MAX`] bytes.
     pub run_dir: PathBuf,
-    /// `None` for the user of this process.
+    /// The OS user that runs Postgres. `None` means the user of this process.
     pub run_as: Option<RunAs>,
-    /// Host name or address to listen on; also what the server certificate names.
+    /// The host name or address for `listen_addresses`.
     pub listen_host: String,
     pub port: u16,
-    /// What the data is or is to become.
+    /// The incarnation that the data directory belongs to, or will belong to after the next copy or rewind.
     pub incarnation: Incarnation,
     pub tls: ServerTls,
-    /// From the spec; they follow pgstead's own in the file and were checked not to touch those.
+    /// The Postgres settings from the spec. They were validated not to override the settings that pgstead depends on.
     pub settings: BTreeMap<String, String>,
-    /// Its data began as another cluster's, whose subscriptions it must not follow: no workers for them run, unless the spec's settings
-    /// give it some.
+    /// True if the data came from another cluster, whose subscriptions must not run here. `max_logical_replication_workers` is then 0,
+    /// unless the spec sets it.
     pub forked: bool,
-    /// Whether there are to be consumers of logical slots: a `wal_level` for them from the next start on, and their logins.
+    /// If true, the next start uses `wal_level = logical`, and consumers of logical slots may log in.
     pub logical_replication: bool,
     pub guard: GuardLaunch,
 }
 
-/// The cluster's certificates as this member presents and trusts them.
+/// The member's server certificate with its key, and the CA that the member trusts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerTls {
     /// The cluster's own CA.
@@ -58,7 +58,7 @@ impl InstanceConfig {
     pub(crate) fn programs(&self) -> PostgresPrograms {
         PostgresPrograms::new(&self.bin_dir, self.run_as)
     }
-    /// `<data_dir>.<suffix>`: beside the folder, so that it is there before the folder and after it.
+    /// The path `<data_dir>.<suffix>`. A file beside the data directory can exist before that is created and after it is removed.
     pub(crate) fn beside_data(&self, suffix: &str) -> PathBuf {
         let mut name = self.data_dir.clone().into_os_string();
         name.push(".");

@@ -6,23 +6,23 @@ use crate::instance::connection::role_names;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Secret;
 
-/// What consumers log in with.
+/// The credentials of the role that consumers of logical slots log in as.
 #[derive(Clone, Debug)]
 pub struct Consumer {
     pub password: Secret,
-    /// Another one for another password, of which it tells nothing: lower-case letters and digits.
+    /// A fingerprint that changes with the password without revealing it. It has only lower-case letters and digits.
     pub mark: String,
 }
 
-/// The mark of a role that nobody logs in as.
+/// The comment on the consumers' role while its login is disabled.
 const LOCKED: &str = "locked";
 
-/// WAL senders that consumers leave to members: two each, for the stream and a copy, and some that are ending.
+/// The WAL senders that consumers must leave for members: two per member, for streaming and a base backup, and some that are still exiting.
 const SENDERS_LEFT: u32 = 16;
 
 impl Instance {
-    /// Lets consumers log in, or locks them out. Only on the primary. What a person has taken from the role since is not given back,
-    /// until there is another password.
+    /// Enables the consumers' role with this password, or disables it for `None`. Runs on the primary. If an administrator has removed
+    /// attributes from the role, they are restored only when the password changes.
     pub async fn ensure_consumer_role(&self, consumer: Option<&Consumer>) -> Result<(), InstanceError> {
         let role = role_names::CONSUMER_ROLE;
         let doing = "maintain the consumers' role";
@@ -50,7 +50,7 @@ impl Instance {
             (None, _) => return Ok(()),
         };
         let sql = Sql::connect(&self.config()).await?;
-        // What the statement says stays out of logs.
+        // Keep the password verifier out of the server log.
         let quiet =
             "SET log_statement = 'none'; SET log_min_duration_statement = -1; SET log_min_error_statement = 'panic'";
         sql.values(doing, quiet).await?;

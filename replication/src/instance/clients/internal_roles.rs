@@ -1,13 +1,14 @@
-//! What the roles have on the leader that members copy, rewind and stream as: their rights, which people revoke who harden a server;
-//! connections that clients leave to them (`places`); and settings that only a superuser's session could bring along itself. Those are the
-//! roles' own, and so come before the database's and the configuration's.
+//! Maintains the roles that members use on the leader for streaming, base backups and rewinds. It restores privileges that an administrator
+//! may have revoked, and reserves connections for them. It also sets role-level values of settings that only a superuser could pass at
+//! login; these override the database's values and `postgresql.conf`.
 
 use crate::instance::config::reserved_connections;
 use crate::instance::connection::role_names;
 use crate::instance::{Instance, InstanceError};
 
 impl Instance {
-    /// Sees to it on a primary. Clusters of earlier versions lack some of it, and a person may have taken it away.
+    /// Repairs pgstead's roles on a primary. Clusters from earlier versions lack some of their privileges, and an administrator may revoke
+    /// them.
     pub async fn ensure_internal_roles(&self) -> Result<(), InstanceError> {
         let doing = "maintain the members' roles";
         let major = self.config().major;
@@ -19,7 +20,7 @@ impl Instance {
     }
 }
 
-/// What `pg_rewind` calls, by the Postgres manual.
+/// The functions that `pg_rewind` calls on its source, according to the Postgres manual.
 pub const READS: [&str; 4] = [
     "pg_catalog.pg_ls_dir(text, boolean, boolean)",
     "pg_catalog.pg_stat_file(text, boolean)",
@@ -35,7 +36,7 @@ const SETTINGS: &[(u16, &str, &str)] = &[
     (17, "event_triggers", "off"),
 ];
 
-/// Asks for the statements that are still to be run.
+/// A query that returns the statements that are still needed to repair pgstead's roles.
 fn repair_query(major: u16) -> String {
     let known = SETTINGS.iter().filter(|(since, ..)| major >= *since);
     let settings: Vec<String> = known.map(|(_, name, value)| format!("('{name}', '{value}')")).collect();

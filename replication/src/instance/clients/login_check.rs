@@ -1,5 +1,5 @@
-//! Logs in without the options that protect pgstead's own sessions: as an application does, and with settings that are about
-//! to be recorded. `postgres -C` checks neither a session's libraries nor names in the catalog.
+//! Tests logins without the options that protect pgstead's own sessions: as an application logs in, and with settings that are about to be
+//! recorded. `postgres -C` checks neither a session's libraries nor names in the catalog.
 
 use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, Sql, dial};
 use crate::instance::connection::role_names;
@@ -27,9 +27,9 @@ pub enum LoginResult {
     Works,
     /// The role or its password was not accepted. Other roles may still log in.
     RoleRefused,
-    /// Postgres' own message.
+    /// The login failed for another reason. The text is Postgres' error message.
     Fails(String),
-    /// No answer, no free connection, or a shutdown. Other checks report these.
+    /// Postgres did not answer, had no free connection, or was shutting down. Other checks report these states.
     Unknown,
 }
 
@@ -52,9 +52,9 @@ where
     };
     let Some(error) = error.as_db_error() else { return LoginResult::Unknown };
     match error.code().code().get(..2) {
-        // Invalid authorization.
+        // SQLSTATE class 28: invalid authorization.
         Some("28") => LoginResult::RoleRefused,
-        // Connection exception, insufficient resources, operator intervention.
+        // The SQLSTATE classes for connection exceptions, insufficient resources and operator intervention.
         Some("08" | "53" | "57") => LoginResult::Unknown,
         _ => LoginResult::Fails(
             error.detail().map_or_else(|| error.message().into(), |detail| format!("{}; {detail}", error.message())),
@@ -113,7 +113,7 @@ impl Instance {
         Ok(rows.into_iter().flatten().filter_map(pair).collect())
     }
 
-    /// Postgres' message if a session in `database` refuses one of the settings that differ from the present ones.
+    /// Tries the changed session-level settings in a login to `database`, and returns Postgres' error message if it refuses one.
     pub async fn refusal_in_session(
         &self,
         database: &str,

@@ -6,8 +6,8 @@ use crate::instance::{Instance, InstanceError};
 use pgstead_types::report::ClientAccess;
 
 impl Instance {
-    /// Lets clients in. Consumers only where no slot is left of which nobody knows whether it misses something; nobody else waits
-    /// for that.
+    /// Admits clients. Consumers of logical slots stay blocked until all possibly incomplete copies of slots are dropped. Other clients do
+    /// not wait for that.
     pub async fn open_clients(&self) -> Result<(), InstanceError> {
         let wait = {
             let _changing = self.changing.lock().await;
@@ -25,7 +25,7 @@ impl Instance {
         Ok(())
     }
 
-    /// Keeps new clients out and ends the ones that are in.
+    /// Rejects new clients in `pg_hba.conf` and disconnects the existing ones.
     pub async fn hold_clients(&self) -> Result<(), InstanceError> {
         let _changing = self.changing.lock().await;
         let dynamic = DynamicConfig { access: ClientAccess::Holding, ..self.wanted() };
@@ -34,8 +34,8 @@ impl Instance {
         self.note_access_seen(generation)
     }
 
-    /// Has transactions begin as read-only, and ends those that write; or lets them write again. Sessions go on, and read. One that
-    /// says that it writes is let, until its next write meets [`Instance::hold_clients`].
+    /// Sets `default_transaction_read_only`, and when turning it on terminates the sessions whose transactions have written. Other sessions
+    /// continue. A session can still request a read-write transaction; only [`Instance::hold_clients`] stops that.
     pub async fn limit_writes(&self, read_only: bool) -> Result<(), InstanceError> {
         let _changing = self.changing.lock().await;
         let dynamic = DynamicConfig { read_only, ..self.wanted() };

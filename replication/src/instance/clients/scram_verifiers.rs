@@ -13,7 +13,7 @@ use std::path::Path;
 
 /// Postgres' default for `scram_iterations`, and its only value before version 16.
 const ITERATIONS_DEFAULT: u32 = 4096;
-/// This many take seconds. Every role can store a verifier of its own, and could otherwise keep the daemon busy for an hour.
+/// This many iterations take seconds. Any role can store its own verifier, and without a limit could keep the daemon busy for an hour.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
 /// The text for `ALTER ROLE ... PASSWORD`, with the cluster's `scram_iterations`.

@@ -25,7 +25,7 @@ impl Instance {
     pub async fn ensure_session_memory(&self, memory: Option<Bytes>) -> Result<bool, InstanceError> {
         let Some(postmaster) = self.guard_status().await?.and_then(|status| status.postmaster) else { return Ok(true) };
         let Some(guard) = self.guard_if_any().await else { return Ok(true) };
-        // The guard has the administrator's own limit, which is never raised.
+        // The guard's limit is the one that the administrator has set for the service. A session's limit never exceeds it.
         let (Some(inherited), Some(present)) = (data_limit(guard.process().pid), data_limit(postmaster.pid)) else {
             return Ok(false);
         };
@@ -36,7 +36,7 @@ impl Instance {
         if !takes_connections(&self.config()).await {
             return Ok(false);
         }
-        // The postmaster's limit marks the work as done, so it comes second. The last pass finds sessions that began meanwhile.
+        // The postmaster's limit marks the work as done, so set it after the children's. The last pass finds sessions that began meanwhile.
         self.limit_children(postmaster.pid, wanted).await?;
         self.set_data_limit(postmaster.pid, wanted).await?;
         self.limit_children(postmaster.pid, wanted).await?;

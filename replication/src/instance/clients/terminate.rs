@@ -1,4 +1,5 @@
-//! Ending clients, for certain: also those who were let in by the old rules and have not finished logging in.
+//! Terminates client backends and WAL senders, and verifies that they are gone. This includes backends that are still logging in under the
+//! old `pg_hba.conf`.
 
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::connection::process_titles;
@@ -11,42 +12,42 @@ use rustix::process::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// For clients to be gone after they were told. A backend in the middle of a large sort or a stuck system call is the
-/// slowest.
+/// How long terminated backends may take to exit. The slowest are those in a large sort or a blocked system call.
 const CLIENTS_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// Background processes of a cluster's own roles are clients as well: they run what clients ask for. So are consumers of
-/// logical slots, which a clean stop would wait for. Standbys are not. Who is logging in is none yet; Postgres 18 lists those too.
+/// The rows of `pg_stat_activity` that count as clients. Parallel workers count because they run clients' queries. Consumers of logical
+/// slots count because a clean shutdown would wait for them. Standbys do not count, nor do logins in progress, which Postgres 18 lists.
 const CLIENTS: &str = "backend_type IN ('client backend', 'parallel worker', 'walsender') AND state IS DISTINCT FROM 'starting' \
                        AND coalesce(usename, '') NOT IN ('postgres', 'pgstead_superuser', 'pgstead_replication')";
 
-/// The processes that Postgres lists, and whether each of them has logged in or never will.
+/// Lists the pids in `pg_stat_activity`, each with a flag that is false while the process is still logging in.
 const LISTED: &str = "SELECT json_build_array(pid, state IS DISTINCT FROM 'starting' \
                         AND (backend_type IS DISTINCT FROM 'walsender' OR pid IN (SELECT pid FROM pg_stat_replication))) \
                       FROM pg_stat_activity";
 
-/// Whom [`Instance::end_senders`] ends.
+/// Selects the WAL senders that [`end_senders`] terminates.
 #[derive(Clone, Copy)]
 pub(crate) enum Senders<'a> {
     All,
-    /// And what calls itself one. A consumer of logical slots that is stuck in decoding must not hold up a promise.
+    /// The senders of members, and of any client that uses a member's name. Consumers of logical slots are spared, because one that is
+    /// stuck in decoding must not delay a promise.
     Members,
-    /// All but those whose certificate names one of these incarnations.
+    /// All senders except those whose client certificate names one of these incarnations.
     AllBut(&'a applied_config::Admitted),
 }
 
 impl Instance {
-    /// Ends every client, and returns once none is left. The holding rules must be in effect already. `sql` was born
-    /// under them.
+    /// Terminates every client, and returns when none is left. `pg_hba.conf` must already reject clients, and `sql` must have connected
+    /// after that reload.
     pub(crate) async fn end_clients(&self, sql: &Sql) -> Result<(), InstanceError> {
         let begun = Tick::now();
         let terminate = format!("SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE {CLIENTS}");
-        // Those who come later are judged by the holding rules: clients that dial again and again would never let this end.
+        // List the logins only once. Later logins are rejected by the new rules, and clients that keep retrying would never let this end.
         let mut logging_in = self.backends_logging_in(sql).await?;
         loop {
-            // SIGTERM to a backend that is not logged in yet makes it exit; to any other it is a request to end.
+            // SIGTERM makes a backend exit whether or not its login has finished.
             self.signal_backends(&logging_in)?;
-            // Before the clients are counted: one that was let in at the last moment is listed by then.
+            // Check the logins before counting the clients, so that a login that has just succeeded appears in the count.
             logging_in.retain(|backend| backend.is_alive());
             let count = sql.value("end the clients", &terminate).await?;
             if count.as_deref() == Some("0") && logging_in.is_empty() {
@@ -68,8 +69,8 @@ impl Instance {
         })
     }
 
-    /// Ends the logins that are under way, and returns once none of them is left: whoever logs in from then on is judged by the
-    /// present rules, which must be in effect already. `sql` was born under them.
+    /// Terminates the logins in progress, and returns when none is left. All later logins use the current `pg_hba.conf`, which must already
+    /// be loaded. `sql` must have connected after that reload.
     pub(crate) async fn end_logins(&self, sql: &Sql) -> Result<(), InstanceError> {
         let begun = Tick::now();
         let mut logging_in = self.backends_logging_in(sql).await?;
@@ -86,15 +87,14 @@ impl Instance {
         Ok(())
     }
 
-    /// Children of the postmaster that Postgres does not list, or not as what they will be: backends that are still checking who
-    /// they talk to, and WAL senders that are not seen to be ones yet. One that was forked before the rules changed judges by the
-    /// old ones.
+    /// Lists the backends that are still authenticating, and the WAL senders that are not in `pg_stat_replication` yet. A backend that was
+    /// forked before a reload still applies the old `pg_hba.conf`.
     async fn backends_logging_in(&self, sql: &Sql) -> Result<Vec<ProcessId>, InstanceError> {
         let Some(postmaster) = self.guard_status().await?.and_then(|status| status.postmaster) else {
             return Err(InstanceError::NotRunning);
         };
         let data_dir = self.config().data_dir.clone();
-        // First the processes, then the list: one that is in neither was born in between, under the new rules.
+        // List the processes before querying `pg_stat_activity`. A backend that is forked after the listing has the new rules.
         let children =
             proc::children_of(postmaster.pid).map_err(InstanceError::file("look for processes in", &data_dir))?;
         let listed = sql.values("list the backends", LISTED).await?.into_iter().flatten();
@@ -108,7 +108,7 @@ impl Instance {
     }
 }
 
-/// Ends clients whose transactions have written.
+/// Terminates the clients whose current transaction has written.
 pub(crate) async fn end_writers(sql: &Sql) -> Result<(), InstanceError> {
     let terminate = format!(
         "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE backend_xid IS NOT NULL AND {CLIENTS}"
@@ -116,8 +116,8 @@ pub(crate) async fn end_writers(sql: &Sql) -> Result<(), InstanceError> {
     sql.value("disconnect writing clients", &terminate).await.map(drop)
 }
 
-/// Ends WAL senders. Consumers of logical slots that dial in meanwhile go by the new rules and stay, unless they call
-/// themselves what a member is called.
+/// Terminates the selected WAL senders and waits for their exit. Consumers of logical slots that connect meanwhile have the new
+/// configuration and stay, unless they use a member's name.
 pub(crate) async fn end_senders(sql: &Sql, which: Senders<'_>) -> Result<(), InstanceError> {
     let list = format!(
         "SELECT json_build_object('pid', pid, 'dn', client_dn, 'consumes', \
@@ -148,7 +148,8 @@ pub(crate) async fn end_senders(sql: &Sql, which: Senders<'_>) -> Result<(), Ins
         let rows = rows.into_iter().flatten().filter_map(|text| serde_json::from_str::<Row>(&text).ok());
         let unkept = rows.filter(|row| !row.dn.as_ref().is_some_and(|dn| names.contains(dn)));
         let unkept: Vec<Row> = unkept.filter(|row| !(row.consumes && matches!(which, Senders::Members))).collect();
-        // Without anyone to keep, those count that were there at first: the next ones know the new rules.
+        // Senders that started after the first listing have the new configuration. They are terminated only with `AllBut`, and only if they
+        // are not consumers.
         let was_there = |row: &&Row| doomed.as_ref().is_none_or(|doomed| doomed.contains(&row.pid));
         let counts = |row: &&Row| was_there(row) || (keep.is_some() && !row.consumes);
         let found: BTreeSet<i32> = unkept.iter().filter(counts).map(|row| row.pid).collect();

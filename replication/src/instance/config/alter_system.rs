@@ -61,7 +61,7 @@ impl Instance {
                 Ok(bytes) if bytes.is_empty() => return Ok(None),
                 Ok(bytes) => bytes,
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-                // A link, for example. Postgres follows it, so it may have set anything.
+                // The file is unreadable, for example a symlink. Postgres follows symlinks, so any setting may have been overridden.
                 Err(_) => Vec::new(),
             };
             files::replace(&path, b"", owner, Survives::Processes)?;
@@ -80,7 +80,7 @@ impl Instance {
         self.applied.lock().unwrap_or_else(PoisonError::into_inner).overrides.clone()
     }
 
-    /// The caller has saved them.
+    /// Clears the list of removed overrides, after the caller has saved it.
     pub fn forget_overrides(&self) -> Result<(), InstanceError> {
         self.change_applied(|applied| applied.overrides = None)
     }
@@ -88,7 +88,7 @@ impl Instance {
     fn note_overrides(&self, names: BTreeSet<String>) -> Result<(), InstanceError> {
         self.change_applied(|applied| {
             let waits = matches!(&applied.wanted.sync_names, SyncNames::Set(set) if set.needed > 0);
-            // A reboot empties the run directory, and then nothing says whether this member led.
+            // A reboot empties the run directory, and then it is unknown whether this member was the leader.
             let may_have_led = waits || applied.generation == 0;
             let commits_at_risk = may_have_led && affect_commits(&names);
             applied.set_overridden |= waits && commits_at_risk;

@@ -1,5 +1,5 @@
-//! The certificate that a running Postgres shows to its clients. One that it cannot use when it is told to load it, it refuses with a line in
-//! its log, and it goes on with the old one: that it has read its configuration says nothing of it.
+//! Verifies which certificate a running Postgres presents to clients. If a reload finds an unusable certificate, Postgres only logs that
+//! and keeps the old one. So a successful reload does not prove that the certificate has changed.
 
 use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_types::Tick;
@@ -13,12 +13,12 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For each step of a conversation with a Postgres on the same host.
+/// The time limit for each network operation with the Postgres on this host.
 const STEP_TIME_MAX: Duration = Duration::from_secs(3);
-/// `SSLRequest` of Postgres' protocol: its length, and its code.
+/// The `SSLRequest` message of Postgres' protocol: its length and its request code.
 const ASK_FOR_TLS: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
-/// Blocks. Nobody logs in.
+/// Returns the server's certificate from a TLS handshake, without logging in. It blocks the thread.
 fn shown_by(host: &str, port: u16) -> io::Result<CertificateDer<'static>> {
     let address = (host, port).to_socket_addrs()?.next().ok_or(io::ErrorKind::AddrNotAvailable)?;
     let mut stream = TcpStream::connect_timeout(&address, STEP_TIME_MAX)?;
@@ -46,7 +46,7 @@ fn shown_by(host: &str, port: u16) -> io::Result<CertificateDer<'static>> {
     shown.map(|shown| shown.clone().into_owned()).ok_or_else(|| io::Error::other("it shows none"))
 }
 
-/// Takes any certificate: it is compared afterwards, and nothing is said over the connection.
+/// Accepts any server certificate. That is safe here, because the certificate is compared afterwards and no data is sent.
 #[derive(Debug)]
 struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
@@ -82,7 +82,7 @@ impl ServerCertVerifier for AcceptAnyCertificate {
     }
 }
 
-/// Fails unless a new client is shown the certificate of the [`InstanceConfig`](crate::InstanceConfig).
+/// Fails unless Postgres presents the certificate of the [`InstanceConfig`] to a new client.
 pub(crate) async fn check_shown_certificate(config: &InstanceConfig) -> Result<(), InstanceError> {
     let begun = Tick::now();
     let failed = |what| InstanceError::NotInEffect { what, waited: Tick::now().since(begun) };

@@ -1,4 +1,4 @@
-//! `pg_hba.conf` and `pg_ident.conf`: who may connect, and as whom.
+//! Generates `pg_hba.conf` and `pg_ident.conf`.
 
 use crate::instance::InstanceConfig;
 use crate::instance::connection::role_names::{
@@ -7,12 +7,12 @@ use crate::instance::connection::role_names::{
 use crate::instance::handle::applied_config::{Admitted, Applied};
 use pgstead_types::report::ClientAccess;
 
-/// What decides who may connect.
+/// The inputs that determine the content of `pg_hba.conf`.
 pub struct Rules {
     access: ClientAccess,
-    /// Standbys read the leader's logical slots, in a session.
+    /// If true, the replication role may also connect to the database `postgres`, which slot synchronization needs.
     slots_read: bool,
-    /// Consumers of logical slots log in.
+    /// If true, consumers of logical slots may log in.
     consumers: bool,
 }
 

@@ -17,11 +17,11 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// From a reload to its effect. It takes a few milliseconds; a postmaster that needs this long is not well.
+/// How long a reload may take to reach new backends. It normally takes a few milliseconds; a postmaster that needs this long is unhealthy.
 const EFFECT_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl Instance {
-    /// Writes the server's certificates and all three configuration files for a shape, without telling anyone.
+    /// Writes the server's certificates and all three configuration files, without reloading Postgres.
     async fn write_files(&self, applied: &Applied) -> Result<(), InstanceError> {
         let config = self.config();
         let local_users = self.local_users().await?;
@@ -36,22 +36,23 @@ impl Instance {
             write("tls/server.key", config.tls.key_pem.expose().as_bytes())?;
             write("pg_hba.conf", pg_hba::render_hba(&pg_hba::Rules::of(&config, &applied)).as_bytes())?;
             write("pg_ident.conf", pg_hba::render_ident(&local_users, applied.wanted.admitted.as_ref()).as_bytes())?;
-            // Last: its generation vouches for the two before it.
+            // Write `postgresql.conf` last, so that a backend with its generation also has the new `pg_hba.conf` and `pg_ident.conf`.
             write("postgresql.conf", render_conf(&config, &applied).as_bytes())?;
-            // ALTER SYSTEM would override the file.
+            // Empty `postgresql.auto.conf`, because settings from `ALTER SYSTEM` would override `postgresql.conf`.
             files::ensure(&config.data_dir.join(AUTO_CONF), b"", owner, Survives::Processes)
         })
         .await
     }
 
-    /// Takes note of a shape and writes it. Nobody has been told yet.
+    /// Saves `wanted` in `applied.json` and writes the configuration files, without reloading Postgres. `forget_seen` is for a stopped
+    /// Postgres.
     pub(crate) async fn write_config(
         &self,
         wanted: DynamicConfig,
         forget_seen: bool,
     ) -> Result<Applied, InstanceError> {
         let config = self.config();
-        // Writing the files empties `postgresql.auto.conf`, which must not happen unnoticed.
+        // Writing the files empties `postgresql.auto.conf`, so record its overrides for the daemon's report first.
         self.remove_overrides(if forget_seen { Server::Stopped } else { Server::Running }).await?;
         let (may_have_copies, leads) = (may_have_copies(&self.config()), was_promoted(&self.config()));
         let applied = {
@@ -74,7 +75,7 @@ impl Instance {
         Ok(applied)
     }
 
-    /// Notes that the wanted shape is in effect.
+    /// Records that the wanted configuration is in effect, unless a newer generation has been written since.
     pub(crate) fn note_seen(&self, generation: u64) -> Result<(), InstanceError> {
         let config = self.config();
         let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
@@ -85,7 +86,7 @@ impl Instance {
         Ok(())
     }
 
-    /// See [`Applied::note_set_seen`].
+    /// Records that the sync set of this generation is in effect. See [`Applied::note_set_seen`].
     pub(crate) fn note_set_seen(&self, generation: u64) -> Result<(), InstanceError> {
         let config = self.config();
         let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
@@ -96,7 +97,7 @@ impl Instance {
         Ok(())
     }
 
-    /// Notes that nobody connects by other rules than the wanted ones; see [`Applied::note_access_seen`].
+    /// Records that the client access of this generation is in effect. See [`Applied::note_access_seen`].
     pub(crate) fn note_access_seen(&self, generation: u64) -> Result<(), InstanceError> {
         let config = self.config();
         let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
@@ -107,7 +108,7 @@ impl Instance {
         Ok(())
     }
 
-    /// SIGHUP to the postmaster, through the guard's knowledge of who that is. Works while nobody can connect.
+    /// Sends SIGHUP to the postmaster, whose pid the guard knows. This works even while Postgres accepts no connections.
     pub(crate) async fn signal_reload(&self) -> Result<(), InstanceError> {
         let status = self.guard_status().await?.ok_or(InstanceError::NotRunning)?;
         let postmaster = status.postmaster.ok_or(InstanceError::NotRunning)?;
@@ -115,9 +116,8 @@ impl Instance {
         if told { Ok(()) } else { Err(InstanceError::NotRunning) }
     }
 
-    /// Waits until a backend is born with this generation, which means that the postmaster has read the files: it loads
-    /// `pg_hba.conf` and `pg_ident.conf` in the same breath, and keeps the old ones where they have mistakes, so those
-    /// are asked for as well. The connection that was born last is returned.
+    /// Waits until a new backend shows this generation, and returns its connection. The postmaster has then reloaded `pg_hba.conf` and
+    /// `pg_ident.conf` too. It keeps the old rules if the new files have errors, so this also checks for those.
     pub(crate) async fn wait_in_effect(&self, generation: u64) -> Result<Sql, NoConnection> {
         let config = self.config();
         let begun = Tick::now();
@@ -125,7 +125,7 @@ impl Instance {
             let waited = Tick::now().since(begun);
             NoConnection::Other(InstanceError::NotInEffect { what, waited })
         };
-        // Only the first attempt can find a Postgres that has never accepted connections.
+        // Only the first attempt may report that Postgres is still starting. Later, a failed connection means that it has stopped.
         let gone = |why: NoConnection| NoConnection::Other(why.into());
         let mut first = true;
         loop {
@@ -134,7 +134,7 @@ impl Instance {
             let asking = sql.value("read the configuration's generation", "SHOW pgstead.generation").await;
             let answer = asking.map_err(NoConnection::Other)?;
             if answer.as_deref().and_then(|text| text.parse::<u64>().ok()).is_some_and(|seen| seen >= generation) {
-                // Any backend reads the files themselves for this.
+                // These views parse the files on each query, so the kept connection will do.
                 let mistakes = "SELECT string_agg(error, '; ') FROM (SELECT error FROM pg_hba_file_rules \
                                 UNION ALL SELECT error FROM pg_ident_file_mappings) AS rules WHERE error IS NOT NULL";
                 let found = self.query_kept("check the access rules for errors", mistakes).await.map_err(gone)?;
@@ -150,8 +150,8 @@ impl Instance {
         }
     }
 
-    /// Changes the shape of a running, accepting Postgres and returns once it is seen in effect on new backends. What is
-    /// left for the caller, such as WAL senders and clients of the old shape, comes before [`Instance::note_seen`].
+    /// Writes and reloads the configuration of a running Postgres, and returns when new backends use it. The caller must then deal with
+    /// existing WAL senders and clients before it calls [`Instance::note_seen`].
     pub(crate) async fn load_config(&self, wanted: DynamicConfig) -> Result<(Sql, u64), InstanceError> {
         let applied = self.write_config(wanted, false).await?;
         self.signal_reload().await?;
@@ -159,8 +159,8 @@ impl Instance {
         Ok((sql, applied.generation))
     }
 
-    /// Notes that the files of this generation were loaded, certificates and settings with them. That is for who has seen it: a step that
-    /// only changes the shape leaves it to [`Instance::reload`].
+    /// Records that Postgres has loaded the settings and certificates of this generation. Only a start and [`Instance::reload`] call this,
+    /// because other steps do not verify the certificate.
     pub(crate) fn note_loaded(&self, generation: u64) -> Result<(), InstanceError> {
         let config = self.config();
         let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
@@ -172,20 +172,20 @@ impl Instance {
         Ok(())
     }
 
-    /// Whether a running Postgres is known to have the settings and certificates of the [`InstanceConfig`]. Survives the
-    /// daemon: one that was killed between taking a change and loading it finds it not loaded.
+    /// True if Postgres is known to have loaded the settings and certificates of the [`InstanceConfig`](crate::InstanceConfig). The answer
+    /// is saved on disk, so a daemon that was killed before a reload still knows that the reload is due.
     pub fn has_loaded_config(&self) -> bool {
         self.applied().presented.as_ref() == Some(&SettingsAndTls::of(&self.config()))
     }
 
-    /// Grows each time the files are written.
+    /// A counter that increases with every write of the configuration files.
     pub fn generation(&self) -> u64 {
         self.applied().generation
     }
 
-    /// Settings of the files whose new values a running Postgres takes only at its next start.
+    /// The settings whose changed values take effect only after a restart (`pending_restart`).
     pub async fn waiting_for_restart(&self) -> Result<BTreeSet<String>, InstanceError> {
-        // A new one: a backend that is there may not have read the files yet.
+        // Use a new connection, because an existing backend may not have processed the reload yet.
         let sql = Sql::connect(&self.config()).await?;
         let names = sql
             .values("list the settings pending a restart", "SELECT name FROM pg_settings WHERE pending_restart")
@@ -193,10 +193,10 @@ impl Instance {
         Ok(names.into_iter().flatten().collect())
     }
 
-    /// Brings changed settings and certificates of the [`InstanceConfig`] to a running Postgres.
+    /// Reloads a running Postgres with the current settings and certificates of the [`InstanceConfig`](crate::InstanceConfig).
     pub async fn reload(&self) -> Result<(), InstanceError> {
         let _changing = self.changing.lock().await;
-        // Keeps what was left unfinished unfinished: only a step that saw its own change says so.
+        // An interrupted change must stay marked as unfinished. Only the step that verifies that change may clear the mark.
         let applied = self.applied();
         let settled = !applied.senders_pending && applied.seen.as_ref() == Some(&applied.wanted);
         let (_, generation) = self.load_config(self.wanted()).await?;

@@ -1,8 +1,8 @@
-//! Connections that clients leave to members. A copy and a rewind log in as an ordinary role, and an application that takes all
-//! that it can get must not keep a member out for ever.
+//! Reserves connection slots for members. `pg_basebackup` and `pg_rewind` log in as ordinary roles, and an application that takes every
+//! connection must not lock them out. Making them superusers would give them full access to the leader's host.
 //!
-//! From 16 on Postgres reserves places for the roles that it is told. Before, each database lets in fewer clients than there can be; what
-//! logs in to `postgres` is not counted there. As superusers members would have places too, and could do anything on the leader's host.
+//! From version 16, `reserved_connections` does this. On version 15, each database except `postgres` gets a `CONNECTION LIMIT` below
+//! `max_connections`.
 
 use crate::instance::connection::{process_titles, role_names};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
@@ -10,18 +10,18 @@ use pgstead_types::settings::CONNECTIONS_DEFAULT;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// A rewind takes two, standbys that read the leader's slots one each for a moment.
+/// The connections reserved for members. A rewind needs two, and each standby needs one briefly to read the leader's slots.
 const MEMBER_CONNECTIONS: u64 = 4;
-/// And for the superuser.
+/// The default and usual minimum of `superuser_reserved_connections`.
 const SUPERUSER_CONNECTIONS: u64 = 3;
-/// Of few connections members get this part, rounded down.
+/// With a small `max_connections`, members get at most `max_connections` divided by this number.
 const SHARE_DIVISOR: u64 = 5;
 
-/// The first version that reserves places for roles.
+/// The first major version with `reserved_connections`.
 const RESERVED_CONNECTIONS_SINCE: u16 = 16;
 
-/// What the configuration says of it, after the spec and the `floors` below which a standby does not start. What cannot be read is left to
-/// Postgres, which says so.
+/// Computes `superuser_reserved_connections` and `reserved_connections` from the spec and the standby minimums in `floors`. If the spec has
+/// a value that is not a number, it is left for Postgres to reject.
 pub fn settings(config: &InstanceConfig, floors: &BTreeMap<String, u64>) -> Vec<(&'static str, u64)> {
     let asked = |name: &str, otherwise: u64| {
         let asked = config.settings.iter().find(|(asked, _)| asked.eq_ignore_ascii_case(name));
@@ -32,25 +32,25 @@ pub fn settings(config: &InstanceConfig, floors: &BTreeMap<String, u64>) -> Vec<
     let (Some(max), Some(superusers)) = (max, asked("superuser_reserved_connections", SUPERUSER_CONNECTIONS)) else {
         return Vec::new();
     };
-    // pgstead is the superuser too.
+    // pgstead itself connects as a superuser, so the spec cannot remove this reserve.
     let superusers = superusers.max(SUPERUSER_CONNECTIONS.min(max / SHARE_DIVISOR));
     let mut settings = vec![("superuser_reserved_connections", superusers)];
     if let Some(others) = asked("reserved_connections", 0).filter(|_| config.major >= RESERVED_CONNECTIONS_SINCE) {
-        // Postgres does not start where none is left for anybody else.
+        // Postgres does not start unless at least one connection is unreserved.
         let room = max.saturating_sub(superusers + others + 1);
         settings.push(("reserved_connections", others + MEMBER_CONNECTIONS.min(max / SHARE_DIVISOR).min(room)));
     }
     settings
 }
 
-/// How many clients there are, and how many there can be.
+/// The number of client connections in use, and the most that clients can have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 pub struct ClientConnections {
     pub taken: u32,
     pub most: u32,
 }
 
-/// For clients, by what is in effect.
+/// An SQL expression for the most connections that clients can have under the running settings.
 fn most(major: u16) -> String {
     let reserved = match major {
         RESERVED_CONNECTIONS_SINCE.. => "current_setting('reserved_connections')::int".to_string(),
@@ -61,7 +61,7 @@ fn most(major: u16) -> String {
     )
 }
 
-/// Asks for the statements that keep places for members and are still to be run on a primary.
+/// A query that returns the statements that a primary still needs in order to reserve connections for members.
 pub(crate) fn repair_query(major: u16) -> String {
     let (replication, rewind) = (role_names::REPLICATION_ROLE, role_names::REWIND_ROLE);
     if major >= RESERVED_CONNECTIONS_SINCE {
@@ -71,7 +71,7 @@ pub(crate) fn repair_query(major: u16) -> String {
              AND NOT pg_has_role(oid, 'pg_use_reserved_connections', 'USAGE')"
         );
     }
-    // The limit that was set last is noted: one that a person has set is left where it is lower.
+    // A comment on the rewind role remembers the limit that pgstead set last, so that an administrator's lower limit is kept.
     format!(
         "WITH now AS (SELECT {} AS most WHERE NOT pg_is_in_recovery()), \
          before AS (SELECT substring(shobj_description(oid, 'pg_authid') FROM '^clients ([0-9]+)$')::int AS most \
@@ -86,14 +86,14 @@ pub(crate) fn repair_query(major: u16) -> String {
 }
 
 impl Instance {
-    /// Clients of a running Postgres, those that are logging in among them.
+    /// Counts the client connections of a running Postgres, including logins in progress.
     pub async fn client_connections(&self) -> Result<ClientConnections, InstanceError> {
         let doing = "count the clients";
         let own =
             [role_names::SUPERUSER, role_names::OWN_SUPERUSER, role_names::REPLICATION_ROLE, role_names::REWIND_ROLE]
                 .map(|role| format!("'{role}'"))
                 .join(", ");
-        // Where Postgres reserves places it counts whoever is there; the limit of a database is for those who have to keep it.
+        // `reserved_connections` counts all sessions. The per-database limit of version 15 leaves pgstead's own roles out.
         let counts = if self.config().major >= RESERVED_CONNECTIONS_SINCE {
             "true".to_string()
         } else {
@@ -122,7 +122,7 @@ pub mod tests {
     use pgstead_types::{Incarnation, MemberId, Secret};
     use std::path::PathBuf;
 
-    /// Of an instance that is nowhere.
+    /// A configuration with empty paths, for tests that start no Postgres.
     pub fn config(major: u16) -> InstanceConfig {
         InstanceConfig {
             bin_dir: PathBuf::new(),

@@ -1,5 +1,5 @@
-//! Whether a Postgres would start with some settings, asked of that very Postgres before anybody relies on them: it reads a configuration of
-//! its own in a folder of its own, loads the libraries that are named there, and computes what memory it would take.
+//! Tests whether Postgres would start with new settings, before they are recorded. It runs `postgres -C` in a scratch directory, which
+//! parses the settings, loads the preloaded libraries, and computes the size of shared memory.
 
 use super::postgresql_conf::quoted;
 use crate::files::{self, Survives};
@@ -14,31 +14,31 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-/// It takes some 40 ms; libraries that are loaded may take longer.
+/// The check takes about 40 ms. Preloaded libraries may make it slower.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(20);
-/// An empty cluster is made for a control file where there is none yet.
+/// The time limit for `initdb`, which creates a control file for the check if the cluster has none yet.
 const INITDB_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// What a Postgres says of settings that it would start with.
+/// The result of a check of settings that Postgres has accepted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SettingsChecked {
-    /// Shared memory that it would ask for.
+    /// The shared memory that Postgres would allocate with these settings.
     pub shared_memory: Bytes,
-    /// Names of all settings of this Postgres that take effect only at a start. Those of libraries are not among them.
+    /// The names of all settings of this Postgres version that need a restart, without the settings of libraries.
     pub at_start: BTreeSet<String>,
 }
 
-/// Settings that cannot be.
+/// The reason why a check of settings did not pass.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsRefused {
-    /// Postgres' own words.
+    /// Postgres has rejected the settings with this message.
     #[error("{0}")]
     Refused(String),
     #[error(transparent)]
     Failed(#[from] InstanceError),
 }
 
-/// An installation, and who runs it.
+/// The Postgres installation with which settings are tried out.
 #[derive(Clone, Debug)]
 pub struct SettingsTrial {
     pub programs: PostgresPrograms,
@@ -46,8 +46,8 @@ pub struct SettingsTrial {
 }
 
 impl SettingsTrial {
-    /// `scratch` is a folder of the user that Postgres runs as; what is made in it is removed again. `control`: the control file of the
-    /// cluster that they are for, if there is one. `tls`: any valid certificate; Postgres reads the `ssl_*` settings only with one.
+    /// Checks `settings` in a temporary directory below `scratch`, which must belong to Postgres' OS user. `control` is the cluster's
+    /// control file, if it has one. `tls` can be any valid certificate; Postgres reads the `ssl_*` settings only with one.
     pub async fn check_settings(
         &self,
         settings: &Settings,
@@ -109,7 +109,7 @@ impl SettingsTrial {
             write("postgresql.auto.conf", b"")
         })
         .await?;
-        // Its value is known only once all others are settled, and before any memory is taken.
+        // Postgres computes `shared_memory_size` only after it has processed all other settings, and before it allocates memory.
         let args = ["-C", "shared_memory_size", "-D", &data_dir.to_string_lossy()].map(str::to_string);
         let run = self.programs.command(Program::Postgres, args).deadline(CHECK_TIME_MAX);
         let mebibytes = match run.output().await {
@@ -128,7 +128,7 @@ impl SettingsTrial {
     }
 }
 
-/// What Postgres has to be told besides, so that it judges them as in a member.
+/// The `postgresql.conf` for the check: the settings, after those of pgstead's own that affect how Postgres validates them.
 fn render(settings: &Settings) -> String {
     let mut text = "wal_level = 'replica'\nlisten_addresses = ''\nssl = on\nssl_ca_file = 'root.crt'\n".to_string();
     for (name, value) in settings {
@@ -137,7 +137,7 @@ fn render(settings: &Settings) -> String {
     text
 }
 
-/// What Postgres says of why it does not start, without what only its log needs: times, processes, files that are gone by then.
+/// Extracts the reason for a failure from Postgres' log output, without timestamps, pids and the names of temporary files.
 pub fn extract_error_text(log: &str) -> String {
     const SAID_MAX: usize = 1000;
     let mut said: Vec<String> = Vec::new();
@@ -146,7 +146,7 @@ pub fn extract_error_text(log: &str) -> String {
             .into_iter()
             .find_map(|level| line.split_once(level).map(|(_, text)| (level, text.trim())));
         let sentence = match found {
-            // Each mistake has a line of its own before this one.
+            // Skip the summary line, because each error in the configuration file has its own line before it.
             Some(("FATAL:", text)) if text.starts_with("configuration file") && !said.is_empty() => continue,
             Some(("LOG:", text)) if !text.contains("parameter") => continue,
             Some((_, text)) => text,

@@ -1,18 +1,18 @@
-//! `synchronous_standby_names`, written and read.
+//! Renders and parses `synchronous_standby_names`, and renders `synchronized_standby_slots`.
 
 use crate::instance::handle::applied_config::SyncNames;
 use pgstead_types::Incarnation;
 use pgstead_types::record::SyncSet;
 use std::collections::BTreeSet;
 
-/// A name that no standby has, so that nothing is acknowledged.
+/// A `synchronous_standby_names` that matches no standby, so that no commit is ever acknowledged.
 pub const NO_STANDBY: &str = r#"ANY 1 ("pgstead_none")"#;
 
 pub fn render(names: &SyncNames) -> String {
     match names {
         SyncNames::Nobody => NO_STANDBY.to_string(),
         SyncNames::Set(set) if set.members.is_empty() => String::new(),
-        // A set that asks for nobody would acknowledge alone: fail closed.
+        // A sync set with members but a quorum of 0 is invalid. Block commits instead of acknowledging them without a standby.
         SyncNames::Set(set) if set.needed == 0 => NO_STANDBY.to_string(),
         SyncNames::Set(set) => {
             let members: Vec<String> = set.members.iter().map(|member| format!("\"{member}\"")).collect();
@@ -21,8 +21,8 @@ pub fn render(names: &SyncNames) -> String {
     }
 }
 
-/// `synchronized_standby_slots`: everyone of the set must have what a consumer of a logical slot is sent. Whoever is elected then
-/// has it too; fewer would do, but Postgres knows no "any of".
+/// The value of `synchronized_standby_slots`. Consumers then receive only changes that the whole sync set has, so any elected member has
+/// them too. A quorum would be enough, but this setting has no `ANY`.
 pub fn slots(names: &SyncNames) -> String {
     match names {
         SyncNames::Nobody => String::new(),
@@ -30,7 +30,7 @@ pub fn slots(names: &SyncNames) -> String {
     }
 }
 
-/// `None` for anything that [`render`] does not write for a recorded set.
+/// Parses `synchronous_standby_names`. Returns `None` for any value that [`render`] does not write for a recorded sync set.
 pub fn parse(text: &str) -> Option<SyncSet> {
     let text = text.trim();
     if text.is_empty() {

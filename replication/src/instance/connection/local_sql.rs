@@ -1,4 +1,4 @@
-//! Statements to the local Postgres as its superuser, through the Unix socket. Every wait has an end.
+//! Runs SQL on the local Postgres as the superuser, through the Unix socket. Every login and statement has a deadline.
 
 use super::session_options::LoginRole;
 use super::{process_titles, role_names, session_options};
@@ -11,25 +11,26 @@ use tokio::net::UnixStream;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, NoTls, SimpleQueryMessage};
 
-/// To be let in by a Postgres on the same host.
+/// The time limit for a login to the local Postgres.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
-/// A login takes milliseconds, on a host that is overloaded some hundred. Only one that takes longer is ended, and only for want of a place.
+/// When no connection slot is free, other logins that have stalled for this long are terminated. A login normally takes milliseconds, or a
+/// few hundred on an overloaded host.
 const LOGIN_TIME: Duration = Duration::from_secs(1);
-/// For any statement but a checkpoint.
+/// The default time limit for a statement. Checkpoints and other slow statements set their own.
 pub const STATEMENT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// One connection. It closes when dropped.
+/// A superuser connection to the local Postgres. It closes when dropped.
 pub struct Sql {
     client: Client,
     socket: PathBuf,
 }
 
-/// Why there is no connection, or no answer on a new one.
+/// The reason why a new connection to the local Postgres, or its first query, has failed.
 #[derive(Debug)]
 pub enum NoConnection {
-    /// It answers that it is starting up, shutting down or in recovery.
+    /// Postgres refused the login because it is starting, shutting down or not yet consistent.
     NotYet,
-    /// Nobody listens.
+    /// The socket does not exist, or no postmaster listens on it.
     Refused,
     Other(InstanceError),
 }
@@ -50,7 +51,8 @@ impl Sql {
 
     pub async fn try_connect(config: &InstanceConfig) -> Result<Self, NoConnection> {
         match Self::try_connect_to(config, "postgres").await {
-            // People drop it, or lock it, like any other. While we are in this one nobody can copy it to make another.
+            // An administrator may drop or lock the database `postgres`. `template1` is only the fallback, because a session in it blocks
+            // `CREATE DATABASE`.
             Err(NoConnection::Other(error)) if error.lacks_database() => {
                 Self::try_connect_to(config, "template1").await
             }
@@ -58,7 +60,8 @@ impl Sql {
         }
     }
 
-    /// Where every place is taken, those for the superuser too, logins hold some of them: these pass in a moment, or are ended.
+    /// Connects to `database`. If even the superuser's reserved connections are taken, logins in progress hold some of them. This then
+    /// retries, and terminates the logins that have stalled.
     pub async fn try_connect_to(config: &InstanceConfig, database: &str) -> Result<Self, NoConnection> {
         let begun = Tick::now();
         let (mut since, mut before) = (begun, None);
@@ -86,7 +89,7 @@ impl Sql {
         }
     }
 
-    /// People lock the one, rename it or take its rights.
+    /// Logs in as `postgres`, or as pgstead's fallback superuser if that role was locked, renamed or stripped of its rights.
     async fn log_in_as_either(config: &InstanceConfig, database: &str) -> Result<Self, NoConnection> {
         let refused = match Self::log_in(config, database, role_names::SUPERUSER).await {
             Err(NoConnection::Other(error)) if error.refuses_role() => error,
@@ -115,7 +118,7 @@ impl Sql {
         let too_slow = NoConnection::Other(InstanceError::SqlTooSlow { doing, waited: CONNECT_TIME_MAX });
         let (client, mut connection) =
             tokio::time::timeout(CONNECT_TIME_MAX, connect).await.map_err(|_| too_slow)??;
-        // Ends with the client.
+        // This task drives the connection, and ends when the client is dropped.
         tokio::spawn(async move {
             // Awaiting the connection itself would log each warning of Postgres at level INFO, at every login.
             while let Some(Ok(message)) = std::future::poll_fn(|context| connection.poll_message(context)).await {
@@ -131,7 +134,7 @@ impl Sql {
         self.client.is_closed()
     }
 
-    /// Runs statements one after the other; every row's first column, in order.
+    /// Runs the statements in `text` in order, and returns the first column of every row.
     pub async fn values(&self, doing: &'static str, text: &str) -> Result<Vec<Option<String>>, InstanceError> {
         self.values_within(doing, text, STATEMENT_TIME_MAX).await
     }
@@ -153,13 +156,13 @@ impl Sql {
         Ok(messages.into_iter().filter_map(first).collect())
     }
 
-    /// The first row's first column; `None` for NULL and for no row.
+    /// Returns the first column of the first row. `None` for NULL and for an empty result.
     pub async fn value(&self, doing: &'static str, text: &str) -> Result<Option<String>, InstanceError> {
         Ok(self.values(doing, text).await?.into_iter().next().flatten())
     }
 
-    /// The first value of a query in each of at most `most` databases, on a connection of its own. One that does not answer is passed
-    /// over, and after `within` what was found by then is the answer. Also returns how many databases gave no value.
+    /// Runs a query in up to `most` databases, each on its own connection, and collects its first value. A database that fails is skipped,
+    /// and after `within` the values so far are returned. Also returns the number of databases that gave no value.
     pub async fn of_databases(
         &self,
         config: &InstanceConfig,
@@ -182,7 +185,7 @@ impl Sql {
         Ok((found, unanswered))
     }
 
-    /// Ends the statement that runs, or its wait for standbys. Best effort: a Postgres that is stuck does not hear it.
+    /// Cancels the running statement, or its wait for standbys. This is best effort, because a hung Postgres does not process the request.
     pub async fn cancel(&self) {
         let cancelled = self.client.cancel_token();
         let cancel = async { cancelled.cancel_query_raw(dial(&self.socket).await.ok()?, NoTls).await.ok() };
@@ -195,7 +198,8 @@ impl Sql {
     }
 }
 
-/// Postgres' user could replace the socket with a link to a socket that only root may use.
+/// Connects to a Unix socket without following a symlink. Postgres' OS user could otherwise redirect root to a socket that only root may
+/// use.
 pub(crate) async fn dial(socket: &Path) -> io::Result<UnixStream> {
     let socket = pgstead_nofollow::Socket::find(socket)?;
     UnixStream::connect(socket.address()).await

@@ -1,5 +1,5 @@
-//! Logins under way: processes of Postgres that are still finding out who they talk to. Each takes a connection's place, those kept for
-//! the superuser too, for up to a minute when its client says nothing. Until Postgres 18 no view has them, so they are told by their titles.
+//! Classifies Postgres processes by their titles, above all to find logins in progress, which no view lists before Postgres 18. Each login
+//! occupies a connection slot, even one reserved for superusers, for up to a minute if its client stays silent.
 
 use crate::instance::InstanceConfig;
 use crate::proc::{self, ProcessId};
@@ -7,19 +7,19 @@ use pgstead_types::Incarnation;
 use rustix::process::Signal;
 use std::io;
 
-/// What a title ends with, in the order of a login. The first two are seen for an instant.
+/// The endings of a backend's title during a login, in order. The first two appear only for an instant.
 const LOGIN_ACTIVITIES: [&str; 5] = ["[local]", ")", " initializing", " authentication", " startup"];
 
-/// What the process is at, in a title that begins with `postgres: <cluster_name>:`. `None`: it is called what the postmaster is.
+/// The part of a process title after `postgres: <cluster_name>:`. `None` if the process still has the postmaster's title.
 pub fn activity(title: &str) -> Option<&str> {
     let (server, activity) = title.strip_prefix("postgres: ")?.split_once(':')?;
     server.parse::<Incarnation>().is_ok().then_some(activity)
 }
 
-/// `title` is that of a child of the postmaster which no view lists. Background workers without a database are in none either, such as the
-/// one of `pg_prewarm`, which must live: Postgres starts it once.
+/// True if an unlisted child of the postmaster is a login in progress. Background workers without a database are in no view either. They
+/// must not be killed: Postgres starts `pg_prewarm`'s worker only once, for example.
 pub fn is_login(title: &str) -> bool {
-    // A client that has not said who it is has changed no title.
+    // A backend keeps the postmaster's title until its client has sent the startup packet.
     activity(title).is_none_or(|activity| LOGIN_ACTIVITIES.iter().any(|known| activity.trim_end().ends_with(known)))
 }
 
@@ -34,17 +34,17 @@ pub fn title_of(pid: i32) -> String {
     proc::command_line(pid).into_iter().next().unwrap_or_default()
 }
 
-/// Without a session, for when there is no place for one.
+/// Finds the logins in progress through `/proc`. It needs no session, so it works when all connection slots are taken.
 pub fn running_logins(config: &InstanceConfig) -> io::Result<Vec<ProcessId>> {
-    // If the directory is a link, the processes behind it may be another user's.
+    // Refuse a data directory that is a symlink, because the processes behind it may be another user's.
     pgstead_nofollow::metadata(&config.data_dir)?;
     let ours = proc::postgres_in(&config.data_dir)?;
-    // The postmaster has the title of a login, and another parent.
+    // Consider only children of a Postgres process, because the postmaster's own title looks like that of a login.
     let children = ours.iter().filter(|stat| ours.iter().any(|other| other.pid == stat.parent));
     Ok(children.filter(|stat| is_login(&title_of(stat.pid))).map(proc::Stat::id).collect())
 }
 
-/// Ends those of `before` that have got no further. How many there were.
+/// Terminates the processes of `before` that are still logging in, and returns their number.
 pub fn end_stalled(config: &InstanceConfig, before: &[ProcessId]) -> io::Result<usize> {
     let stalled: Vec<ProcessId> = running_logins(config)?.into_iter().filter(|login| before.contains(login)).collect();
     for login in &stalled {

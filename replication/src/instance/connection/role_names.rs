@@ -2,22 +2,22 @@
 
 pub use pgstead_types::spec::CONSUMER_ROLE;
 
-/// The role that standbys stream as, and read the leader's slots as.
+/// The role that standbys use for streaming, for base backups and for slot synchronization.
 pub const REPLICATION_ROLE: &str = "pgstead_replication";
 
-/// The role that `pg_rewind` and the checkpoint before it use.
+/// The role that runs `pg_rewind`, the checkpoint before it, and members' other queries on the leader.
 pub const REWIND_ROLE: &str = "pgstead_rewind";
 
-/// The superuser, reachable only through the Unix socket.
+/// The bootstrap superuser. It can log in only through the Unix socket.
 pub const SUPERUSER: &str = "postgres";
 
-/// For pgstead alone, where people have renamed the other one, locked it or taken its rights.
+/// pgstead's fallback superuser, for when an administrator has renamed `postgres`, locked it or revoked its rights.
 pub const OWN_SUPERUSER: &str = "pgstead_superuser";
 
-/// The common name in the certificate of an incarnation under an epoch: an older epoch's certificate opens nothing.
+/// The common name in an incarnation's client certificate. It includes the epoch, so a certificate of an older epoch is rejected.
 pub fn common_name(incarnation: pgstead_types::Incarnation, epoch: pgstead_types::Epoch) -> String {
     format!("{incarnation}.e{epoch}")
 }
 
-/// What a member calls itself where it streams, and what its slot is called, as a pattern.
+/// A regular expression for an incarnation's name, which a member uses as its `application_name` and as the name of its slot.
 pub(crate) const MEMBER_NAME: &str = "^[0-9a-f]{32}_[0-9]+$";

@@ -1,18 +1,18 @@
-//! What each session that pgstead opens goes by, said in the start-up packet: there it comes before what a role, a database or the
-//! configuration says. People set time-outs and isolation levels for everybody, and nobody could take one back that locks pgstead
-//! out: without it there is no primary.
+//! The settings that pgstead passes in the startup packet of its own sessions, where they override the role, the database and
+//! `postgresql.conf`. Otherwise a cluster-wide timeout or isolation level could lock pgstead out. No primary would then be promoted, so the
+//! setting could not be undone.
 //!
-//! A name that the server does not know refuses the login, so each goes with the versions that know it.
+//! Postgres refuses a login with an unknown setting, so each setting is listed with the versions that know it.
 
-/// Who logs in.
+/// The kind of role that logs in, which determines the settings that it may pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LoginRole {
     Superuser,
-    /// One of pgstead's roles on the leader. It may not set all: `own_roles` has the rest.
+    /// One of the members' roles on the leader. It cannot pass superuser settings, so `internal_roles` sets those on the role.
     Member,
 }
 
-/// Every version from 15 on knows these, and every role may set them.
+/// Settings that every version from 15 on knows, and that every role may set.
 const ALWAYS: &[(&str, &str)] = &[
     ("search_path", "pg_catalog"),
     ("role", "none"),
@@ -27,20 +27,20 @@ const ALWAYS: &[(&str, &str)] = &[
     ("idle_in_transaction_session_timeout", "0"),
     ("tcp_user_timeout", "0"),
     ("post_auth_delay", "0"),
-    // One that is not there ends the login.
+    // A library that does not exist would make the login fail.
     ("local_preload_libraries", ""),
-    // Statements of a millisecond, which must not become some of a second.
+    // JIT and parallel workers could turn pgstead's millisecond queries into queries of a second.
     ("jit", "off"),
     ("max_parallel_workers_per_gather", "0"),
-    // No statement of ours waits for standbys.
+    // By default, pgstead's own commits must not wait for standbys.
     ("synchronous_commit", "local"),
-    // Answers are read as text of this form.
+    // pgstead's quoting and its parsing of results depend on these formats.
     ("standard_conforming_strings", "on"),
     ("bytea_output", "hex"),
     ("client_min_messages", "warning"),
 ];
 
-/// For the superuser alone, since this major version.
+/// Settings that only a superuser may pass, each with the first major version that has it.
 const SUPERUSERS: &[(u16, &str, &str)] = &[
     (15, "session_preload_libraries", ""),
     // `pg_stat_statements` would show verifiers in `ALTER ROLE` to monitoring roles. Without that library the name is a placeholder.
@@ -48,23 +48,23 @@ const SUPERUSERS: &[(u16, &str, &str)] = &[
     (17, "event_triggers", "off"),
 ];
 
-/// For everybody, since this major version.
+/// Settings that every role may pass, each with the first major version that has it.
 const NEWER: &[(u16, &str, &str)] = &[(17, "transaction_timeout", "0")];
 
-/// The `options` of a session with a Postgres of this major version.
+/// The value of the connection parameter `options` for this major version and role.
 pub fn options(major: u16, who: LoginRole) -> String {
     settings(major, who).map(|(name, value)| option(name, value)).collect::<Vec<_>>().join(" ")
 }
 
-/// The same as names and values.
+/// The settings of [`options`] as pairs of name and value.
 pub fn settings(major: u16, who: LoginRole) -> impl Iterator<Item = (&'static str, &'static str)> {
     let superusers = SUPERUSERS.iter().filter(move |_| who == LoginRole::Superuser);
     let newer = superusers.chain(NEWER).filter(move |(since, ..)| major >= *since);
     ALWAYS.iter().copied().chain(newer.map(|(_, name, value)| (*name, *value)))
 }
 
-/// The `options` for `primary_conninfo`, of which a WAL receiver reads 1023 bytes: what can end a stream, which runs no statements, and from
-/// 17 on the worker that copies logical slots and asks the leader now and then.
+/// The `options` for `primary_conninfo`, of which a WAL receiver reads only 1023 bytes. They are limited to settings that can break a
+/// stream and, from version 17, the queries of the slot synchronization worker.
 pub fn streaming_options(major: u16) -> String {
     let stream = [("tcp_user_timeout", "0"), ("post_auth_delay", "0")];
     let worker = ["statement_timeout", "lock_timeout", "idle_session_timeout", "transaction_timeout"];
@@ -72,7 +72,7 @@ pub fn streaming_options(major: u16) -> String {
     stream.into_iter().chain(worker).map(|(name, value)| option(name, value)).collect::<Vec<_>>().join(" ")
 }
 
-/// One setting as the server splits them: at spaces that no backslash stands before.
+/// Formats one setting for `options`. The server splits that string at spaces, so spaces and backslashes are escaped.
 pub fn option(name: &str, value: &str) -> String {
     format!("-c {name}={}", value.replace('\\', "\\\\").replace(' ', "\\ "))
 }

@@ -1,4 +1,4 @@
-//! Data of another cluster's member, as a volume was made with it, becomes this member's own: the beginning of a fork.
+//! Starts a fork: turns a copy of another cluster's data directory into this member's data, and isolates it from the source cluster.
 
 use crate::files;
 use crate::instance::clients::{objects, scram_verifiers};
@@ -14,38 +14,39 @@ use pgstead_types::{ClusterId, MemberId, Secret};
 use std::collections::BTreeMap;
 use std::io;
 
-/// What the mark says of data that a seed has brought.
+/// The content of the unfinished-data marker while the data of a seed snapshot is being adopted.
 const SEED: &str = "beginning with a snapshot";
 
-/// What has become of a seed.
+/// The result of one call of [`Instance::adopt_seed`].
 #[derive(Debug)]
 pub enum Seeded {
     Marked,
     Adopted,
-    /// Nothing is there any more. `why`: it could not be adopted.
+    /// The data directory was removed. `why` is the error if an attempt to adopt it failed.
     Discarded {
         why: Option<InstanceError>,
     },
 }
 
-/// Who may still use a fork, and how.
+/// The roles and passwords that a fork has after it is isolated from its source.
 #[derive(Clone, Debug)]
 pub struct Isolation {
-    /// The fork.
+    /// The id of the fork's cluster.
     pub cluster: ClusterId,
     pub owner: String,
     pub owner_password: Secret,
-    /// Of further roles, where they are there.
+    /// New passwords for other roles. Roles that do not exist are skipped.
     pub passwords: BTreeMap<String, Secret>,
-    /// Roles that are not pgstead's keep the passwords that they have in the source.
+    /// If true, the users' other roles keep the passwords that they have in the source cluster.
     pub keeps_passwords: bool,
-    /// What the Postgres keeps of passwords whose place this one takes: every role gets its own of these, or none.
+    /// The SCRAM verifiers of the cluster that this fork replaces. If set, each role gets its verifier from here, or no password.
     pub verifiers: Option<BTreeMap<String, Secret>>,
 }
 
 impl Instance {
-    /// Makes the data of member `of` this incarnation's, whose volume has it. What only the source can use goes: slots, and what was
-    /// kept beside the data. Anything else than that member's data is left alone. With `identifier` it gets that one, and recovers first.
+    /// Turns the data of member `of`, which the volume was created with, into this incarnation's data. The source's slots and pgstead's
+    /// files beside the data directory are removed. Data of any other member is refused. With `identifier`, the data is recovered first and
+    /// then gets that system identifier.
     pub async fn adopt_data(&self, of: MemberId, identifier: Option<u64>) -> Result<DataIdentity, InstanceError> {
         let config = self.config();
         match self.data_seen(None).await {
@@ -59,7 +60,7 @@ impl Instance {
     async fn adopt(&self, of: MemberId, identifier: Option<u64>) -> Result<DataIdentity, InstanceError> {
         let config = self.config();
         if identifier.is_some() {
-            // A recovery that an earlier daemon began: nobody else starts a Postgres on data that is not this member's yet.
+            // Kill a recovery that an earlier daemon started. Nothing else starts Postgres on data that is not adopted yet.
             self.fence().await?;
         }
         self.must_be_down().await?;
@@ -73,7 +74,7 @@ impl Instance {
                     return Err(io::Error::other(format!("it is {found}, expected that of member {of}")));
                 }
             };
-            // Two that share a folder would destroy each other's data.
+            // If fork and source shared a directory through a symlink, each would destroy the other's data.
             if let Some(link) = config.link_out_of_volume()? {
                 let link = link.display();
                 return Err(io::Error::other(format!(
@@ -90,8 +91,8 @@ impl Instance {
         mark_complete(&self.config()).await
     }
 
-    /// The same for a member that begins with a snapshot of another cluster's standby and could be copied instead. The first call marks
-    /// the data as unfinished and leaves it so, the next one makes it this member's own, or removes it where that cannot be done.
+    /// Adopts a seed: a snapshot of another cluster's standby, from which this member starts instead of a base backup. The first call only
+    /// marks the data as unfinished. The next call adopts the data, or removes it if that fails.
     pub async fn adopt_seed(&self, of: MemberId) -> Result<Seeded, InstanceError> {
         let config = self.config();
         if !fs::exists(config.marker()) {
@@ -100,14 +101,14 @@ impl Instance {
                 files::read_json(&identity).map_err(InstanceError::file("read", &identity))?;
             return match found.map(|found| found.incarnation.member) {
                 Some(found) if found == of => mark_partial(&self.config(), SEED).await.map(|()| Seeded::Marked),
-                // Nobody's that is known here.
+                // The data is not the seed's. Accept it if it is this member's already; otherwise this returns the reason.
                 _ => self.present_data().await.map(|_| Seeded::Adopted),
             };
         }
         let marked: Option<String> =
             files::read_json(&config.marker()).map_err(InstanceError::file("read", &config.marker()))?;
         if marked.as_deref() != Some(SEED) {
-            // A copy that was cut short.
+            // The marker is from another operation, such as an interrupted base backup.
             return self.discard_partial().await.map(|_| Seeded::Discarded { why: None });
         }
         match self.adopt(of, None).await {
@@ -119,14 +120,15 @@ impl Instance {
         }
     }
 
-    /// Whether what this member has is that of a fork that was cut off from its source.
+    /// True if the catalog shows that [`Instance::isolate`] has run for this fork.
     pub async fn is_isolated(&self, fork: ClusterId) -> Result<bool, InstanceError> {
         let answer = self.query_kept("check whether a fork is isolated", &marked()).await?;
         Ok(answer.into_iter().next().flatten().as_deref() == Some(&mark_of(fork)))
     }
 
-    /// Cuts a fork off from what its source is connected to, once, before anyone is let in: the owner gets its own password, the other
-    /// roles none, subscriptions stand still and forget their slots. On the primary. Whether it did so now.
+    /// Isolates a fork from its source, on the primary and before clients are admitted. The owner gets a new password, and other roles get
+    /// the passwords that `isolation` gives them. Subscriptions are disabled and detached from their slots. Returns false if the fork was
+    /// isolated already.
     pub async fn isolate(&self, isolation: &Isolation) -> Result<bool, InstanceError> {
         let doing = "isolate a fork";
         let config = self.config();
@@ -157,7 +159,7 @@ impl Instance {
                 None => None,
             };
             let kept = match &isolation.verifiers {
-                // The owner always has one.
+                // The owner never ends up without a password.
                 Some(present) if *role == isolation.owner => present.get(role).cloned().map(Some),
                 Some(present) => Some(present.get(role).cloned()),
                 None if *role == isolation.owner => None,
@@ -166,25 +168,26 @@ impl Instance {
             };
             statements.extend(kept.map(|verifier| objects::take_verifier(role, verifier.as_ref())));
         }
-        // Their role is tended later, by a mark that tells which password it has.
+        // `ensure_consumer_role` sets this role's password later. It identifies the current password by the role's comment.
         let consumers = role_names::CONSUMER_ROLE;
         let consumers_known = format!("SELECT 1 FROM pg_authid WHERE rolname = '{consumers}'");
         if sql.value(doing, &consumers_known).await?.is_some() {
             statements.push(format!("ALTER ROLE {consumers} PASSWORD NULL; COMMENT ON ROLE {consumers} IS NULL"));
         }
         statements.push(format!("COMMENT ON ROLE {role} IS '{mark}'"));
-        // What the statements say stays out of logs.
+        // Keep the password verifiers out of the server log.
         let quiet =
             "SET log_statement = 'none'; SET log_min_duration_statement = -1; SET log_min_error_statement = 'panic'";
         sql.values(doing, quiet).await?;
-        // It waits for no standby: all that is acknowledged later comes after it in the log. A leader that lacks it does it again.
+        // This commit waits for no standby, because every later acknowledged commit follows it in the WAL. A new leader that lacks it
+        // isolates the fork again.
         let text = format!("BEGIN; {}; COMMIT", statements.join("; "));
         sql.values(doing, &text).await?;
         Ok(true)
     }
 }
 
-/// What the role that replicates is commented with, in the transaction that isolates a fork.
+/// The comment that the isolating transaction puts on the replication role, to record that this fork is isolated.
 fn mark_of(fork: ClusterId) -> String {
     format!("fork {fork}")
 }
@@ -201,7 +204,7 @@ fn remove_source_files(config: &InstanceConfig) -> io::Result<()> {
     }
     fs::open_dir(&slots)?.sync_all()?;
     let name = config.data_dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    // The mark goes last, with the adoption itself.
+    // Keep the identity file and the unfinished-data marker. `mark_complete` replaces the first and removes the second at the end.
     let stays = [config.beside_data("identity"), config.marker()];
     let beside = config.data_dir.parent().unwrap_or(&config.data_dir);
     for entry in fs::read_dir(beside)? {

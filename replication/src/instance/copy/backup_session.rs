@@ -1,4 +1,5 @@
-//! The session that brackets a base backup. The caller copies the files; a restart or a promotion of Postgres makes the end fail.
+//! The session that calls `pg_backup_start` and `pg_backup_stop`. The caller copies the files in between. A restart or a promotion of
+//! Postgres during the copy makes the backup fail.
 
 use super::online_copy::{BEGIN_TIME_MAX, begin_of, end, read_control};
 use crate::instance::connection::local_sql::Sql;
@@ -8,31 +9,32 @@ use pgstead_types::{Lsn, Tick, Timeline};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A standby that replays further behind its leader is no source for a backup.
+/// How long a standby may take to replay the leader's checkpoint. A standby that lags more is not used for a backup.
 const REPLAY_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Dropping it abandons the backup.
+/// A running base backup. Dropping the session aborts the backup.
 pub struct BackupSession<'a> {
     instance: &'a Instance,
     sql: Sql,
-    /// Every change before this position is in the files.
+    /// The start LSN of the backup. The data files contain every change before it.
     pub start: Lsn,
 }
 
-/// What makes the copied files a backup.
+/// The backup label, control file and WAL range that turn the copied files into a restorable backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackupEnd {
     pub label: String,
     pub control: Vec<u8>,
-    /// The WAL between these two makes the files consistent.
+    /// Replaying the WAL from `start` to `stop` makes the copied files consistent.
     pub start: Lsn,
     pub stop: Lsn,
-    /// The timeline at the start, and the newest one that has changed a file by the end.
+    /// The timeline at the start of the backup, and the newest timeline that has changed a file by its end.
     pub timelines: (Timeline, Timeline),
 }
 
 impl Instance {
-    /// On the leader. A standby's backup begins at the last checkpoint that it has replayed; this returns where a new one ends.
+    /// Writes a checkpoint on the leader, and returns an LSN just past the start of its record. A backup on a standby begins at the last
+    /// checkpoint that the standby has replayed.
     pub async fn checkpoint_for_backup(&self) -> Result<Lsn, InstanceError> {
         let doing = "write a checkpoint for a backup";
         let sql = Sql::connect(&self.config()).await?;
@@ -41,7 +43,7 @@ impl Instance {
         answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })
     }
 
-    /// A standby replays up to `after` first.
+    /// Starts a base backup. On a standby, it first waits until replay has reached `after`.
     pub async fn begin_backup(&self, after: Lsn) -> Result<BackupSession<'_>, InstanceError> {
         self.check_self_contained().await?;
         let (sql, begun) = (Sql::connect(&self.config()).await?, Tick::now());
@@ -63,10 +65,10 @@ impl Instance {
 impl BackupSession<'_> {
     pub async fn end(self) -> Result<BackupEnd, InstanceError> {
         let data_dir = self.instance.config().data_dir.clone();
-        // After all other files: on a standby it says how far the WAL has to be replayed.
+        // Read the control file after all other files. On a standby, it holds the LSN up to which a restore must replay.
         let control = on_disk("read the control file of", &data_dir.clone(), move || read_control(&data_dir)).await?;
         let ended = end(&self.sql).await?;
-        // A tablespace may have been made meanwhile.
+        // Check again, because a tablespace may have been created during the backup.
         self.instance.check_self_contained().await?;
         let text = "SELECT greatest(timeline_id, min_recovery_end_timeline) FROM pg_control_checkpoint(), pg_control_recovery()";
         let last = self.sql.value("ask for the timeline", text).await?.and_then(|number| number.parse().ok());

@@ -1,4 +1,4 @@
-//! Copying the leader's data directory.
+//! Creates a member's data directory from its upstream with `pg_basebackup`.
 
 use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
 use crate::instance::disk::directory_copy::CloneProgress;
@@ -12,12 +12,12 @@ use crate::postgres_programs::Program;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use std::time::Duration;
 
-/// A copy takes as long as the data is large; its end is the caller's decision, by dropping the future.
+/// In effect no limit, because the duration depends on the size of the data. The caller cancels a copy by dropping the future.
 const COPY_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Instance {
-    /// Copies the data of `source` for this incarnation. There must be no data: what becomes of old data is the caller's
-    /// decision. Dropping the future ends the copy and leaves a folder that is marked as unfinished.
+    /// Runs `pg_basebackup` from `source` for this incarnation. The data directory must be empty; the caller decides what happens to old
+    /// data. Dropping the future kills the copy and leaves the directory marked as unfinished.
     pub async fn copy_from(
         &self,
         source: &UpstreamSource,
@@ -32,7 +32,7 @@ impl Instance {
         }
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;
-        // Before anything is made: a leader that does not let it in yet, or is not there, costs nothing.
+        // Test the login before creating any file, so that an unreachable or refusing leader leaves nothing to clean up.
         self.check_admission(source).await?;
         mark_partial(&self.config(), "copy").await?;
         create_data_directory(&self.config()).await?;
@@ -58,7 +58,7 @@ impl Instance {
         let args = args.into_iter().chain(prepare_waldir_option(&self.config()).await?);
         let run = config.programs().command(Program::PgBasebackup, args);
         let copied = run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await;
-        // Streaming gets its certificates when it begins, under whatever epoch is the right one then.
+        // `follow` writes the certificates for streaming later, for the epoch that is current then.
         remove_upstream_certificates(&self.config(), None)?;
         copied?;
         finish_wal_link(&self.config()).await?;
@@ -66,7 +66,7 @@ impl Instance {
     }
 }
 
-/// `  12345/67890 kB (18%), 0/1 tablespace`
+/// Parses the percentage from a progress line such as `12345/67890 kB (18%), 0/1 tablespace`.
 pub fn percent_in(line: &str) -> Option<u8> {
     let before = line.split_once("%)")?.0;
     before.rsplit_once('(')?.1.trim().parse().ok().filter(|percent| *percent <= 100)

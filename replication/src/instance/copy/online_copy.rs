@@ -1,5 +1,5 @@
-//! A copy of a member's data while its Postgres runs: what the Postgres manual calls a low-level base backup. For storage that cannot
-//! copy a volume at one moment. The copy begins with a label, by which recovery knows from where on it needs the log.
+//! Copies a member's data directory while Postgres runs, as a low-level base backup. This is for storage without atomic snapshots. The copy
+//! includes a backup label and the WAL that its recovery needs.
 
 use crate::files::{self, Survives};
 use crate::instance::connection::local_sql::Sql;
@@ -19,21 +19,21 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// It begins with a checkpoint, which takes as long as there are dirty pages.
+/// The time limit for `pg_backup_start`, whose checkpoint must write all dirty pages.
 pub(crate) const BEGIN_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// Two copies of one member at a time are two slots.
+/// Numbers the temporary slots, so that concurrent copies of one member do not collide.
 static COPIES: AtomicU64 = AtomicU64::new(1);
 
-/// What the end of a backup says, beside the label.
+/// The result of `pg_backup_stop`: the backup label, and the LSN at which the backup ends.
 pub(crate) struct Ended {
     pub label: String,
     pub upto: Lsn,
 }
 
 impl Instance {
-    /// Copies the data of the running Postgres, and whose it is, into an empty directory, under the names that they have here. Of a
-    /// primary it has all that was acknowledged before this was called, of a standby all that it had received.
+    /// Copies the data directory of the running Postgres and its identity file into an empty directory, under the same names. A primary's
+    /// copy has every commit acknowledged before this call. A standby's copy has all WAL received before it.
     pub async fn copy_running(
         &self,
         into: &Path,
@@ -46,12 +46,12 @@ impl Instance {
         let control = self.control_data().await?;
         let name = config.data_dir.file_name().unwrap_or_default();
         let target = into.join(name);
-        // The slot and the backup end with the connection.
+        // Postgres drops the temporary slot and aborts the backup when this connection closes.
         let sql = Sql::connect(&config).await?;
         let slot = format!("pgstead_copy_{}_{}", std::process::id(), COPIES.fetch_add(1, Ordering::Relaxed));
         let reserve = format!("SELECT pg_create_physical_replication_slot('{slot}', true, true)");
         sql.values("retain WAL for a copy", &reserve).await?;
-        // On a standby it may be more than was replayed, and all of it was acknowledged.
+        // A standby may have received and acknowledged more WAL than it has replayed. The copy must include that WAL too.
         let received = "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text";
         let received =
             sql.value("query the received WAL position", received).await?.and_then(|text| text.parse::<Lsn>().ok());
@@ -68,7 +68,7 @@ impl Instance {
                     return Ok(Some(no_room));
                 }
                 copy.run(&from, &to)?;
-                // Last: on a standby it says how far the log has to be replayed.
+                // Copy the control file last. On a standby, it holds the LSN up to which the copy must replay.
                 files::replace(&to.join("global/pg_control"), &read_control(&from)?, owner, Survives::PowerLoss)?;
                 Ok(None)
             },
@@ -79,7 +79,7 @@ impl Instance {
         }
         let mut ended = end(&sql).await?;
         ended.upto = ended.upto.max(received.unwrap_or_default());
-        // A tablespace may have been made meanwhile.
+        // Check again, because a tablespace may have been created during the copy.
         self.check_self_contained().await?;
         let (from, segment_bytes) = (config.data_dir.clone(), control.segment_bytes);
         let whose = config.beside_data("identity");
@@ -104,12 +104,12 @@ impl Instance {
                 if number.is_some_and(|number| needed.contains(&number)) || name.ends_with(".history") {
                     copy_file(&entry.path(), &to)?;
                 } else if number.is_some_and(|number| number < *needed.start()) {
-                    // Who begins with an older copy streams it from whoever begins with this one. Not worth any room.
+                    // Keep older segments only if a reflink makes them free. A standby that starts from an older copy can stream them.
                     let shared = share(&entry.path(), &to).and_then(|shared| match shared {
                         true => own(&to, &entry.path()).and_then(|()| fs::open(&to)?.sync_all()).map(|()| true),
                         false => Ok(false),
                     });
-                    // Nothing keeps it here: it may go while it is looked at.
+                    // No slot retains this older segment, so Postgres may remove it during the copy.
                     if !matches!(shared, Ok(true)) {
                         files::remove(&to)?;
                     }
@@ -129,7 +129,7 @@ impl Instance {
             Some(segment) => Err(InstanceError::WalRemoved { segment: *segment }),
             None => Ok(()),
         })?;
-        // The slot was there to the end, and so was the data.
+        // If the connection is still alive, the temporary slot retained the WAL and Postgres ran throughout the copy.
         sql.value("complete the copy", "SELECT 1").await?;
         let found = self.present_data().await?.incarnation;
         match found == identity.incarnation {
@@ -139,14 +139,14 @@ impl Instance {
     }
 }
 
-/// With its owner and mode, and on disk.
+/// Copies a file with its owner and mode, and fsyncs the copy.
 fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     plain_copy(from, to)?;
     own(to, from)?;
     fs::open(to)?.sync_all()
 }
 
-/// Again where Postgres has written it meanwhile.
+/// Reads `global/pg_control`, and retries if a concurrent write by Postgres has torn the read.
 pub(crate) fn read_control(data_dir: &Path) -> io::Result<Vec<u8>> {
     until_whole(|| files::read_plain(&data_dir.join("global/pg_control")))
 }
@@ -182,7 +182,7 @@ pub(crate) async fn end(sql: &Sql) -> Result<Ended, InstanceError> {
     }
 }
 
-/// `START WAL LOCATION: 0/2000028 (file 000000010000000000000002)`, where the log begins that recovery needs.
+/// Parses the LSN at which recovery starts from the label's line `START WAL LOCATION: 0/2000028 (file 000000010000000000000002)`.
 pub(crate) fn begin_of(label: &str) -> Option<Lsn> {
     let line = label.lines().find_map(|line| line.strip_prefix("START WAL LOCATION: "))?;
     line.split_whitespace().next()?.parse().ok()

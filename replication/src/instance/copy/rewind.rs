@@ -1,4 +1,4 @@
-//! Making a diverged data directory a prefix of the leader's history again.
+//! Rewinds a diverged data directory to the leader's history with `pg_rewind`.
 
 use super::basebackup::percent_in;
 use crate::guard::StopMode;
@@ -18,30 +18,30 @@ use pgstead_types::report::{ClientAccess, DataIdentity};
 use pgstead_types::{Incarnation, Lsn, Tick, Timeline};
 use std::time::Duration;
 
-/// A rewind copies little; one that takes this long is not worth waiting for, and a copy is the way out.
+/// A rewind normally copies little. If it takes this long, rebuilding the member is the better way.
 const REWIND_TIME_MAX: Duration = Duration::from_secs(1800);
-/// For the checkpoint on the source.
+/// The time limit for the checkpoint on the leader, and for crash recovery before the rewind.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// What the record knows of where the histories part.
+/// What the record knows about the divergence of this member from the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Divergence {
-    /// The leader's timeline, `T_e`.
+    /// The timeline of the leader's epoch.
     pub timeline: Timeline,
-    /// Where the leader's history leaves this member's, if this member's data is known to lie beyond that.
+    /// The LSN at which the leader's history branches off this member's, if this member is known to have WAL beyond it.
     pub fork: Option<Lsn>,
 }
 
-/// How far a Postgres is to come by itself.
+/// How far a Postgres without an upstream must replay before it is stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReplayUntil {
-    /// So far that it accepts connections.
+    /// Until it is consistent and accepts connections.
     Consistent,
-    /// All log that is there.
+    /// Until the end of the WAL on its disk.
     EndOfWal,
 }
 
-/// Data that is run for a while as what it still is.
+/// Sets the instance's incarnation to the one that the data still belongs to, so that Postgres can start. Dropping it restores the new one.
 struct RunAsOldIncarnation<'a> {
     instance: &'a Instance,
     wanted: Incarnation,
@@ -67,9 +67,9 @@ impl Instance {
         self.set_config(config);
     }
 
-    /// Rewinds the data of an earlier incarnation to the leader's history, as the incarnation of the configuration. Postgres
-    /// must be down; where it was not shut down cleanly it is started once, alone, and stopped. After an error the data
-    /// may be unfinished, and is marked so then: a copy is what remains.
+    /// Rewinds the data of an earlier incarnation to the leader's history, and assigns it to the configured incarnation. Postgres must be
+    /// down. After an unclean shutdown, it is first started without an upstream and stopped cleanly. An error may leave the data marked as
+    /// unfinished; the member must then be rebuilt.
     pub async fn rewind_from(
         &self,
         source: &UpstreamSource,
@@ -87,7 +87,8 @@ impl Instance {
         let leader = connect_to_source(&self.config(), source).await?;
         checkpoint_on(&leader, divergence.timeline).await?;
         let copied_from = flushed_on(&leader).await?;
-        // A `pg_rewind` that is not let in has changed nothing, and looks like one that has: there is to be a place for it.
+        // Check that the leader has a free connection before marking the data. A `pg_rewind` that cannot log in changes nothing, but cannot
+        // be told from one that failed halfway.
         let reserved_connection = connect_to_source(&self.config(), source).await?;
         mark_partial(&self.config(), "rewind").await?;
         write_upstream_certificates(&self.config(), source)?;
@@ -125,8 +126,8 @@ impl Instance {
         mark_complete(&self.config()).await
     }
 
-    /// `pg_rewind` would otherwise run crash recovery itself, as a primary, which writes more of the wrong history and which a
-    /// standby's data refuses.
+    /// Recovers and cleanly stops a crashed Postgres as a standby. `pg_rewind` would run crash recovery as a primary, which writes more
+    /// diverged WAL and fails on a standby's data directory.
     async fn shut_down_cleanly(&self, present: Incarnation) -> Result<(), InstanceError> {
         let state = self.control_data().await?.state;
         if state == "shut down" || state == "shut down in recovery" {
@@ -135,7 +136,7 @@ impl Instance {
         self.replay_without_upstream(present, ReplayUntil::Consistent, SOURCE_TIME_MAX).await
     }
 
-    /// Starts Postgres on data that is still `present`'s as a standby without an upstream, and stops it once it has replayed so much.
+    /// Starts the data of incarnation `present` as a standby without an upstream, and stops it cleanly when replay has reached `until`.
     pub(crate) async fn replay_without_upstream(
         &self,
         present: Incarnation,
@@ -172,8 +173,8 @@ impl Instance {
     }
 }
 
-/// Right after a promotion the leader's control file still shows the old timeline, and `pg_rewind`, which compares
-/// those, finds nothing to do.
+/// Runs a checkpoint on the leader and verifies its timeline. Right after a promotion, the leader's control file still shows the old
+/// timeline, and `pg_rewind` would find nothing to do.
 async fn checkpoint_on(client: &tokio_postgres::Client, expected: Timeline) -> Result<(), InstanceError> {
     let doing = "write a checkpoint on the leader";
     tokio::time::timeout(SOURCE_TIME_MAX, client.simple_query("CHECKPOINT"))

@@ -1,4 +1,4 @@
-//! A copy of a data directory beside it, made before something rewrites the folder in place.
+//! Makes a safety copy beside a data directory, before a rewind changes the directory in place.
 
 use crate::files::{self, remove_directory};
 use crate::instance::disk::blocking_io::on_disk;
@@ -12,26 +12,25 @@ use pgstead_types::Bytes;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8};
 
-/// Whether there is a copy now.
+/// The result of an attempt to make a safety copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SafetyCopy {
-    /// Of so many bytes; none of them were written where the file system shares blocks.
+    /// The copy was made. If `shared` is true, it consists of reflinks and its `bytes` take no extra space.
     Made { bytes: u64, shared: bool },
-    /// An earlier one of the same data, or the data has been made anew since.
+    /// A copy of the same data exists, or the data already belongs to the new incarnation.
     AlreadyThere,
-    /// It would have left the file system too full, so there is none.
+    /// No copy was made, because it would have left the file system too full.
     NoRoom { needed: u64, free: u64 },
 }
 
 impl Instance {
-    /// Where data is kept that something else takes the place of: beside the data directory, on its volume.
+    /// The directory that holds the member's previous data after a rewind or rebuild. It is beside the data directory, on the same volume.
     pub fn kept_data(&self) -> PathBuf {
         self.config().beside_data("previous")
     }
 
-    /// Copies the complete data of an earlier incarnation to [`Self::kept_data`], unless that is there already. Postgres must be
-    /// down. A copy that was cut short is not there, and is begun anew. `pool_free`: what the storage below can still take, which
-    /// may be less than its file system says.
+    /// Copies the complete data of an earlier incarnation to [`Self::kept_data`], unless that copy exists. Postgres must be down. An
+    /// interrupted copy starts over. `pool_free` is the free space of the storage pool, which may be less than the file system reports.
     pub async fn make_safety_copy(
         &self,
         pool_free: Bytes,
@@ -45,7 +44,7 @@ impl Instance {
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;
         let (from, to) = (config.data_dir.clone(), self.kept_data());
-        // Whose copy it is, beside it, so that nothing in the copy is ours.
+        // The copy's identity file is beside the copy, so that the copy holds only the original files.
         let label = config.beside_data("previous-identity");
         if fs::exists(&to) && files::read_json(&label).ok().flatten().as_ref() == Some(&identity) {
             return Ok(SafetyCopy::AlreadyThere);
@@ -60,7 +59,7 @@ impl Instance {
             fs::create_dir(&unfinished)?;
             let shares = shares_blocks(&from.join("global/pg_control"), &unfinished)?;
             let mut copy = DirectoryCopy { stopped, percent, shares, ..DirectoryCopy::of(&from, Exclude::Nothing)? };
-            // Where it lies apart, what rewrites the data rewrites it as well.
+            // Also copy WAL that is on a separate file system, because a rewind changes the WAL too.
             let wal = config.linked_wal_directory(&from)?;
             if let Some(wal) = &wal {
                 copy.bytes += DirectoryCopy::of(wal, Exclude::Nothing)?.bytes;
@@ -75,7 +74,7 @@ impl Instance {
                 copy.run(wal, &unfinished.join("pg_wal"))
             });
             if let Err(error) = made {
-                // What is left of it would take the room that is missing.
+                // Remove the partial copy, which would otherwise occupy space that may already be short.
                 remove_directory(&unfinished)?;
                 return Err(error);
             }
@@ -87,7 +86,7 @@ impl Instance {
         with_progress(copying, progress).await.map_err(error)
     }
 
-    /// Removes what is kept, if there is anything.
+    /// Removes the member's previous data and its WAL, if they exist.
     pub async fn discard_kept_data(&self) -> Result<(), InstanceError> {
         let config = self.config();
         let kept = self.kept_data();

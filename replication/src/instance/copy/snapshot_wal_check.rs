@@ -1,5 +1,5 @@
-//! Whether a copy of the log that was made after one of the data has all that recovery of that data reads. Storage that copies two file
-//! systems copies them one after the other, and a checkpoint in between may remove log that only the first copy needs.
+//! Checks that a snapshot of the WAL volume has all WAL that an earlier snapshot of the data needs for recovery. The two file systems are
+//! snapshotted one after the other, and a checkpoint in between may remove that WAL.
 
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_data::ControlData;
@@ -10,49 +10,50 @@ use pgstead_types::report::DataSeen;
 use pgstead_types::{Lsn, Timeline};
 use std::collections::BTreeSet;
 
-/// What the data needs, as of before it is copied: at the copy it needs as much, or less.
+/// The REDO location and timelines before the data is snapshotted. The snapshot needs WAL from this location or a later one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WalNeeded {
     redo: Lsn,
     history: History,
 }
 
-/// A promotion in between would have recovery choose a history that the data may have left.
+/// Detects a promotion between the two snapshots, after which recovery could choose a timeline that does not match the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct History {
     timeline: Timeline,
-    /// Of all that the log knows.
+    /// The newest timeline that has a history file in `pg_wal`.
     newest: Option<Timeline>,
 }
 
 impl Instance {
-    /// Asked before the data is copied. `None`: there is no complete data.
+    /// Call this before the data is snapshotted. Returns `None` if there is no complete data directory.
     pub async fn wal_needed(&self) -> Result<Option<WalNeeded>, InstanceError> {
         match self.data_seen(None).await {
             DataSeen::Present(_) => {}
             DataSeen::Absent | DataSeen::Partial => return Ok(None),
-            // There may be some that cannot be read now.
+            // Data may exist that cannot be read now, so return the error instead of `None`.
             DataSeen::Foreign { .. } | DataSeen::Lost { .. } => _ = self.present_data().await?,
         }
         let control = ControlData::read(&self.config()).await?;
         Ok(Some(WalNeeded { redo: control.redo, history: read_history(&self.config(), &control).await? }))
     }
 
-    /// Asked after the log was copied: what is there now was there then, for log is removed and never comes back.
+    /// Call this after the WAL is snapshotted. Removed segments never come back, so segments that exist now are also in the snapshot.
     pub async fn still_has_wal(&self, needed: &WalNeeded) -> Result<bool, InstanceError> {
         let config = self.config();
         let pg_wal = config.pg_wal();
         let list =
             move || fs::read_dir(pg_wal)?.map(|entry| Ok(entry?.file_name())).collect::<std::io::Result<Vec<_>>>();
         let there = on_disk("look into", &config.pg_wal(), list).await?;
-        // After the list: a checkpoint is in the control file before the first segment goes by it, so that none went beyond this one.
+        // Read the control file after the listing. A checkpoint updates it before removing segments, so none past its REDO location was
+        // removed.
         let control = ControlData::read(&config).await?;
         if read_history(&self.config(), &control).await? != needed.history {
             return Ok(false);
         }
         let number = |name: &std::ffi::OsString| timelines::number_of_segment(name.to_str()?, control.segment_bytes);
         let there: BTreeSet<u64> = there.iter().filter_map(number).collect();
-        // They do not go in their order: the first one may be the last to go.
+        // Check every segment, because Postgres does not remove them in order.
         Ok(has_all(&there, needed.redo, control.redo, control.segment_bytes))
     }
 }

@@ -1,5 +1,5 @@
-//! Data that began as another cluster's gets a system identifier of its own, so that neither can take log or a backup of the other for its
-//! own: a clean stop, another number in the control file, and a log that begins anew.
+//! Gives forked data its own system identifier, so that fork and source cannot use each other's WAL or backups. It shuts the data down
+//! cleanly, changes the identifier in the control file, and runs `pg_resetwal`.
 
 use super::rewind::ReplayUntil;
 use crate::files::{self, Survives};
@@ -18,15 +18,15 @@ use std::time::Duration;
 const RESET_TIME_MAX: Duration = Duration::from_secs(300);
 
 impl Instance {
-    /// Postgres is down, and nobody can connect meanwhile. `present`: whose the data still is. What was cut short goes on when it is
-    /// repeated with the same number.
+    /// Sets the system identifier to `own`. Postgres must be down, and no client can connect meanwhile. `present` is the incarnation that
+    /// the data still belongs to. A repeated call with the same identifier resumes an interrupted one.
     pub(crate) async fn set_system_identifier(&self, own: u64, present: Incarnation) -> Result<(), InstanceError> {
         let config = self.config();
         let found = ControlData::read(&config).await?;
         let has_it = found.system_identifier == own.to_string();
         if found.state != "shut down" {
-            // Only a standby replays a copy of a running Postgres to its end however often it is begun, and follows the log to its last
-            // timeline. It cannot once the log has begun anew.
+            // Replay as a standby first. Only a standby replays an online copy to its end after any number of interruptions, and follows
+            // the WAL to its last timeline. That is impossible once the identifier is changed and the WAL is reset.
             if !has_it {
                 self.replay_without_upstream(present, ReplayUntil::EndOfWal, RECOVERY_TIME_MAX).await?;
             }
@@ -43,15 +43,15 @@ impl Instance {
         let args = ["-D".to_string(), config.data_dir.to_string_lossy().into_owned()];
         let run = config.programs().command(Program::PgResetwal, args);
         run.deadline(RESET_TIME_MAX).output().await?;
-        // The log begins anew on the timeline where it ended, so it can come to none of the later ones.
+        // `pg_resetwal` restarts the WAL on the current timeline, so the history files of later timelines no longer apply.
         let (pg_wal, timeline) = (config.pg_wal(), ControlData::read(&config).await?.timeline);
         on_disk("remove histories in", &pg_wal.clone(), move || timelines::remove_after(&pg_wal, timeline)).await?;
-        // It says that no standby can follow it, until a primary has been there.
+        // `pg_resetwal` leaves `wal_level = minimal` in the control file. No standby starts with that until a primary has run.
         self.recover_as_primary(&found.floors).await
     }
 }
 
-/// A control file with another identifier, which it begins with.
+/// Replaces the system identifier, which is the first field of the control file, and recomputes the checksum.
 fn renumbered(mut bytes: Vec<u8>, identifier: u64) -> io::Result<Vec<u8>> {
     let Some(at) = control_checksum::checksum_at(&bytes) else {
         return Err(io::Error::other("its checksum is wrong, or is not where any known version stores it"));

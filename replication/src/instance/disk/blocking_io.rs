@@ -3,7 +3,7 @@
 use crate::instance::InstanceError;
 use std::path::Path;
 
-/// Runs file work that may wait for a disk without holding up the runtime's other tasks.
+/// Runs blocking file operations on a separate thread. An error includes `doing` and `path`.
 pub(crate) async fn on_disk<T: Send + 'static>(
     doing: &'static str,
     path: &Path,

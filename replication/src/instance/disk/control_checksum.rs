@@ -1,10 +1,11 @@
-//! The bytes of `global/pg_control`. A running Postgres writes them in place, and nothing keeps others from reading meanwhile: what they
-//! see may be half old and half new. Its checksum tells.
+//! Verifies the checksum of `global/pg_control`. A running Postgres overwrites the file in place, so a reader can get a torn mix of old and
+//! new content.
 
-/// Postgres keeps what it means by the file within one sector.
+/// Postgres keeps the content of the control file within one disk sector.
 const CONTROL_BYTES: usize = 512;
 
-/// Where its checksum is, which covers all that is before it; that depends on the version. `None` where none fits.
+/// Finds the offset of the CRC, which covers all bytes before it and whose position depends on the Postgres version. `None` if no offset
+/// has a matching CRC.
 pub fn checksum_at(bytes: &[u8]) -> Option<usize> {
     let checks = |at: &usize| crc32c::crc32c(&bytes[..*at]).to_ne_bytes() == bytes[*at..*at + 4];
     (8..bytes.len().min(CONTROL_BYTES).saturating_sub(4)).step_by(4).find(checks)

@@ -1,4 +1,4 @@
-//! The control file, as `pg_controldata` shows it.
+//! Reads Postgres' control file by running `pg_controldata`.
 
 use crate::instance::{InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
@@ -11,22 +11,22 @@ use std::time::{Duration, SystemTime};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ControlData {
     pub system_identifier: String,
-    /// Such as `in production`, `shut down`, `in archive recovery`.
+    /// The cluster state, such as `in production`, `shut down` or `in archive recovery`.
     pub state: String,
     pub checkpoint: Lsn,
-    /// Where recovery begins to read the log.
+    /// The REDO location of the latest checkpoint, where recovery starts to read WAL.
     pub redo: Lsn,
     pub timeline: Timeline,
     pub segment_bytes: u64,
-    /// Of the position that a standby's recovery has reached and must reach again; 0 where there is none.
+    /// The timeline of the minimum recovery point, which a standby must replay to after a restart. 0 if there is none.
     pub recovered_timeline: Timeline,
-    /// What a standby's settings must reach, as the last primary of this history had them.
+    /// The last primary's values of the settings that a standby must not have lower, such as `max_connections`.
     pub floors: BTreeMap<String, u64>,
-    /// Its `wal_level` was `logical`.
+    /// True if the last primary had `wal_level = logical`.
     pub logical: bool,
 }
 
-/// Settings that a standby refuses to start with below the primary's, and what `pg_controldata` calls them.
+/// The settings that a standby must not have lower than its primary, each with its label in the output of `pg_controldata`.
 const FLOORS: [(&str, &str); 5] = [
     ("max_connections", "max_connections setting"),
     ("max_worker_processes", "max_worker_processes setting"),
@@ -35,10 +35,10 @@ const FLOORS: [(&str, &str); 5] = [
     ("max_locks_per_transaction", "max_locks_per_xact setting"),
 ];
 
-/// Far longer than a write of the control file takes.
+/// How long to retry reading a control file with a wrong checksum. A concurrent write by Postgres takes far less.
 pub(crate) const WRITE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The last answer, good for as long as the file stays the same: a stopped Postgres is looked at often.
+/// The last output of `pg_controldata`, with the control file's modification time. Probes of a stopped Postgres read it often.
 #[derive(Default)]
 pub struct ControlCache(pub(crate) Mutex<Option<(SystemTime, ControlData)>>);
 
@@ -52,7 +52,7 @@ impl ControlData {
             if let Some(read) = Self::parse(&output.stdout) {
                 return Ok(read);
             }
-            // A running Postgres may have been writing it.
+            // A running Postgres may have been writing the file during the read, so retry.
             if Tick::now().since(begun) > WRITE_TIME_MAX {
                 return Err(InstanceError::ForeignData { why: "its control file is not readable".to_string() });
             }
@@ -61,7 +61,7 @@ impl ControlData {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        // Where the checksum is wrong it says so first, and shows what it has read all the same.
+        // With a wrong checksum, `pg_controldata` prints a warning first, and then still prints the untrustworthy values.
         if !text.starts_with("pg_control version number") {
             return None;
         }
@@ -83,7 +83,8 @@ impl ControlData {
         })
     }
 
-    /// Shut down as a primary. A standby's clean stop leaves `shut down in recovery`, which says nothing of its position.
+    /// The shutdown checkpoint, if Postgres was shut down cleanly as a primary. A standby's `shut down in recovery` does not tell where its
+    /// WAL ends.
     pub fn clean_stop(&self) -> Option<CleanStop> {
         (self.state == "shut down").then_some(CleanStop { timeline: self.timeline, checkpoint: self.checkpoint })
     }

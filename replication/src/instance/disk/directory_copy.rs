@@ -1,4 +1,5 @@
-//! Copies of whole folders: sharing blocks where the file system can, with progress, and stopped when nobody waits for them.
+//! Copies directory trees, with reflinks if the file system supports them. A copy reports its progress, and stops when its future is
+//! dropped.
 
 use crate::files;
 use crate::instance::InstanceError;
@@ -12,16 +13,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
-/// A copy looks at the room that is left whenever it has written so much.
+/// A copy checks the free space each time it has written this many bytes.
 const SPACE_CHECK_BYTES: u64 = 64 << 20;
-/// Files of this size go to disk each by itself, so that others who write there wait for no more than one at a time.
+/// Files of at least this size are fsynced one by one, so that other writers on the disk wait for at most one file.
 const SYNC_BYTES: u64 = 1 << 20;
-/// What must stay free on the file system beside a copy, since Postgres goes on writing meanwhile: so many hundredths of it, and
-/// never more than that many bytes.
+/// A copy must leave this percentage of the file system free, but at most `FREE_BYTES_MAX`, because Postgres keeps writing meanwhile.
 const FREE_PERCENT: u64 = 10;
 const FREE_BYTES_MAX: u64 = 4 << 30;
 
-/// Stops a copy whose caller has gone.
+/// Sets the copy's stop flag when the caller's future is dropped.
 struct StopWhenDropped(Arc<AtomicBool>);
 
 impl Drop for StopWhenDropped {
@@ -30,7 +30,7 @@ impl Drop for StopWhenDropped {
     }
 }
 
-/// Runs a copy beside the runtime's own threads, and tells how far it is. Dropping the future stops it.
+/// Runs a copy on a blocking thread and reports its progress. Dropping the future stops the copy.
 pub async fn with_progress<T: Send + 'static>(
     work: impl FnOnce(&AtomicBool, &AtomicU8) -> io::Result<T> + Send + 'static,
     progress: CloneProgress<'_>,
@@ -50,24 +50,24 @@ pub async fn with_progress<T: Send + 'static>(
     made.map_err(io::Error::other).and_then(|made| made)
 }
 
-/// Such a copy would leave too little.
+/// The copy would leave too little free space. Both numbers are bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NoRoom {
     pub needed: u64,
     pub free: u64,
 }
 
-/// What a copy does without.
+/// The files that a copy leaves out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Exclude {
-    /// Whatever is there is copied.
+    /// Every file is copied.
     Nothing,
-    /// What a running Postgres has there for itself, by the Postgres manual on low-level base backups; and its log and its control
-    /// file, which come last. Files may go while they are copied.
+    /// Leaves out the files that the Postgres manual excludes from a low-level base backup. It also leaves out the WAL and the control
+    /// file, which the caller copies last. Files may disappear during the copy.
     RuntimeFiles,
 }
 
-/// Folders whose content is of no use to another Postgres, or is copied apart.
+/// Directories that are copied empty, because another Postgres cannot use their content or the caller copies it separately.
 const EMPTY: &[&str] =
     &["pg_wal", "pg_replslot", "pg_dynshmem", "pg_notify", "pg_serial", "pg_snapshots", "pg_stat_tmp", "pg_subtrans"];
 const LEFT_OUT: &[&str] =
@@ -86,7 +86,7 @@ impl Exclude {
     }
 }
 
-/// Tries it with a file.
+/// Tests whether the file system can reflink `file` into the directory `to`.
 pub fn shares_blocks(file: &Path, to: &Path) -> io::Result<bool> {
     let probe = to.join("probe");
     let shared = share(file, &probe)?;
@@ -94,7 +94,7 @@ pub fn shares_blocks(file: &Path, to: &Path) -> io::Result<bool> {
     Ok(shared)
 }
 
-/// What the file has, into a new one; a link is not followed, whoever puts one there.
+/// Copies a file's content into a new file, without following a symlink at either path.
 pub fn plain_copy(from: &Path, to: &Path) -> io::Result<()> {
     io::copy(&mut fs::open(from)?, &mut new_file(to)?).map(drop)
 }
@@ -107,13 +107,13 @@ fn new_file(path: &Path) -> io::Result<File> {
     fs::create_new(path)
 }
 
-/// Whether `to` is now a copy of `from` that shares its blocks; the file is there in any case.
+/// Tries to create `to` as a reflink of `from`, and returns true on success. Otherwise `to` is left as an empty file.
 pub fn share(from: &Path, to: &Path) -> io::Result<bool> {
     let (from, to) = (fs::open(from)?, new_file(to)?);
     Ok(rustix::fs::ioctl_ficlone(&to, &from).is_ok())
 }
 
-/// One copy of a folder.
+/// One copy of a directory tree, with its total size, progress and stop flag.
 pub struct DirectoryCopy<'a> {
     pub stopped: &'a AtomicBool,
     pub percent: &'a AtomicU8,
@@ -135,7 +135,8 @@ impl DirectoryCopy<'_> {
         Ok(Self { stopped: &NEVER_STOPPED, percent: &UNUSED_PERCENT, shares: false, bytes, exclude })
     }
 
-    /// `pool_free`: what the storage below can still take, which may be less than its file system says.
+    /// Returns `Some` if the copy would not fit. `pool_free` is the free space of the storage pool, which may be less than the file system
+    /// reports.
     pub fn no_room(&self, from: &Path, pool_free: Bytes) -> io::Result<Option<NoRoom>> {
         let StatVfs { f_frsize, f_bavail, f_blocks, .. } = statvfs(from)?;
         Ok(self.no_room_in((f_bavail * f_frsize).min(pool_free.0), f_blocks * f_frsize))
@@ -146,7 +147,7 @@ impl DirectoryCopy<'_> {
         (!self.shares && needed > free).then_some(NoRoom { needed, free })
     }
 
-    /// Everything is on disk when it returns. `to` is there.
+    /// Copies the tree into the existing directory `to`. All files are synced to disk when it returns.
     pub fn run(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut copied = 0;
         walk(from, self.exclude, &mut |path, metadata| {
@@ -156,13 +157,13 @@ impl DirectoryCopy<'_> {
             let within = path.strip_prefix(from).map_err(io::Error::other)?;
             let target = to.join(within);
             if metadata.is_symlink() {
-                // Whoever leaves the log out puts it there himself, and not behind a link.
+                // The caller of an online copy creates `pg_wal` itself, as a real directory instead of a symlink.
                 if self.exclude == Exclude::RuntimeFiles && within == Path::new("pg_wal") {
                     return Ok(());
                 }
                 fs::symlink(fs::read_link(path)?, &target)?;
             } else if metadata.is_dir() {
-                // The outermost is there already.
+                // The top directory of the target exists already.
                 match fs::create_dir(&target) {
                     Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                     _ => {}
@@ -180,7 +181,7 @@ impl DirectoryCopy<'_> {
                 let percent = copied.saturating_mul(100) / self.bytes.max(1);
                 self.percent.store(percent.min(99) as u8, Ordering::Relaxed);
             } else {
-                // Sockets and pipes are nobody's data.
+                // Sockets and FIFOs hold no data, so they are skipped.
                 return Ok(());
             }
             fs::set_owner_and_mode(&target, metadata)
@@ -192,12 +193,12 @@ impl DirectoryCopy<'_> {
         if !(self.shares && share(path, target)?) {
             plain_copy(path, target)?;
         }
-        // The many small ones of a data directory go to disk together, at the end.
+        // Small files are not fsynced here. One `syncfs` at the end of the copy covers them all.
         let copied = fs::open(target)?;
         if copied.metadata()?.len() >= SYNC_BYTES { copied.sync_all() } else { Ok(()) }
     }
 
-    /// Others write meanwhile, and what they need is not to be taken from them.
+    /// Aborts the copy if free space runs low, so that it does not take the space that running Postgres instances need.
     fn check_room(&self, to: &Path) -> io::Result<()> {
         let StatVfs { f_frsize, f_bavail, f_blocks, .. } = statvfs(to)?;
         let least = (f_blocks * f_frsize / 100 * FREE_PERCENT).min(FREE_BYTES_MAX) / 2;
@@ -208,7 +209,7 @@ impl DirectoryCopy<'_> {
     }
 }
 
-/// A folder and all below it, each folder before what is in it; links are not followed.
+/// Visits a directory tree, each directory before its content, without following symlinks.
 fn walk(
     directory: &Path,
     exclude: Exclude,
@@ -237,10 +238,10 @@ fn walk(
     Ok(())
 }
 
-/// Called with 0 to 100 as a copy or rewind goes on. It runs on the copying task and must not wait.
+/// A callback that receives the progress of a copy or rewind in percent. It runs on the copying task and must not block.
 pub type CloneProgress<'a> = &'a (dyn Fn(u8) + Send + Sync);
 
-/// A copy of a folder that does not change meanwhile, into one that is there.
+/// Copies a directory that does not change during the copy into the existing directory `into`.
 pub async fn copy_directory(
     from: &Path,
     into: &Path,

@@ -7,31 +7,31 @@ use pgstead_types::{Epoch, Lsn, Timeline};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// A promotion as the record orders it.
+/// A promotion that the record has ordered, with its outcome once that is known.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Promotion {
     pub epoch: Epoch,
-    /// `T_e`.
+    /// The timeline that the record has assigned to this epoch.
     pub timeline: Timeline,
-    /// The postmaster that was promoted. Another one has nothing to do with this note.
+    /// The postmaster that is promoted. The promotion does not apply to a postmaster that was started later.
     pub postmaster: ProcessId,
-    /// `None` until it was seen to have happened.
+    /// `None` until Postgres was observed to have left recovery.
     pub outcome: Option<Promoted>,
 }
 
-/// A promotion that happened.
+/// The outcome of a completed promotion.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Promoted {
     pub timeline: Timeline,
-    /// The timeline that it left.
+    /// The timeline that the member was on before the promotion.
     pub parent: Timeline,
-    /// Where it left it.
+    /// The LSN at which the new timeline branches off its parent.
     pub fork_lsn: Lsn,
-    /// Read after the end of recovery: at or beyond the end-of-recovery record.
+    /// A flush position that was read after the promotion. It is at or beyond the end-of-recovery record.
     pub end_of_recovery: Lsn,
 }
 
-/// [`Promotion`] in its file.
+/// A [`Promotion`] as it is stored in `promotion.json`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoredPromotion {
     pub epoch: Epoch,
@@ -47,7 +47,7 @@ pub(crate) fn promotion_path(config: &InstanceConfig) -> PathBuf {
 pub(crate) fn save_promotion(config: &InstanceConfig, promotion: &Promotion) -> Result<(), InstanceError> {
     let Promotion { epoch, timeline, postmaster, outcome } = *promotion;
     let path = promotion_path(config);
-    // Worth nothing after a power cut: no postmaster survives that.
+    // The file needs no fsync, because the postmaster that it describes does not survive a power loss either.
     files::replace_json(
         &path,
         &StoredPromotion { epoch, timeline, postmaster, outcome },
@@ -57,7 +57,7 @@ pub(crate) fn save_promotion(config: &InstanceConfig, promotion: &Promotion) -> 
     .map_err(InstanceError::file("write", &path))
 }
 
-/// Whether the Postgres that runs was seen to have been promoted: every start forgets it.
+/// True if the running Postgres was observed to have been promoted. Every start resets this.
 pub(crate) fn was_promoted(config: &InstanceConfig) -> bool {
     let note = files::read_json::<StoredPromotion>(&promotion_path(config));
     note.is_ok_and(|note| note.is_some_and(|note| note.outcome.is_some()))

@@ -1,7 +1,7 @@
-//! What the instance's configuration says, kept in one file of the run folder so that a restarted daemon knows it.
+//! `applied.json` in the run directory records the state of Postgres' configuration, so that a restarted daemon knows it.
 //!
-//! Two shapes are kept: the wanted one, written before the files are, and the one last seen in effect. Where they differ
-//! a change was cut short, and whatever is the worse of the two is reported.
+//! It holds the wanted configuration, saved before the configuration files are written, and the one last verified to be in effect. If they
+//! differ, a change was interrupted, and the less safe of the two is reported.
 
 use crate::files::{self, Survives};
 use crate::instance::InstanceConfig;
@@ -13,26 +13,26 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// `synchronous_standby_names` in its three forms.
+/// The value of `synchronous_standby_names`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SyncNames {
-    /// A standby that does not exist: nothing is ever acknowledged.
+    /// Names a standby that does not exist, so that no commit is ever acknowledged.
     #[default]
     Nobody,
-    /// The recorded set. Empty only for a cluster of one.
+    /// The sync set from the record. With an empty set, commits wait for no standby.
     Set(SyncSet),
 }
 
-/// Everything in the configuration that changes in a member's life.
+/// The part of Postgres' configuration that changes with the member's role: client access, sync set, replication access and upstream.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DynamicConfig {
     pub access: ClientAccess,
     pub sync_names: SyncNames,
-    /// Who may replicate from here, and under which epoch. `None`: nobody, as on every standby that feeds no other.
+    /// The incarnations that may replicate from this member, and the epoch of their certificates. `None` on a standby that is no relay.
     pub admitted: Option<Admitted>,
     pub upstream: Option<Follow>,
-    /// Transactions are read-only unless they say otherwise.
+    /// The value of `default_transaction_read_only`.
     #[serde(default)]
     pub read_only: bool,
 }
@@ -43,24 +43,24 @@ pub struct Admitted {
     pub incarnations: BTreeSet<Incarnation>,
 }
 
-/// Whom to stream from.
+/// The upstream that a standby streams from, with its address.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Follow {
     pub of: Upstream,
     pub host: String,
     pub port: u16,
-    /// Set if the upstream is too far for the usual `wal_receiver_timeout`.
+    /// A longer `wal_receiver_timeout`, if the round trip to the upstream is too long for the usual one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receiver_timeout_ms: Option<u64>,
 }
 
 impl DynamicConfig {
-    /// What Postgres is started with: nobody to follow, nobody admitted, nothing acknowledged.
+    /// The configuration of every start: no upstream, no replication access, and no commit can be acknowledged.
     pub fn at_start(access: ClientAccess) -> Self {
         Self { access, sync_names: SyncNames::Nobody, admitted: None, upstream: None, read_only: false }
     }
-    /// The same member as a standby without an upstream, whatever it was prepared for: nobody is admitted, and nothing is
-    /// acknowledged unless it was started as the only member.
+    /// This configuration as that of a standby without an upstream, undoing any preparation for a promotion. No member may replicate. No
+    /// commit can be acknowledged, unless the sync set is empty because this is the only member.
     pub fn as_standby(&self) -> Self {
         let alone = matches!(&self.sync_names, SyncNames::Set(set) if set.members.is_empty());
         let sync_names = if alone { self.sync_names.clone() } else { SyncNames::Nobody };
@@ -70,43 +70,45 @@ impl DynamicConfig {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Applied {
-    /// Written into the configuration, so that a backend can be asked which one it was born with.
+    /// Counts the writes of the configuration files. It is also the setting `pgstead.generation`, so a backend can show which files it has
+    /// loaded.
     pub generation: u64,
     pub wanted: DynamicConfig,
-    /// The shape last seen in effect; `None` when that is not known.
+    /// The configuration that was last verified to be in effect. `None` if that is unknown.
     pub seen: Option<DynamicConfig>,
-    /// The sync set or who is admitted was changed, and not every WAL sender was seen to go by it. Stays through whatever
-    /// else is changed meanwhile, also where what is wanted becomes what was seen before.
+    /// True if the sync set or the admitted incarnations have changed, and not every WAL sender is verified to use the change. It stays
+    /// true through other changes, even if `wanted` returns to the value of `seen`.
     #[serde(default)]
     pub senders_pending: bool,
-    /// By the control file at the last start: settings that a standby must not be below.
+    /// The minimum values of settings such as `max_connections`, from the control file at the last start. A standby cannot run with less.
     #[serde(default)]
     pub floors: BTreeMap<String, u64>,
-    /// Whether the Postgres that was started last has `wal_level = logical`, whatever is asked for since. What rests on it ends an
-    /// early Postgres 17 that was started without. Once so, for ever so: with a logical slot left Postgres starts only with it.
+    /// True if the last start used `wal_level = logical`, even if the spec has changed since. Settings that need it crash early Postgres 17
+    /// releases that were started without it. It never becomes false again: Postgres does not start without it while a logical slot exists.
     #[serde(default)]
     pub logical: bool,
-    /// What Postgres is known to have loaded; `None` while that is not known.
+    /// The settings and certificates that Postgres is known to have loaded. `None` while that is unknown.
     #[serde(default)]
     pub presented: Option<SettingsAndTls>,
-    /// Slots of which nobody knows whether they miss something could not be dropped yet: consumers are kept out.
+    /// True while `pg_hba.conf` rejects consumers of logical slots, because possibly incomplete copies of slots are not dropped yet.
     #[serde(default)]
     pub consumers_wait: bool,
-    /// Standbys were told, by the last file that was written, that no such slot is here.
+    /// The last written value of `pgstead.slots_settled`. It tells standbys that this leader has no possibly incomplete copy of a slot.
     #[serde(default)]
     pub slots_settled: bool,
-    /// When the last file was written, this Postgres had been promoted.
+    /// True if this Postgres had been promoted when the configuration files were last written.
     #[serde(default)]
     pub leads: bool,
-    /// Postgres may have run with another sync set than `seen`. The set counts again after it was loaded in full.
+    /// True if an override may have replaced the sync set in `seen`. The set is reported again only after it has been reloaded completely.
     #[serde(default)]
     pub set_overridden: bool,
-    /// Overrides that were removed, until the daemon has saved them in its own notes.
+    /// The `ALTER SYSTEM` overrides that were removed. They stay here until the daemon has saved them in its own state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overrides: Option<Overrides>,
 }
 
-/// What is not the shape's and reaches Postgres by the same files. The key goes with its certificate.
+/// The spec's settings and the server certificates, which reach Postgres with the same reload as [`DynamicConfig`]. The private key is
+/// omitted because it only changes with its certificate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SettingsAndTls {
     ca_pem: String,
@@ -129,7 +131,7 @@ impl SettingsAndTls {
 
 impl Applied {
     pub fn load(config: &InstanceConfig) -> Self {
-        // Unreadable is unknown: what is running, if anything, is then taken for the worst until a step sees its own.
+        // If the file is unreadable, assume the least safe state for a running Postgres, until a step has verified its own change.
         let loaded = files::read_json(&config.run_file("applied.json")).ok().flatten();
         loaded.unwrap_or(Self {
             generation: 0,
@@ -146,7 +148,7 @@ impl Applied {
             overrides: None,
         })
     }
-    /// As it is before anything was written.
+    /// A state for tests, with defaults for all other fields.
     #[cfg(test)]
     fn fresh(wanted: &DynamicConfig, seen: Option<&DynamicConfig>) -> Self {
         let (wanted, seen) = (wanted.clone(), seen.cloned());
@@ -170,16 +172,17 @@ impl Applied {
         files::replace_json(&config.run_file("applied.json"), self, config.owner(), Survives::Processes)
     }
 
-    /// Logical slots that are made for it survive a failover: Postgres copies them to standbys from 17 on.
+    /// True if Postgres itself synchronizes logical failover slots to standbys, which it does from version 17.
     pub fn keeps_logical_slots(&self, major: u16) -> bool {
         self.logical && major >= 17
     }
-    /// Before that pgstead copies them; see `copied`.
+    /// True if pgstead must copy logical slots to standbys, as Postgres 15 and 16 cannot. See `slots::logical`.
     pub fn copies_logical_slots(&self, major: u16) -> bool {
         self.logical && major < 17
     }
 
-    /// Before a file is written. Consumers wait only where it may lead: a standby is followed by nobody whose slots it has.
+    /// Updates the flags for logical slots before the configuration is written. Only a member without an upstream blocks consumers or
+    /// declares its slots settled, because standbys copy slots only from the leader.
     pub fn note_slots(&mut self, major: u16, may_have_copies: bool) {
         let follows = self.wanted.upstream.is_some();
         self.consumers_wait &= !follows;
@@ -189,19 +192,19 @@ impl Applied {
     fn settled(&self) -> bool {
         self.seen.as_ref() == Some(&self.wanted)
     }
-    /// Takes note of what is to be written.
+    /// Records the configuration that is about to be written.
     pub fn want(&mut self, wanted: DynamicConfig) {
         let for_senders = |dynamic: &DynamicConfig| (dynamic.sync_names.clone(), dynamic.admitted.clone());
         let before = for_senders(&self.wanted);
         self.senders_pending |= for_senders(&wanted) != before || self.seen.as_ref().map(for_senders) != Some(before);
         self.wanted = wanted;
     }
-    /// All of it was seen in effect.
+    /// Records that the whole wanted configuration is verified to be in effect.
     pub fn note_seen(&mut self) {
         self.seen = Some(self.wanted.clone());
         self.senders_pending = false;
     }
-    /// The sync set and who is admitted were seen in effect. Whether clients of other rules are gone nobody has looked.
+    /// Records that the sync set and the admitted incarnations are in effect. Client access and read-only mode stay unverified.
     pub fn note_set_seen(&mut self) {
         let before = self.seen.as_ref();
         let access = before.map_or(ClientAccess::Open, |seen| seen.access);
@@ -209,11 +212,11 @@ impl Applied {
         self.note_seen();
         self.seen = Some(DynamicConfig { access, read_only, ..self.wanted.clone() });
     }
-    /// Who may connect was seen in effect. WAL senders were not asked.
+    /// Records that client access and read-only mode are in effect. The state of the WAL senders stays unverified.
     pub fn note_access_seen(&mut self) {
         let (access, read_only) = (self.wanted.access, self.wanted.read_only);
         self.seen = Some(match (&self.seen, self.senders_pending) {
-            // Nobody has looked whether its receiver is gone.
+            // Keep the old upstream, because the exit of its WAL receiver has not been verified.
             (Some(seen), false) if self.wanted.upstream.is_none() => {
                 DynamicConfig { upstream: seen.upstream.clone(), ..self.wanted.clone() }
             }
@@ -224,7 +227,7 @@ impl Applied {
             }
         });
     }
-    /// Holding only when that was seen.
+    /// The client access to report. It is `Holding` only after that was verified.
     pub fn access(&self) -> ClientAccess {
         if self.settled() && self.wanted.access == ClientAccess::Holding {
             ClientAccess::Holding
@@ -235,13 +238,13 @@ impl Applied {
             }
         }
     }
-    /// What is wanted once that was seen, and the contrary before.
+    /// The read-only mode to report: the wanted value once it is verified, and the opposite value before.
     pub fn read_only(&self) -> bool {
         let wanted = self.wanted.read_only;
         let is_seen = self.seen.as_ref().is_some_and(|seen| seen.read_only == wanted);
         if is_seen { wanted } else { !wanted }
     }
-    /// The set, once every WAL sender has seen it.
+    /// The sync set to report. `None` until every WAL sender is verified to use it.
     pub fn sync_set(&self) -> Option<&SyncSet> {
         if self.senders_pending || self.set_overridden {
             return None;
@@ -251,7 +254,7 @@ impl Applied {
             _ => None,
         }
     }
-    /// Those who are certainly admitted under `epoch`.
+    /// The incarnations that are verified to have replication access in `epoch`.
     pub fn admitted(&self, epoch: Option<Epoch>) -> BTreeSet<Incarnation> {
         match (&self.wanted.admitted, self.seen.as_ref().and_then(|seen| seen.admitted.as_ref())) {
             (Some(wanted), Some(seen)) if wanted.epoch == seen.epoch && Some(wanted.epoch) == epoch => {
@@ -260,21 +263,21 @@ impl Applied {
             _ => BTreeSet::new(),
         }
     }
-    /// Whom a standby feeds or may still be feeding: nobody only when that was seen.
+    /// The cascaded standbys that may be streaming from this standby. They stay in the result until their removal is verified.
     pub fn relays_to(&self) -> BTreeSet<Incarnation> {
         let configs = [Some(&self.wanted), self.seen.as_ref()];
-        // Prepared for a promotion it follows nobody, and admits whoever is to follow it.
+        // A standby that is prepared for promotion also admits members, but has no upstream and is not a relay.
         let relaying = configs.into_iter().flatten().filter(|dynamic| dynamic.upstream.is_some());
         relaying
             .filter_map(|dynamic| dynamic.admitted.as_ref())
             .flat_map(|held| held.incarnations.iter().copied())
             .collect()
     }
-    /// Whether somebody may replicate from here.
+    /// False only if it is verified that no member may replicate from this one.
     pub fn may_admit(&self) -> bool {
         self.wanted.admitted.is_some() || self.seen.as_ref().is_none_or(|seen| seen.admitted.is_some())
     }
-    /// What was begun and not seen to end.
+    /// The change of upstream or of cascaded standbys that was started and not verified, if any.
     pub fn unfinished(&self) -> Option<Unfinished> {
         let seen = self.seen.as_ref();
         let upstream = |dynamic: &DynamicConfig| dynamic.upstream.as_ref().map(|follow| follow.of);
@@ -288,7 +291,7 @@ impl Applied {
             (None, _) => None,
         }
     }
-    /// Whom it may be streaming from: nobody only when that was seen.
+    /// The upstream that this standby may be streaming from. `None` only after the end of streaming was verified.
     pub fn upstream(&self) -> Option<Upstream> {
         let seen = self.seen.as_ref().and_then(|seen| seen.upstream.as_ref());
         self.wanted.upstream.as_ref().or(seen).map(|follow| follow.of)
@@ -342,7 +345,7 @@ mod tests {
         {
             assert_eq!(Applied::fresh(wanted, Some(seen)).unfinished(), Some(Unfinished::Relay));
         }
-        // There and back: which of the two Postgres has loaded, nobody has seen.
+        // After a change and its reversal, it is unknown which of the two configurations Postgres has loaded.
         let mut back = Applied::fresh(&admitted(3), Some(&admitted(3)));
         back.want(following());
         back.want(admitted(3));
@@ -411,7 +414,7 @@ mod tests {
         applied.want(both);
         applied.want(one.clone());
         assert_eq!(applied.sync_set(), None, "some senders may go by both");
-        // Holding clients in between says nothing of senders.
+        // Holding clients in between does not verify the WAL senders.
         applied.want(DynamicConfig { access: ClientAccess::Holding, ..one.clone() });
         applied.note_access_seen();
         assert_eq!((applied.sync_set(), applied.access()), (None, ClientAccess::Holding));

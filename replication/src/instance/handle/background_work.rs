@@ -1,22 +1,22 @@
-//! What an instance remembers of work that goes on between calls.
+//! The state of work that continues between calls on an instance: running checkpoints, and the pauses between advances of a slot.
 
 use crate::instance::InstanceError;
 use pgstead_types::{OperationId, Tick};
 use tokio::task::JoinHandle;
 
-/// What they are for. Those for something else are not waited for any more.
+/// The reason for running checkpoints. A request with another purpose abandons the wait for them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
-    /// For the checkpointer to have read this generation of the configuration.
+    /// To make sure that the checkpointer has loaded this generation of the configuration.
     Generation(u64),
     Switchover(OperationId),
-    /// The first one of a timeline, after a promotion.
+    /// The first checkpoint on the new timeline after a promotion.
     Promotion,
-    /// Whoever asks waits.
+    /// A direct call of `Instance::checkpoint`, which waits for the result.
     Asked,
 }
 
-/// Under way, until somebody has heard how they ended. The task ends with the handle.
+/// A background task that runs checkpoints. It is kept until a caller collects its result, and aborted when dropped.
 pub(crate) struct Checkpoints {
     pub(crate) purpose: Purpose,
     pub(crate) task: JoinHandle<Result<(), InstanceError>>,
@@ -28,7 +28,7 @@ impl Drop for Checkpoints {
     }
 }
 
-/// How often a slot is moved along.
+/// Limits how often one copied logical slot is advanced.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     pub(crate) failures: u32,

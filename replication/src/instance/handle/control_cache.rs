@@ -21,7 +21,7 @@ impl Instance {
         Ok(data)
     }
 
-    /// How a Postgres that is down was shut down; `None` unless it was a primary and its stop was clean.
+    /// The shutdown checkpoint of a stopped Postgres. `None` unless it was shut down cleanly as a primary.
     pub async fn clean_stop(&self) -> Option<CleanStop> {
         self.control_data().await.ok().and_then(|data| data.clean_stop())
     }

@@ -1,23 +1,23 @@
-//! The lease of a Postgres, as its guard counts it.
+//! Passes a leader's lease to its guard, which kills Postgres when the lease expires.
 
 use crate::guard::{GuardError, GuardStatus};
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Tick;
 use std::sync::atomic::Ordering;
 
-/// Whether a guard counts the lease that it was given.
+/// Whether the guard enforces the lease that it was given.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeaseEnforcement {
     Enforced,
-    /// There is nothing to count it for, or the guard is of an older version and does not know leases.
+    /// The guard is missing, has refused the lease, for example because no postmaster runs, or is too old to know leases.
     NotEnforced {
         why: String,
     },
 }
 
 impl Instance {
-    /// Has the guard end Postgres at `end`, unless a later end is given before. `strict` for a leader that acknowledges
-    /// alone: a jump of the wall clock ends it too.
+    /// Tells the guard to kill Postgres at `end`, unless the lease is renewed first. `strict` is for a leader that commits without a
+    /// standby: a forward jump of the wall clock then kills it too.
     pub async fn set_lease(&self, end: Tick, strict: bool) -> Result<LeaseEnforcement, InstanceError> {
         let none = |why: &str| Ok(LeaseEnforcement::NotEnforced { why: why.to_string() });
         let Some(guard) = self.guard_if_any().await else { return none("no guard runs") };
@@ -32,7 +32,7 @@ impl Instance {
         }
     }
 
-    /// A Postgres that is a standby for good needs no lease: its guard forgets the one that it may count.
+    /// Cancels the guard's lease, if it has one. A Postgres that remains a standby needs no lease.
     pub async fn forget_lease(&self) -> Result<(), InstanceError> {
         if self.lease.swap(0, Ordering::Relaxed) == 0 {
             return Ok(());
@@ -46,7 +46,7 @@ impl Instance {
         }
     }
 
-    /// The end of the lease that the guard counts, by its last word: what a restarted daemon goes on from.
+    /// The end of the lease, as the guard last reported it. A restarted daemon continues from this value.
     pub fn lease_end(&self) -> Option<Tick> {
         let end = self.lease.load(Ordering::Relaxed);
         (end > 0).then(|| Tick::from_nanos(end))

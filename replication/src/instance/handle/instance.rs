@@ -1,8 +1,4 @@
-//! One member's Postgres. Every method is idempotent and safe when this process is killed in the middle of it: doing it
-//! again, or doing what the next look at the instance suggests, leads to the same end.
-//!
-//! `init`, `clone`, `rewind`, `adopt` make data, and `live_copy` copies it; `start`, `stop` run it; `cut`, `position` answer promises; `promote`, `follow`,
-//! `relay`, `access` change what it does; `probe` looks. `config`, `hba`, `applied` are the files behind them.
+//! The [`Instance`] type: its fields, and its connection to the guard. The other directories add their methods to it.
 
 use super::applied_config::{Applied, DynamicConfig};
 use super::background_work;
@@ -15,31 +11,31 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// A handle on one member's Postgres. It holds no process: dropping it leaves guard and Postgres running.
+/// A handle on one member's Postgres. It owns no process: dropping it leaves the guard and Postgres running.
 pub struct Instance {
     config: Mutex<Arc<InstanceConfig>>,
     pub(crate) guard: tokio::sync::Mutex<Option<GuardClient>>,
     events: broadcast::Sender<GuardEvent>,
     pub(crate) applied: Mutex<Applied>,
-    /// One change of configuration at a time.
+    /// Held during a change of Postgres' configuration, so that only one runs at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
-    /// See [`Instance::ask_kept`].
+    /// The superuser connection that stays open between calls. See [`Instance::query_kept`].
     pub(crate) kept: tokio::sync::Mutex<Option<local_sql::Sql>>,
     pub(crate) checkpointing: tokio::sync::Mutex<Option<background_work::Checkpoints>>,
     pub(crate) control: control_data::ControlCache,
     local_users: tokio::sync::OnceCell<Vec<String>>,
-    /// Nanoseconds of the boot clock at which the lease ends that the guard counts; 0 where it counts none.
+    /// The end of the guard's lease, in nanoseconds of `CLOCK_BOOTTIME`. 0 if the guard has no lease.
     pub(crate) lease: AtomicU64,
-    /// See [`Instance::take_false_sender`].
+    /// The name of the last WAL sender that posed as a member. See [`Instance::take_false_sender`].
     pub(crate) false_sender: Mutex<Option<String>>,
-    /// One change of the note of copied slots at a time.
+    /// Held while the file that tracks copies of logical slots is changed.
     pub(crate) copies: tokio::sync::Mutex<()>,
-    /// When each copied slot may be moved along again.
+    /// The earliest time at which each copied logical slot may be advanced again.
     pub(crate) paces: Mutex<BTreeMap<String, background_work::Pace>>,
 }
 
 impl Instance {
-    /// Opens the member: makes its run folder, reads what was applied last, connects to its guard if there is one.
+    /// Creates the member's run directory, reads `applied.json`, and connects to the member's guard if one runs.
     pub async fn open(config: InstanceConfig) -> Result<Self, InstanceError> {
         let length = config.run_dir.as_os_str().len();
         if length > RUN_DIR_BYTES_MAX {
@@ -48,7 +44,7 @@ impl Instance {
         let owner = config.owner();
         crate::files::ensure_directory(&config.run_dir, owner).map_err(InstanceError::file("make", &config.run_dir))?;
         match config.ensure_tls_directory() {
-            // A running Postgres still needs its lease and its reports. `refused_links` names the link.
+            // Continue despite a refused symlink: a running Postgres still needs its lease and its reports. `refused_links` reports it.
             Err(error) if pgstead_nofollow::is_refusal(&error) => {}
             made => made.map_err(InstanceError::file("make", &config.run_file("tls")))?,
         }
@@ -56,7 +52,7 @@ impl Instance {
         let instance = Self {
             config: Mutex::new(Arc::new(config)),
             guard: tokio::sync::Mutex::new(None),
-            // Events are rare; a subscriber that is this far behind is told so and asks for the status.
+            // Guard events are rare. A subscriber that falls this far behind gets an error and asks for the status instead.
             events: broadcast::Sender::new(64),
             applied: Mutex::new(applied),
             changing: tokio::sync::Mutex::new(()),
@@ -69,7 +65,7 @@ impl Instance {
             copies: tokio::sync::Mutex::new(()),
             paces: Mutex::default(),
         };
-        // Its word on the lease that it counts, too.
+        // Asking for the status connects to the guard, and also reads the end of its current lease.
         let _ = instance.guard_status().await;
         Ok(instance)
     }
@@ -77,18 +73,18 @@ impl Instance {
     pub fn config(&self) -> Arc<InstanceConfig> {
         Arc::clone(&self.config.lock().unwrap_or_else(PoisonError::into_inner))
     }
-    /// Takes a new incarnation, new settings or certificates. [`Instance::reload`] brings them to a running Postgres.
-    /// Folders, port and user stay what they are.
+    /// Replaces the incarnation, settings or certificates. [`Instance::reload`] applies them to a running Postgres. The directories, the
+    /// port and the OS user must stay the same.
     pub fn set_config(&self, config: InstanceConfig) {
         *self.config.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
     }
 
-    /// What the guard sees: ends of the postmaster, at once. Survives the loss of a guard and the start of another.
+    /// Subscribes to the guard's events, such as the postmaster's exit. The subscription survives the replacement of a guard.
     pub fn guard_events(&self) -> broadcast::Receiver<GuardEvent> {
         self.events.subscribe()
     }
 
-    /// The connection to the guard, made anew where there is a guard and no connection.
+    /// The connection to the member's guard, reconnecting if necessary. `None` if no guard answers.
     pub async fn guard_if_any(&self) -> Option<GuardClient> {
         let mut guard = self.guard.lock().await;
         if guard.as_ref().is_none_or(GuardClient::is_lost) {
@@ -97,7 +93,7 @@ impl Instance {
         }
         guard.clone()
     }
-    /// Finds the guard or starts one.
+    /// Connects to the member's guard, and starts one if none runs.
     pub async fn ensure_guard(&self) -> Result<GuardClient, InstanceError> {
         if let Some(guard) = self.guard_if_any().await {
             return Ok(guard);
@@ -109,9 +105,9 @@ impl Instance {
         *guard = Some(fresh.clone());
         Ok(fresh)
     }
-    /// The guard's word on its processes; `None` without a guard.
+    /// Asks the guard for the state of its Postgres processes. `None` if no guard runs.
     pub async fn guard_status(&self) -> Result<Option<GuardStatus>, InstanceError> {
-        // Twice: a guard that was lost since the last question is not an answer, whether there is another one is.
+        // Try twice. If the cached connection turns out to be dead, the second attempt finds out whether another guard runs.
         for _ in 0..2 {
             match self.guard_if_any().await {
                 None => {
@@ -137,7 +133,7 @@ impl Instance {
     pub(crate) fn wanted(&self) -> DynamicConfig {
         self.applied().wanted
     }
-    /// Names of the users whose local connections are the superuser's: Postgres' own, and the daemon's.
+    /// The OS users that may log in as the superuser through the Unix socket: Postgres' user and the daemon's.
     pub(crate) async fn local_users(&self) -> Result<Vec<String>, InstanceError> {
         let look_up = || async {
             let mut names = vec![crate::run::name_of(self.config().owner().uid).await?];

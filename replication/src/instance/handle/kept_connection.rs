@@ -1,18 +1,18 @@
-//! Answers that come from the connection and the control data that an instance keeps.
+//! Runs queries on the one superuser connection that an instance keeps open to its Postgres.
 
 use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, NoConnection, Sql};
 use crate::instance::{Instance, InstanceError};
 
 impl Instance {
-    /// A new connection costs Postgres a process with cold caches, milliseconds that are nobody's during a failover. So one
-    /// is kept: the probe's, and the youngest that a step has made. Where none is any good a new one takes its place, and the
-    /// statement is run again: it must be one that may be.
+    /// Runs `text` on the kept connection, which is the probe's or the newest that a step has opened. A new connection would cost a backend
+    /// with cold caches, and add milliseconds to a failover. After any error the statement runs again on a new connection, so it must be
+    /// idempotent.
     pub(crate) async fn query_kept(
         &self,
         doing: &'static str,
         text: &str,
     ) -> Result<Vec<Option<String>>, NoConnection> {
-        // Taken out while in use: whoever is cut short drops the connection with it.
+        // Take the connection out while it is in use, so that a cancelled caller drops it instead of leaving it mid-query.
         let mut kept = self.kept.lock().await;
         if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())
             && let Ok(answer) = sql.values(doing, text).await
@@ -26,7 +26,7 @@ impl Instance {
         Ok(answer)
     }
 
-    /// Whether the running Postgres is a standby, by the kept connection.
+    /// Runs `pg_is_in_recovery()` on the kept connection.
     pub(crate) async fn is_in_recovery(&self) -> Result<bool, NoConnection> {
         let answer = self.query_kept("ask whether it is in recovery", "SELECT pg_is_in_recovery()").await?;
         Ok(answer.first().is_some_and(|answer| answer.as_deref() == Some("t")))

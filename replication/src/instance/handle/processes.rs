@@ -9,11 +9,11 @@ use rustix::process::Signal;
 use std::path::Path;
 use std::time::Duration;
 
-/// For strays to end after SIGKILL.
+/// How long left-over programs may take to exit after SIGKILL.
 const KILL_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl Instance {
-    /// No process of Postgres is left on this data: by the guard's word, or by looking where there is no guard.
+    /// Fails if any Postgres process uses the data directory. It asks the guard, if one runs, and also searches `/proc`.
     pub(crate) async fn must_be_down(&self) -> Result<(), InstanceError> {
         if let Some(status) = self.guard_status().await?
             && !status.tree_empty
@@ -32,7 +32,7 @@ pub(crate) fn postgres_processes(config: &InstanceConfig) -> Result<Vec<proc::St
     proc::postgres_in(&config.data_dir).map_err(InstanceError::file("look for processes in", &config.data_dir))
 }
 
-/// Kills copies, rewinds and the like that a dead daemon has left at work on the data directory.
+/// Kills programs such as `pg_basebackup` and `pg_rewind` that a dead daemon has left running on the data directory.
 pub(crate) async fn kill_leftover_programs(config: &InstanceConfig) -> Result<(), InstanceError> {
     let begun = Tick::now();
     loop {
@@ -51,8 +51,8 @@ pub(crate) async fn kill_leftover_programs(config: &InstanceConfig) -> Result<()
     }
 }
 
-/// What the postmaster writes into the eighth line of its file for `pg_ctl`. To be asked by connections again and again
-/// would cost a recovering Postgres a process each time.
+/// True if the status in line 8 of `postmaster.pid` says that Postgres is ready, as `pg_ctl` checks it. Polling with connections would make
+/// a recovering Postgres fork a process each time.
 pub(crate) async fn takes_connections(config: &InstanceConfig) -> bool {
     let path = config.data_dir.join("postmaster.pid");
     let text = on_disk("read", &path.clone(), move || fs::read_to_string(path)).await.unwrap_or_default();

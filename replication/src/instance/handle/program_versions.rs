@@ -1,22 +1,22 @@
-//! Reads the full version of the running Postgres, and of the installed program that its next start would run.
+//! Reads the versions of the running Postgres and of the installed programs, and checks that the required programs exist.
 
 use crate::instance::{Instance, InstanceError};
 use crate::postgres_programs::{PostgresPrograms, Program};
 use std::time::Duration;
 
-/// The programs that an instance needs.
+/// The programs that must exist in `bin_dir` before a member is set up.
 const PROGRAMS: [Program; 5] =
     [Program::Postgres, Program::Initdb, Program::PgBasebackup, Program::PgRewind, Program::PgControldata];
 const VERSION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// `17.2` from `postgres (PostgreSQL) 17.2 (Debian 17.2-1)` or from `17.2 (Debian 17.2-1)`.
+/// Extracts `17.2` from `postgres (PostgreSQL) 17.2 (Debian 17.2-1)` or from `17.2 (Debian 17.2-1)`.
 fn number_in(text: &str) -> String {
     let word = text.split_whitespace().find(|word| word.starts_with(|c: char| c.is_ascii_digit())).unwrap_or_default();
     word.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '.').collect()
 }
 
 impl Instance {
-    /// The `postgres` program. Its file changes with a minor upgrade.
+    /// The path of the `postgres` program. A minor upgrade replaces this file.
     pub fn server_program(&self) -> std::path::PathBuf {
         self.config().programs().file_of(Program::Postgres)
     }
@@ -31,7 +31,7 @@ impl Instance {
         Ok(number_in(&run.deadline(VERSION_TIME_MAX).output().await?.stdout))
     }
 
-    /// Every program is there and of the right major version.
+    /// Checks that every required Postgres program exists and has the cluster's major version.
     pub async fn check_binaries(&self) -> Result<(), InstanceError> {
         let config = self.config();
         let programs = PostgresPrograms::new(&config.bin_dir, None);
@@ -56,7 +56,7 @@ impl Instance {
         Ok(())
     }
 
-    /// `server_version_num` of the Postgres that would be started; `None` where it does not say.
+    /// The `server_version_num` of the installed `postgres` program. `None` if its version is not numeric, as in a beta.
     pub(crate) async fn version(&self) -> Result<Option<u32>, InstanceError> {
         let programs = PostgresPrograms::new(&self.config().bin_dir, None);
         let output = programs
@@ -68,7 +68,7 @@ impl Instance {
     }
 }
 
-/// `postgres (PostgreSQL) 15.20 (Debian ...)`
+/// Parses `postgres (PostgreSQL) 15.20 (Debian ...)` into the form of `server_version_num`.
 fn version_in(said: &str) -> Option<u32> {
     let mut numbers = said.split(") ").nth(1)?.split_whitespace().next()?.split('.');
     let (major, minor): (u32, u32) = (numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);

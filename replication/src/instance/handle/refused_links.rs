@@ -1,11 +1,12 @@
-//! Symbolic links in a member's directories, which root does not follow.
+//! Reports symlinks in a member's directories that the daemon, as root, has refused to follow.
 
 use crate::instance::{Instance, InstanceConfig};
 use std::io;
 use std::path::PathBuf;
 
 impl InstanceConfig {
-    /// Also called before certificates are written, so that removing a link is the whole repair.
+    /// Creates the directory for TLS files. It is called before every write of certificates, so an operator only has to remove a bad
+    /// symlink.
     pub(crate) fn ensure_tls_directory(&self) -> io::Result<()> {
         crate::files::ensure_directory(&self.run_file("tls"), self.owner())
     }

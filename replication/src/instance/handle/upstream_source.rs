@@ -1,5 +1,5 @@
-//! The leader of an epoch, or a standby that passes its log on, as a source to stream, copy or rewind from, with the
-//! certificate that opens it.
+//! Connects a member to its upstream, which is the leader or a relay: the connection strings for streaming, `pg_basebackup` and
+//! `pg_rewind`, and the client certificate of each epoch.
 
 use super::applied_config::Follow;
 use crate::files::{self, Survives};
@@ -17,14 +17,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
 
-/// For a leader to admit a new incarnation, which its node does as soon as it has the record that names it.
+/// How long to retry while the leader rejects a new incarnation. The leader's node admits it as soon as it receives the updated record.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Only ends senders whose standby has vanished without a word. It decides nothing, so it need not be short, and must be far above the
-/// receivers' status interval. For members alone: a consumer of logical slots may pause for longer.
+/// `wal_sender_timeout` for members' streams. It only cleans up after vanished standbys and decides no failover, so it can be far above the
+/// receivers' status interval. It does not apply to consumers of logical slots, which may pause for longer.
 const SENDER_TIMEOUT: &str = "10s";
 
-/// Beyond this, an idle standby would be silent for so long that the controller takes it for cut off (`witness_silence`).
+/// The upper limit of `wal_receiver_timeout`. With more, an idle standby would be silent for so long that the controller considers it
+/// disconnected (`witness_silence`).
 const RECEIVER_TIMEOUT_MS_MAX: u64 = 2200;
 
 /// A longer `wal_receiver_timeout` for a far upstream; `None` if the usual one is enough. An idle receiver asks for a keepalive after half
@@ -34,12 +35,12 @@ fn far_receiver_timeout_ms(round_trip: Duration) -> Option<u64> {
     (needed > SILENCE_MS_DEFAULT).then_some(needed.min(RECEIVER_TIMEOUT_MS_MAX))
 }
 
-/// Where to stream from, and the client certificate for it. Its common name is `<incarnation>.e<epoch>`.
+/// The address of an upstream, and this member's client certificate for it. The certificate's common name is `<incarnation>.e<epoch>`.
 #[derive(Clone, Debug)]
 pub struct UpstreamSource {
-    /// The leader and its epoch, and the standby in between if there is one.
+    /// The leader and its epoch, and the relay if this member is a cascaded standby.
     pub of: Upstream,
-    /// Whose Postgres it is, as in its certificate.
+    /// The upstream's host name or address, as its server certificate names it.
     pub host: String,
     pub port: u16,
     pub round_trip: Duration,
@@ -54,8 +55,8 @@ impl UpstreamSource {
     }
 }
 
-/// The certificates of an epoch have a name of their own, so that a receiver which still has the old configuration in
-/// its hands finds no file, rather than the new epoch's.
+/// The file names of an epoch's client certificate and key. They include the epoch, so that a WAL receiver with an old `primary_conninfo`
+/// finds no file instead of the new epoch's certificate.
 fn certificate_names(epoch: Epoch) -> [String; 2] {
     [format!("tls/epoch{epoch}.crt"), format!("tls/epoch{epoch}.key")]
 }
@@ -66,7 +67,7 @@ fn word(key: &str, value: &str) -> String {
 }
 
 impl Follow {
-    /// How to reach it, without who connects and as what. No secret is in it, only the paths of files.
+    /// The connection parameters for the upstream's address and TLS, without the role. They contain only paths, no secret.
     fn address(&self, config: &InstanceConfig) -> Vec<String> {
         let [cert, key] =
             certificate_names(self.of.epoch).map(|name| config.run_file(&name).to_string_lossy().into_owned());
@@ -80,7 +81,7 @@ impl Follow {
             word("gssencmode", "disable"),
             // A login takes five round trips, and libpq may give up a second early.
             word("connect_timeout", "6"),
-            // Noticing a dead network within seconds, whatever the kernel's defaults.
+            // Detect a dead network within seconds, regardless of the kernel's keepalive defaults.
             word("keepalives_idle", "1"),
             word("keepalives_interval", "1"),
             word("keepalives_count", "3"),
@@ -95,30 +96,31 @@ impl Follow {
         words.extend([word("user", role), word("application_name", application_name), word("options", options)]);
         words.join(" ")
     }
-    /// For `primary_conninfo`: the application name is what acknowledgements are counted by.
+    /// The value of `primary_conninfo`. Its `application_name` is the incarnation, which the leader's `synchronous_standby_names` refers
+    /// to.
     pub fn conninfo(&self, config: &InstanceConfig) -> String {
         let time_out = session_options::option("wal_sender_timeout", SENDER_TIMEOUT);
         let options = format!("{} {time_out}", session_options::streaming_options(config.major));
         self.with_options(config, role_names::REPLICATION_ROLE, &config.incarnation.to_string(), &options)
     }
-    /// For `pg_basebackup`: a name that no sync set has.
+    /// The connection string for `pg_basebackup`. Its `application_name` is in no sync set, so the copy acknowledges no commit.
     pub fn copy_conninfo(&self, config: &InstanceConfig) -> String {
         self.as_role(config, role_names::REPLICATION_ROLE, "pgstead_copy")
     }
-    /// For `pg_rewind`.
+    /// The connection string for `pg_rewind`.
     pub fn rewind_conninfo(&self, config: &InstanceConfig) -> String {
         format!("{} dbname='postgres'", self.as_role(config, role_names::REWIND_ROLE, "pgstead_rewind"))
     }
 }
 
 impl Instance {
-    /// Whether the leader lets this member in, for a copy or a rewind.
+    /// Checks that the leader accepts this member's login for a base backup or a rewind.
     pub async fn check_admission(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
         connect_to_source(&self.config(), source).await.map(drop)
     }
 }
 
-/// Writes the certificates of an upstream, readable by the user that Postgres runs as alone.
+/// Writes the CA and this member's client certificate and key for an upstream. Only Postgres' OS user can read them.
 pub(crate) fn write_upstream_certificates(
     config: &InstanceConfig,
     source: &UpstreamSource,
@@ -134,8 +136,8 @@ pub(crate) fn write_upstream_certificates(
     write(&key, source.key_pem.expose())
 }
 
-/// Removes the client certificates of every epoch but `keep`. From then on no new connection of an older epoch can be
-/// made from here, whoever still tries.
+/// Removes the client certificates of every epoch except `keep`. No process of this member can then connect to an upstream in another
+/// epoch.
 pub(crate) fn remove_upstream_certificates(config: &InstanceConfig, keep: Option<Epoch>) -> Result<(), InstanceError> {
     let directory = config.run_file("tls");
     let kept: Vec<PathBuf> =
@@ -152,8 +154,8 @@ pub(crate) fn remove_upstream_certificates(config: &InstanceConfig, keep: Option
     Ok(())
 }
 
-/// A connection to the leader as the role of `pg_rewind`. A leader that has not heard of this incarnation yet is about to, and
-/// connections end: it is asked again for a while.
+/// Connects to the upstream as the rewind role. It retries for a while if the upstream has not admitted this incarnation yet, or has no
+/// free connection.
 pub(crate) async fn connect_to_source(
     config: &InstanceConfig,
     source: &UpstreamSource,
@@ -215,7 +217,7 @@ mod tests {
     use crate::instance::config::reserved_connections::tests::config;
     use pgstead_types::MemberId;
 
-    /// Postgres copies it into a buffer of this size (`MAXCONNINFO`), and what is cut off is no connection string.
+    /// A WAL receiver copies `primary_conninfo` into a buffer of this size (`MAXCONNINFO`), and silently truncates the rest.
     const CONNINFO_BYTES_MAX: usize = 1023;
 
     #[test]

@@ -1,4 +1,4 @@
-//! Ending the stream of an older epoch, for certain: the work behind a promise.
+//! Stops a standby's replication from its upstream, and verifies that it has stopped. A member does this before it gives a promise.
 
 use crate::instance::clients::terminate::{Senders, end_senders};
 use crate::instance::connection::local_sql::NoConnection;
@@ -14,29 +14,29 @@ use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// For a WAL receiver, or the worker that copies slots, to end after SIGTERM. It flushes what it has first; a stuck disk is what takes long.
+/// How long a WAL receiver or the slot synchronization worker may take to exit after SIGTERM. A receiver flushes its WAL first, so a stuck
+/// disk delays it.
 const RECEIVER_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// In a process' title: `postgres: <cluster_name>: walreceiver streaming 0/3000148`. The name is an incarnation, so that nobody
-/// else's title has it.
+/// Matches a process title such as `postgres: <cluster_name>: walreceiver streaming 0/3000148`. `cluster_name` is the incarnation, so it
+/// cannot contain this word.
 const RECEIVER: &str = "walreceiver";
 const SLOT_WORKER: &str = "slotsync worker";
 
-/// The steps of [`Instance::cut_upstream`]. The hook is called with each of them once it is done, so that a test can look at,
-/// or hold up, everything in between.
+/// The steps of [`Instance::cut_upstream`]. A test hook is called after each one, so that tests can inspect or pause the states in between.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum CutStep {
-    /// The client certificates of every epoch are gone: no new connection can be made.
+    /// The client certificates of all epochs are removed, so no new replication connection can be made.
     CertificatesRemoved,
-    /// The configuration names no upstream, and the postmaster was told.
+    /// `primary_conninfo` is empty, and the postmaster has been signalled to reload.
     ConfigurationLoaded,
-    /// No WAL receiver is left, and nobody copies slots.
+    /// No WAL receiver and no slot synchronization worker is left.
     ReceiverEnded,
-    /// A backend that was born since sees no upstream, and still no WAL receiver is there.
+    /// A new backend shows an empty `primary_conninfo`, and no WAL receiver has started again.
     Verified,
 }
 
-/// Called when a step is done; the next one begins when its future ends.
+/// A test hook that is called after each step of a cut. The next step waits for the hook's future.
 pub type CutHook<'a> = &'a (dyn Fn(CutStep) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync);
 
 impl CutStep {
@@ -45,17 +45,17 @@ impl CutStep {
 }
 
 impl Instance {
-    /// Ends streaming: when this returns, nothing that is acknowledged from here on was flushed on this member, and its
-    /// position only moves by replay. On a stopped Postgres it sees to it that the next start streams from nobody.
+    /// Stops streaming. After this returns, the member acknowledges no more WAL, and only replay can move its reported position. On a
+    /// stopped Postgres, it ensures that the next start has no upstream.
     pub async fn cut_upstream(&self) -> Result<(), InstanceError> {
         self.cut_upstream_watched(&|_| Box::pin(async {})).await
     }
 
-    /// [`Instance::cut_upstream`] with something in between its steps.
+    /// [`Instance::cut_upstream`] with a hook between its steps, for tests.
     pub async fn cut_upstream_watched(&self, hook: CutHook<'_>) -> Result<(), InstanceError> {
         let _changing = self.changing.lock().await;
-        // The order is what makes it certain. A receiver that connects from here on has no certificate and is refused by
-        // the leader; one that has connected is a process by now, and is ended below.
+        // Remove the certificates first. The leader then refuses any new WAL receiver, and a receiver that has already connected exists as
+        // a process and is terminated below.
         remove_upstream_certificates(&self.config(), None)?;
         hook(CutStep::CertificatesRemoved).await;
 
@@ -73,13 +73,13 @@ impl Instance {
         let accepting = match self.wait_in_effect(applied.generation).await {
             Ok(sql) if !sql.is_in_recovery().await? => return Err(InstanceError::NotAStandby),
             Ok(sql) => Some(sql),
-            // Before consistency nobody can ask it, and the processes still tell whether a receiver is there.
+            // Postgres accepts no queries before it is consistent, but the process list still shows whether a WAL receiver runs.
             Err(NoConnection::NotYet) => None,
             Err(why @ (NoConnection::Refused | NoConnection::Other(_))) => return Err(why.into()),
         };
         hook(CutStep::ConfigurationLoaded).await;
 
-        // The setting alone leaves a receiver streaming and acknowledging for as long as replay is busy elsewhere.
+        // After the reload alone, the WAL receiver would keep streaming and acknowledging while the startup process is busy with replay.
         self.end_receivers().await?;
         hook(CutStep::ReceiverEnded).await;
 
@@ -89,11 +89,12 @@ impl Instance {
                 let what = "a newly started backend still sees an upstream".to_string();
                 return Err(InstanceError::NotInEffect { what, waited: Duration::ZERO });
             }
-            // One that the startup process began on its old configuration was refused; it must be gone all the same.
+            // The startup process may have launched another receiver with its old configuration. The leader refuses it, but it must be gone
+            // too.
             self.end_receivers().await?;
             if relayed {
-                // Nobody is admitted any more, but by a login that began before. Whoever still streamed from here would get the
-                // log of the next upstream, or of a promotion, in an epoch that it has not promised.
+                // Disconnect the cascaded standbys, including logins that began before the reload. Otherwise they would receive the WAL of
+                // the next upstream or of a promotion, in an epoch that they have not promised.
                 self.end_logins(&sql).await?;
                 end_senders(&sql, Senders::Members).await?;
             }
@@ -104,8 +105,8 @@ impl Instance {
         Ok(())
     }
 
-    /// SIGTERM to every WAL receiver until none is there, and to the worker that copies logical slots: a promotion would wait for
-    /// it, and in the middle of a query to a dead leader it looks at nothing else.
+    /// Sends SIGTERM to WAL receivers until none is left. It does the same to the slot synchronization worker, because a promotion waits
+    /// for that worker, which does not react while its query to a dead leader hangs.
     async fn end_receivers(&self) -> Result<(), InstanceError> {
         let begun = Tick::now();
         while let Some(receiver) = self.process_of(&[RECEIVER, SLOT_WORKER]).await? {
@@ -116,7 +117,7 @@ impl Instance {
                 path: self.config().data_dir.clone(),
                 error,
             };
-            // Opened before it is told to end, so that its end cannot be missed.
+            // Open the pidfd before sending the signal, so that the exit cannot be missed.
             let Some(fd) = receiver.open().map_err(failed)? else { continue };
             receiver.signal(Signal::TERM).map_err(failed)?;
             if !ended_within(fd, left).await? {
@@ -126,12 +127,12 @@ impl Instance {
         Ok(())
     }
 
-    /// The WAL receiver, by the processes themselves rather than by what Postgres' shared memory says of it.
+    /// Finds the WAL receiver in the process list, without relying on `pg_stat_wal_receiver`.
     pub async fn receiver_process(&self) -> Result<Option<ProcessId>, InstanceError> {
         self.process_of(&[RECEIVER]).await
     }
 
-    /// The worker that copies the leader's logical slots.
+    /// Finds Postgres' slot synchronization worker in the process list.
     pub async fn slot_worker_process(&self) -> Result<Option<ProcessId>, InstanceError> {
         self.process_of(&[SLOT_WORKER]).await
     }
@@ -150,20 +151,20 @@ impl Instance {
         Ok(children.into_iter().find(is_one).map(|stat| stat.id()))
     }
 
-    /// The pid of the WAL receiver, for a pidfd; `None` when there is none.
+    /// The pid of the WAL receiver, which the daemon watches with a pidfd. `None` if no receiver runs.
     pub async fn receiver_pid(&self) -> Option<i32> {
         self.receiver_process().await.ok().flatten().map(|process| process.pid)
     }
 }
 
-/// Waits for the process of a pidfd to end; false when it did not in time.
+/// Waits for the process of a pidfd to exit. Returns false on timeout.
 async fn ended_within(fd: OwnedFd, time: Duration) -> Result<bool, InstanceError> {
     on_disk("wait for a process of", std::path::Path::new("/proc"), move || {
         let mut fds = [PollFd::new(&fd, PollFlags::IN)];
         let time = Timespec::try_from(time).map_err(std::io::Error::other)?;
         match poll(&mut fds, Some(&time)) {
             Ok(ready) => Ok(ready > 0),
-            // Looked at again by the caller.
+            // The caller checks again whether the process exists.
             Err(rustix::io::Errno::INTR) => Ok(true),
             Err(error) => Err(error.into()),
         }

@@ -1,4 +1,4 @@
-//! Streaming from the leader of an epoch, or from the standby that passes its log on.
+//! Makes a standby stream from the leader of an epoch, or from a relay.
 
 use crate::instance::connection::local_sql::NoConnection;
 use crate::instance::handle::applied_config::DynamicConfig;
@@ -10,27 +10,27 @@ use crate::instance::{Instance, InstanceError};
 use std::collections::BTreeSet;
 
 impl Instance {
-    /// Has the standby stream from `source`. A receiver of another upstream is ended first, as for a promise. The caller has
-    /// made the epoch durable. Works on a Postgres that does not accept connections yet, which may need this stream to.
+    /// Makes the standby stream from `source`. A stream from another upstream is cut first, as for a promise. The caller must have saved
+    /// the epoch to disk. This also works before Postgres accepts connections, because it may need the stream to become consistent.
     pub async fn follow(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
         let follow = source.follow();
         let applied = self.applied();
-        // Also where it is prepared for a promotion that did not happen: whoever streams from here by that must be gone before
-        // the log of another leader arrives.
+        // Also cut if this member admits standbys, for example after an abandoned promotion. They must be disconnected before the WAL of
+        // another leader arrives.
         if applied.upstream().is_some_and(|upstream| upstream != source.of) || applied.may_admit() {
             self.cut_upstream().await?;
         }
         let _changing = self.changing.lock().await;
         write_upstream_certificates(&self.config(), source)?;
         remove_upstream_certificates(&self.config(), Some(source.of.epoch))?;
-        // Before any of its log arrives, and with it the removal of rows that a slot may need.
+        // Reset the copies of logical slots before the new upstream's WAL arrives, because that WAL may remove catalog rows that they need.
         self.note_follows(source.of).await?;
         let dynamic = DynamicConfig { upstream: Some(follow), ..DynamicConfig::at_start(self.wanted().access) };
         match self.is_in_recovery().await {
             Ok(false) => Err(InstanceError::NotAStandby),
             Ok(true) => {
                 let (sql, generation) = self.load_config(dynamic).await?;
-                // Slots of a time as a leader, or of a promotion that did not happen, would keep WAL for ever.
+                // Drop the members' slots from an earlier time as leader or from an abandoned promotion. They would retain WAL forever.
                 drop_slots(&sql, &BTreeSet::new()).await?;
                 self.keep(sql).await;
                 self.note_seen(generation)

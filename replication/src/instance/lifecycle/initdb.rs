@@ -1,5 +1,5 @@
-//! A new database cluster: `initdb`, then roles and the application's database through a single-user backend, so that
-//! nobody can connect before they are right.
+//! Creates the data directory of a new cluster with `initdb`. Roles and the application's database are created in single-user mode, so that
+//! no client can connect before they exist.
 
 use crate::files::{self, Survives};
 use crate::instance::clients::{internal_roles, scram_verifiers};
@@ -21,21 +21,21 @@ use std::time::Duration;
 const INITDB_TIME_MAX: Duration = Duration::from_secs(300);
 const KEPT: &str = "default_text_search_config";
 
-/// What the application gets.
+/// The application's database and its owner, which a new cluster starts with.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
     pub database: String,
-    /// Logs in with a password and owns the database. Not a superuser, and never a replicating role.
+    /// The role that owns the database and logs in with a password. It has neither `SUPERUSER` nor `REPLICATION`.
     pub owner: String,
     pub owner_password: Secret,
-    /// As in the spec.
+    /// The locale and encoding from the spec, if it names them.
     pub locale: Option<String>,
     pub encoding: Option<String>,
 }
 
 impl Instance {
-    /// Makes the data directory of a new cluster. Nothing happens when this incarnation's data is there already; an unfinished
-    /// folder has to be discarded first.
+    /// Creates the data directory of a new cluster. Does nothing if this incarnation's data exists. Unfinished data must be discarded
+    /// first.
     pub async fn init_database(&self, bootstrap: &Bootstrap) -> Result<DataIdentity, InstanceError> {
         let config = self.config();
         match self.data_seen(None).await {
@@ -63,7 +63,7 @@ impl Instance {
             role_names::SUPERUSER,
             "--data-checksums",
             &locale,
-            // Nothing of initdb's own access rules is used; they are the strictest all the same.
+            // pgstead never uses the `pg_hba.conf` that initdb writes, but makes it as strict as possible anyway.
             "--auth-local=peer",
             "--auth-host=reject",
             "--no-instructions",
@@ -78,10 +78,10 @@ impl Instance {
         keep_defaults(&self.config()).await?;
         finish_wal_link(&self.config()).await?;
         let mut args = vec!["--single".to_string(), "-D".to_string(), data_dir.clone()];
-        // A failed statement fails the program, and what it was stays out of logs and errors.
+        // Make a failed statement fail the program, and keep its text, which may hold a verifier, out of logs and errors.
         let strict = [("exit_on_error", "on"), ("log_min_error_statement", "panic")];
         let strict = strict.map(|(name, value)| (name.to_string(), value.to_string()));
-        // A standby start refuses settings below those in the control file, which are initdb's choice until now.
+        // Store the spec's limits in the control file. It has initdb's values so far, and a standby does not start with lower ones.
         for (name, value) in strict.into_iter().chain(postgresql_conf::shared_with_standbys(&config)) {
             args.extend(["-c".to_string(), format!("{name}={value}")]);
         }
@@ -93,14 +93,14 @@ impl Instance {
     }
 }
 
-/// One statement per line, as a single-user backend reads them. The password goes in as its SCRAM verifier.
+/// The bootstrap SQL, with one statement per line for single-user mode. It contains the SCRAM verifier instead of the password.
 fn statements(bootstrap: &Bootstrap, verifier: &str) -> String {
     let (replication, rewind) = (role_names::REPLICATION_ROLE, role_names::REWIND_ROLE);
     let (owner, database) = (identifier(&bootstrap.owner), identifier(&bootstrap.database));
     let mut lines = vec![
         format!("CREATE ROLE {replication} LOGIN REPLICATION"),
         format!("CREATE ROLE {rewind} LOGIN"),
-        // For the checkpoint before a rewind.
+        // The rewind role runs a checkpoint on the leader before `pg_rewind`.
         format!("GRANT pg_checkpoint TO {rewind}"),
         format!("CREATE ROLE {owner} LOGIN NOSUPERUSER NOREPLICATION NOCREATEROLE NOBYPASSRLS PASSWORD '{verifier}'"),
         format!("CREATE DATABASE {database} OWNER {owner}"),
@@ -114,8 +114,8 @@ fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// `initdb` writes some defaults into a file that is not used here. The one that changes what applications get stays with the data: older
-/// clusters went without, and have indexes and rows by it.
+/// Saves `default_text_search_config` from initdb's `postgresql.conf`, which pgstead does not use. The value stays in the data directory,
+/// because older clusters ran without it and their indexes and rows depend on the value that they had.
 async fn keep_defaults(config: &InstanceConfig) -> Result<(), InstanceError> {
     let config = config.clone();
     let (from, to) = (config.data_dir.join("postgresql.conf"), config.data_dir.join(DEFAULTS_FILE));

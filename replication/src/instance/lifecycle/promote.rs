@@ -1,5 +1,4 @@
-//! From standby to primary, on the timeline that the record gave, and the note by which a restarted daemon knows in
-//! which epoch that was.
+//! Promotes a standby to primary, on exactly the timeline that the record has assigned.
 
 use crate::files;
 use crate::instance::clients::terminate::{Senders, end_senders};
@@ -17,12 +16,12 @@ use pgstead_types::{Epoch, Incarnation, Lsn, Tick, Timeline};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// To replay what is left and leave recovery. WAL that was received and not replayed yet can take a while.
+/// How long a promotion may take. Postgres first replays all received WAL, which can take a while.
 const PROMOTE_TIME_MAX: Duration = Duration::from_secs(120);
 
 impl Instance {
-    /// Everything that must be true before a promotion: clients are kept out and gone, the epoch's standbys may stream and
-    /// have slots, the recorded set is what a commit waits for, and the timeline numbers up to `timeline` are taken.
+    /// Prepares a standby for promotion. Clients are rejected and disconnected. The epoch's standbys get slots and replication access, and
+    /// commits will wait for `sync_set`. Placeholder history files make Postgres choose exactly `timeline`.
     pub async fn prepare_promotion(
         &self,
         epoch: Epoch,
@@ -45,8 +44,8 @@ impl Instance {
             admitted: Some(Admitted { epoch, incarnations: admitted.clone() }),
             upstream: None,
         };
-        // Before anything names them: consumers wait for the slots of the set, and Postgres refuses names of slots that are not
-        // there. Whom no slot can be made for does not stream, and others may.
+        // Create the slots before `synchronized_standby_slots` names them, because Postgres refuses names of missing slots. If no slot is
+        // free for a standby, that standby cannot stream, but the others still can.
         let slots = create_slots_sql(&self.config(), admitted);
         if !slots.is_empty() {
             let made = self.query_kept("make the slots", &slots).await.map(drop).map_err(InstanceError::from);
@@ -54,8 +53,8 @@ impl Instance {
         }
         let (sql, generation) = self.load_config(dynamic).await?;
         self.end_clients(&sql).await?;
-        // Postgres goes on sending to whoever streams from it, across its own promotion. Only those follow who have been told
-        // to in this epoch; the logins of all others have just been ended.
+        // WAL senders survive a promotion, so terminate those of standbys that were not admitted in this epoch. `end_clients` has just
+        // terminated their logins in progress.
         end_senders(&sql, Senders::AllBut(&Admitted { epoch, incarnations: admitted.clone() })).await?;
         self.note_seen(generation)?;
         let wal = end_of_wal::observe_wal(&sql).await?;
@@ -72,8 +71,8 @@ impl Instance {
                 own: existing.last().copied().unwrap_or(own).max(own),
             });
         }
-        // Every number below, not only those above its own: a standby that comes from an older timeline asks this member
-        // for each history file on the way, and copied data lacks the old ones.
+        // Create a history file for every lower timeline, not only those above this member's own. A standby on an older timeline requests
+        // each history file on the way, and a copied data directory lacks the old ones.
         on_disk("burn timelines in", &pg_wal.clone(), move || {
             let missing = |number: &Timeline| !existing.contains(number);
             let (beyond, before): (Vec<_>, Vec<_>) =
@@ -88,8 +87,8 @@ impl Instance {
         .await
     }
 
-    /// Promotes. Returns at once with the same answer when this very promotion has happened; fences Postgres when it lands
-    /// anywhere but on `timeline`.
+    /// Promotes the standby, and fences Postgres if it ends up on another timeline than `timeline`. If this promotion has already happened,
+    /// it returns the same result at once.
     pub async fn promote(&self, epoch: Epoch, timeline: Timeline) -> Result<Promoted, InstanceError> {
         let _changing = self.changing.lock().await;
         let postmaster =
@@ -102,10 +101,10 @@ impl Instance {
             if !prepared {
                 return Err(InstanceError::NotPrepared { epoch });
             }
-            // Before it can happen: whoever finds this postmaster out of recovery then knows in which epoch that was.
+            // Save the epoch before promoting, so that a restarted daemon that finds a primary knows in which epoch it was promoted.
             save_promotion(&self.config(), &Promotion { epoch, timeline, postmaster, outcome: None })?;
             let asked = self.query_kept("promote", "SELECT pg_promote(wait => false)").await;
-            // One that was asked for before may have come to its end meanwhile.
+            // `pg_promote` fails on a primary. That is fine if a promotion from an earlier call has just finished.
             if asked.is_err() && self.is_in_recovery().await? {
                 asked?;
             }
@@ -144,8 +143,8 @@ impl Instance {
     }
 }
 
-/// The note on this very postmaster, which is out of recovery on `timeline`; completed where the daemon was killed before
-/// it could. `flushed` was read after the end of recovery.
+/// Reads the saved promotion of this postmaster, which is a primary on `timeline`. If the outcome is missing, for example because the
+/// daemon was killed, it is computed and saved. `flushed` must have been read after the end of recovery.
 pub(crate) fn promotion_of(
     config: &InstanceConfig,
     postmaster: ProcessId,

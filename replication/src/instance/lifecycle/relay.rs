@@ -1,4 +1,4 @@
-//! A standby that passes on what it streams itself, to the members that the record names.
+//! Makes a standby a relay, which replicates to the cascaded standbys that the record names.
 
 use crate::instance::clients::terminate::{Senders, end_senders};
 use crate::instance::connection::local_sql::Sql;
@@ -9,8 +9,8 @@ use pgstead_types::{Epoch, Incarnation};
 use std::collections::BTreeSet;
 
 impl Instance {
-    /// Lets these stream from here, and nobody else, in the epoch in which this standby streams from its leader. Each gets a slot
-    /// that keeps log for it. Ending the stream of this standby ([`Instance::cut_upstream`]) ends theirs.
+    /// Lets exactly `incarnations` stream from this standby, and gives each a slot. The standby must itself stream from the leader of
+    /// `epoch`. [`Instance::cut_upstream`] also disconnects these cascaded standbys.
     pub async fn relay(&self, epoch: Epoch, incarnations: &BTreeSet<Incarnation>) -> Result<(), InstanceError> {
         let _changing = self.changing.lock().await;
         let sql = Sql::connect(&self.config()).await?;
@@ -20,11 +20,11 @@ impl Instance {
         let wanted = self.wanted();
         let streams =
             wanted.upstream.as_ref().is_some_and(|follow| follow.of.epoch == epoch && follow.of.relay.is_none());
-        // To admit nobody is always possible: slots may be left of an earlier time.
+        // An empty set is always allowed, so that the admissions of an earlier time as relay can be removed.
         if !streams && !incarnations.is_empty() {
             return Err(InstanceError::NothingToRelay { epoch });
         }
-        // Slots first: whoever is admitted finds its own.
+        // Create the slots first, so that every standby finds its slot as soon as it is admitted.
         ensure_slots(&self.config(), &sql, incarnations).await.or_else(InstanceError::without_slots)?;
         let admitted = Admitted { epoch, incarnations: incarnations.clone() };
         let dynamic = DynamicConfig { admitted: (!incarnations.is_empty()).then(|| admitted.clone()), ..wanted };

@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// For all log since the last checkpoint, at a rate that slow disks reach. Only its end makes a repetition shorter.
+/// Long enough to replay all WAL since the last checkpoint on a slow disk. An interrupted recovery has to start from the beginning.
 pub(crate) const RECOVERY_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 impl Instance {
-    /// Starts and stops it as a primary that nobody can connect to, with the settings that it will have.
+    /// Starts and stops Postgres as a primary in single-user mode, with the member's settings. No client can connect.
     pub(crate) async fn recover_as_primary(&self, floors: &BTreeMap<String, u64>) -> Result<(), InstanceError> {
         let config = self.config();
         let prepared = config.data_dir.join("pg_twophase");
@@ -24,7 +24,7 @@ impl Instance {
         {
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
             applied.floors.clone_from(floors);
-            // They need a place each, and a log that has begun anew does not know how many there were.
+            // `max_prepared_transactions` must cover the existing prepared transactions. After `pg_resetwal`, the control file does not.
             let minimum = applied.floors.entry("max_prepared_transactions".to_string()).or_default();
             *minimum = (*minimum).max(prepared as u64);
         }
@@ -38,7 +38,7 @@ impl Instance {
     }
 }
 
-/// No process is left, so whatever pid its file names is someone else's.
+/// Removes the signal files, so that Postgres starts as a primary. It also removes `postmaster.pid`, whose pid may be reused by now.
 pub(crate) async fn remove_signals(config: &InstanceConfig) -> Result<(), InstanceError> {
     let data_dir = config.data_dir.clone();
     on_disk("prepare the recovery of", &data_dir.clone(), move || {

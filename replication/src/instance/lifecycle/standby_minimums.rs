@@ -1,5 +1,5 @@
-//! Settings that a standby must not have lower than the last primary had: the control file says how high that was, and only the start of a
-//! primary lowers it. So a leader that was stopped cleanly and is to lead again is started once in between, alone and for a moment.
+//! Lowers settings such as `max_connections`, which a standby must not have below its primary's. The control file holds these minimums, and
+//! only a start as primary lowers them. So a cleanly stopped leader runs once in single-user mode before it leads again.
 
 use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::{Instance, InstanceError};
@@ -7,25 +7,26 @@ use pgstead_types::settings::shared_with_standbys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
-/// Those that are asked for lower than they are, with what is asked for.
+/// The settings whose values in the spec are below those in `are`, each with the spec's value.
 fn lower(settings: &BTreeMap<String, String>, are: &BTreeMap<String, u64>) -> BTreeMap<&'static str, u64> {
     shared_with_standbys(settings).filter(|(name, asked)| are.get(*name).is_some_and(|is| asked < is)).collect()
 }
 
 impl Instance {
-    /// Settings that the running Postgres has higher than they are asked for: since its start, whatever its files say by now.
+    /// The standby-limiting settings that the running Postgres has higher than the spec. Their values date from its start, not from its
+    /// files.
     pub async fn settings_above_spec(&self) -> Result<BTreeSet<String>, InstanceError> {
         let runs = self.runs_with().await?;
         Ok(lower(&self.config().settings, &runs).into_keys().map(str::to_string).collect())
     }
 
-    /// Whether a running standby has them lower than its primary has by now: then it has stopped replaying, and only a start goes on.
+    /// True if a running standby has such a setting below its primary's current value. Postgres has then paused replay until a restart.
     pub async fn is_below_primary_settings(&self) -> Result<bool, InstanceError> {
         let (floors, runs) = (self.control_data().await?.floors, self.runs_with().await?);
         Ok(floors.iter().any(|(name, floor)| runs.get(name).is_some_and(|runs| runs < floor)))
     }
 
-    /// Whether a standby has paused its replay, on request or because of these settings.
+    /// True if a standby has paused replay, on request or because a setting is below the primary's.
     pub async fn is_replay_paused(&self) -> Result<bool, InstanceError> {
         let answer = self.query_kept("ask whether replay is paused", "SELECT pg_is_wal_replay_paused()").await?;
         Ok(answer.into_iter().flatten().any(|value| value == "t"))
@@ -43,7 +44,8 @@ impl Instance {
         Ok(lines.into_iter().flatten().filter_map(number).collect())
     }
 
-    /// Lowers them where Postgres is down and was stopped cleanly as a primary; its log goes on by a few records. Whether it did so.
+    /// Lowers the minimums in the control file to the spec's values, which appends a few WAL records. Returns false if nothing is to be
+    /// lowered, or if Postgres was not shut down cleanly as a primary.
     pub async fn lower_settings(&self) -> Result<bool, InstanceError> {
         let _changing = self.changing.lock().await;
         self.must_be_down().await?;

@@ -1,4 +1,4 @@
-//! Starting and stopping. Every start is a standby start, without an upstream: a primary exists only by promotion in a
+//! Starts, stops and fences Postgres. Every start is as a standby without an upstream, so a primary exists only after a promotion in a
 //! recorded epoch (`docs/decisions/0004-every-start-is-a-standby-start.md`).
 
 use crate::files::{self, Survives};
@@ -20,35 +20,35 @@ use pgstead_types::{Tick, Timeline};
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// How long a start is watched before it is left to the probe. Long recoveries are normal; wrong settings end a postmaster
-/// within a second.
+/// How long a start waits for Postgres before leaving it to the probe. Long recoveries are normal, while bad settings make the postmaster
+/// exit within a second.
 const WATCHED: Duration = Duration::from_secs(5);
-/// A start is asked so often whatever its file says.
+/// During a start, pgstead tries to connect at this interval even if `postmaster.pid` does not show Postgres as ready.
 const ASK_ANYWAY: Duration = Duration::from_secs(1);
-/// For the last process to be gone after SIGKILL. Only a process stuck in the kernel, on a dead disk, takes longer.
+/// How long the last process may take to exit after SIGKILL. Only a process that is stuck in the kernel, as on a dead disk, takes longer.
 const FENCE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// How a member is started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StartAs {
-    /// Open lets clients read.
+    /// With `Open`, clients may connect and read as soon as the standby is consistent.
     pub access: ClientAccess,
-    /// The recorded sync set is known to be empty: a cluster of one member.
+    /// True for a cluster of one member, whose sync set is known to be empty.
     pub alone: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Started {
-    /// It ran already and was left as it is.
+    /// Postgres was already running, and nothing was changed.
     Already,
-    /// It accepts connections.
+    /// Postgres has started and accepts connections.
     Accepting,
-    /// It is still in recovery and goes on.
+    /// Postgres has started, but is still replaying WAL and accepts no connections yet.
     Recovering,
 }
 
 impl Instance {
-    /// Starts Postgres as a standby that streams from nobody, admits nobody and acknowledges nothing.
+    /// Starts Postgres as a standby without an upstream. No member may replicate from it, and it acknowledges no WAL.
     pub async fn start_standby(&self, start: StartAs) -> Result<Started, InstanceError> {
         let _changing = self.changing.lock().await;
         let config = self.config();
@@ -69,7 +69,7 @@ impl Instance {
         let burned = on_disk("prepare a start in", &config.data_dir, move || {
             let data = |name: &str| settings.data_dir.join(name);
             files::replace(&data("standby.signal"), b"", settings.owner(), Survives::PowerLoss)?;
-            // The guard says that no process is left, so whatever pid the file names is someone else's by now.
+            // No Postgres process is left, so the pid in a stale `postmaster.pid` can only belong to another program.
             for left_over in ["postmaster.pid", "recovery.signal", "promote"] {
                 files::remove(&data(left_over))?;
             }
@@ -98,14 +98,14 @@ impl Instance {
         let mut args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf].map(str::to_string).to_vec();
         args.extend(alter_system::pinned_arguments());
         let postmaster = config.programs().start_postmaster(&guard, args).await?;
-        // Started from these very files.
+        // The postmaster starts with the files just written, so they are in effect without a reload.
         self.note_seen(applied.generation)?;
         self.note_loaded(applied.generation)?;
         let begun = Tick::now();
         let mut ask_anyway = ASK_ANYWAY;
         loop {
             let waited = Tick::now().since(begun);
-            // The file may be on a disk that is full.
+            // Also try to connect from time to time, because a full disk may keep Postgres from updating `postmaster.pid`.
             if waited >= ask_anyway || takes_connections(&self.config()).await {
                 ask_anyway = waited + ASK_ANYWAY;
                 match Sql::try_connect(&config).await {
@@ -126,15 +126,15 @@ impl Instance {
         }
     }
 
-    /// Stops Postgres: `Fast` writes a shutdown checkpoint and sends the whole log. Returns once no process is left. Nothing
-    /// happens when none is there. A stop that takes too long goes on; [`Instance::fence`] ends it.
+    /// Stops Postgres, and returns when no process is left. `Fast` writes a shutdown checkpoint and sends all WAL to the standbys. After
+    /// the deadline the shutdown continues, and [`Instance::fence`] can end it. Does nothing if Postgres is down.
     pub async fn stop(&self, mode: StopMode, deadline: Duration) -> Result<(), InstanceError> {
         self.close_kept().await;
         let Some(guard) = self.guard_if_any().await else { return self.must_be_down().await };
         let begun = Tick::now();
         let mut events = self.guard_events();
         match guard.stop(mode).await {
-            // There is no postmaster, or none any more.
+            // The guard refuses a stop if no postmaster runs, which is fine here.
             Ok(()) | Err(GuardError::Refused { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -146,13 +146,13 @@ impl Instance {
             if waited > deadline {
                 return Err(InstanceError::DidNotStop { waited });
             }
-            // Woken by the guard's events; looks again anyway, as its connection may have been lost and made anew.
+            // A guard event ends the wait early. The timeout covers events that are missed while the guard's connection is replaced.
             let _ = tokio::time::timeout(Duration::from_millis(50), events.recv()).await;
         }
     }
 
-    /// Postgres is down and has the log up to timeline `own`: the histories of later ones go, so that the next start follows
-    /// whoever leads then. Nothing happens unless the control file says that a standby ended there, cleanly or not, and on none of them.
+    /// Removes the history files of timelines after `own` from a stopped standby whose WAL ends on `own`, so that it can follow any new
+    /// leader. Does nothing unless the control file shows a standby, stopped cleanly or not, that has reached none of those timelines.
     pub async fn forget_timelines_after(&self, own: Timeline) -> Result<(), InstanceError> {
         self.must_be_down().await?;
         let control = self.control_data().await?;
@@ -169,20 +169,20 @@ impl Instance {
         Ok(())
     }
 
-    /// SIGKILL to every process until none is left. Starts a guard to do it where there is none.
+    /// Sends SIGKILL to every Postgres process until none is left. If no guard runs, it starts one to do this.
     pub async fn fence(&self) -> Result<(), InstanceError> {
         self.close_kept().await;
         if self.guard_if_any().await.is_none() && postgres_processes(&self.config())?.is_empty() {
             return Ok(());
         }
         match self.ensure_guard().await?.fence(FENCE_TIME_MAX).await {
-            // It died since it was last heard of, so another one ends what it has left.
+            // The guard died since the last request, so a new guard kills the processes that it left.
             Err(GuardError::Lost) => Ok(self.ensure_guard().await?.fence(FENCE_TIME_MAX).await?),
             done => Ok(done?),
         }
     }
 
-    /// Ends the guard of a member that is down and leaves for good.
+    /// Makes the guard exit. This is for a stopped member that is being removed.
     pub async fn release_guard(&self) -> Result<(), InstanceError> {
         if let Some(guard) = self.guard_if_any().await {
             guard.quit().await?;

@@ -1,4 +1,4 @@
-//! What a running leader is told: who may connect, who replicates, what a commit waits for.
+//! Changes the sync set of a running leader: the standbys that commits wait for, the incarnations that may replicate, and their slots.
 
 use crate::instance::clients::terminate::{Senders, end_senders};
 use crate::instance::connection::local_sql::Sql;
@@ -11,13 +11,14 @@ use pgstead_types::{Epoch, Incarnation, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// For a caller that waits to the end, between two looks.
+/// How long each round of [`Instance::update_sync_set`] waits for its checkpoints before it starts the next round.
 const CHECKPOINTS_PATIENCE: Duration = Duration::from_secs(60);
-/// For WAL senders to take note of a changed set.
+/// How long WAL senders may take to load a changed `synchronous_standby_names`.
 const SENDERS_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl Instance {
-    /// Makes the leader's sync set, slots and replication identities those of the record. `epoch` is the leader's.
+    /// Applies the recorded sync set to the leader, and gives the `admitted` incarnations slots and replication access. `epoch` is the
+    /// leader's.
     pub async fn update_sync_set(
         &self,
         epoch: Epoch,
@@ -32,9 +33,9 @@ impl Instance {
         }
     }
 
-    /// [`Instance::update_sync_set`]. Where commits did not wait before, it takes two checkpoints, minutes on a large
-    /// Postgres: after `patience` the answer is [`InstanceError::Checkpointing`], and the set is not in effect then. Asked
-    /// again for the same, it goes on waiting.
+    /// Like [`Instance::update_sync_set`], with a time limit. Turning synchronous replication on takes two checkpoints, which can last
+    /// minutes. After `patience` this returns [`InstanceError::Checkpointing`], and the set is not in effect yet. A repeated call with the
+    /// same arguments waits for the same checkpoints.
     pub async fn update_sync_set_within(
         &self,
         epoch: Epoch,
@@ -56,12 +57,12 @@ impl Instance {
         let overridden = self.begin_set_repair(&sql).await?;
         let applied = self.applied();
         if applied.seen.as_ref() == Some(&dynamic) && applied.wanted == dynamic && !applied.senders_pending {
-            // Only slots are not as they should be: nobody has to dial in again for that.
+            // Only the slots need repair, so no standby has to reconnect.
             return self.settle_slots(&sql, applied.generation, &admitted.incarnations).await;
         }
         let under_way = self.checkpoints_for(Purpose::Generation(applied.generation)).await;
         let generation = if under_way && applied.wanted == dynamic && !overridden {
-            // All but the checkpoints is done, for this very file.
+            // An earlier call has loaded this configuration. Only its checkpoints remain.
             applied.generation
         } else {
             let (generation, newly_synchronous) = self.load_sync_set(&sql, sync_set, &admitted, dynamic).await?;
@@ -70,15 +71,16 @@ impl Instance {
             }
             generation
         };
-        // Whether commits wait at all is for the checkpointer to say to the backends, when it has seen the reload. It looks
-        // before each checkpoint; the one that it may be writing by the first request began before.
+        // Backends wait for standbys only after the checkpointer has processed the reload and set a flag in shared memory. It does so
+        // before each checkpoint. The first requested checkpoint may have begun before the reload, so two are needed.
         if !self.checkpoints(Purpose::Generation(generation), 2, patience).await? {
             return Err(InstanceError::Checkpointing);
         }
         self.settle_slots(&sql, generation, &admitted.incarnations).await
     }
 
-    /// The set is in effect, whatever becomes of slots: where users' have taken every place, those who have none wait.
+    /// Drops unwanted slots, marks the sync set as in effect, and creates missing slots. The set is in effect even if users have taken all
+    /// of `max_replication_slots`; standbys without a slot then wait.
     async fn settle_slots(
         &self,
         sql: &Sql,
@@ -90,8 +92,8 @@ impl Instance {
         ensure_slots(&self.config(), sql, wanted).await
     }
 
-    /// Has every WAL sender go by the set. The generation of the configuration that says so, and whether commits wait by it
-    /// that may not have waited before.
+    /// Makes every WAL sender use the new sync set. Returns the new configuration's generation, and true if commits now wait for standbys
+    /// and may not have waited before.
     async fn load_sync_set(
         &self,
         sql: &Sql,
@@ -99,9 +101,9 @@ impl Instance {
         admitted: &Admitted,
         dynamic: DynamicConfig,
     ) -> Result<(u64, bool), InstanceError> {
-        // Slots first: whoever is admitted finds its own.
+        // Create the slots first, so that every standby finds its slot as soon as it is admitted.
         ensure_slots(&self.config(), sql, &admitted.incarnations).await.or_else(InstanceError::without_slots)?;
-        // Known only when the last change of it was seen through: one that was cut short may have reached some senders.
+        // The previous sync set is known only if its change was completed. An interrupted change may have reached some WAL senders.
         let applied = self.applied();
         let before = applied.seen.map(|seen| seen.sync_names).filter(|_| !applied.senders_pending);
         let (sql, generation) = self.load_config(dynamic).await?;
@@ -110,8 +112,8 @@ impl Instance {
             return Err(InstanceError::NotInEffect { what, waited: Duration::ZERO });
         }
         end_senders(&sql, Senders::AllBut(admitted)).await?;
-        // Each WAL sender reads its configuration by itself, and with the old number it would release commits too early.
-        // Nothing shows which number it goes by, so all dial in again when more acknowledgements are needed than before.
+        // Each WAL sender reloads the configuration on its own, and with the old quorum size it would release commits too early. No view
+        // shows which size a sender uses, so all standbys must reconnect when the size grows.
         let before_needed = match &before {
             Some(SyncNames::Set(set)) => Some(set.needed),
             Some(SyncNames::Nobody) => Some(u8::MAX),
@@ -129,9 +131,8 @@ impl Instance {
     }
 }
 
-/// Waits until every WAL sender counts as synchronous exactly when the set names it. One whose standby has not said yet
-/// how far it is shows no priority, whatever it has loaded; if it is one of those who have `left` the set, that is
-/// waited for, a moment after it has connected.
+/// Waits until exactly the WAL senders of the sync set have a `sync_priority`. A sender shows no priority until its standby has reported a
+/// flush position. For standbys that have `left` the set, this also waits for that report, which comes soon after they connect.
 async fn wait_for_senders(sql: &Sql, sync_set: &SyncSet, left: &BTreeSet<Incarnation>) -> Result<(), InstanceError> {
     let (listed, left) = (one_of("application_name", &sync_set.members), one_of("application_name", left));
     let text = format!(

@@ -1,20 +1,20 @@
-//! Addresses that a running Postgres goes by: the one that it was started with, and its upstream's.
+//! Reads the address that a running Postgres listens on, and the address of its upstream.
 
 use crate::instance::Instance;
 use pgstead_nofollow as fs;
 use pgstead_types::report::Upstream;
 
-/// Of `postmaster.pid`, by the manual's "Database File Layout": the first address that the postmaster listens on.
+/// The index of the line in `postmaster.pid` with the first listen address (Postgres manual, "Database File Layout").
 const LISTEN_LINE: usize = 5;
 
 impl Instance {
-    /// The host that Postgres was started to listen on, as it stood in its configuration; `None` where none runs that says so.
+    /// The first entry of `listen_addresses` that the running postmaster was started with. `None` if `postmaster.pid` has none.
     pub fn listen_address(&self) -> Option<String> {
         let text = fs::read_to_string(self.config().data_dir.join("postmaster.pid")).ok()?;
         text.lines().nth(LISTEN_LINE).map(|host| host.trim().to_string()).filter(|host| !host.is_empty())
     }
 
-    /// Whom the standby is to stream from, and at which address.
+    /// The upstream that the standby is configured to stream from, with its host and port.
     pub fn upstream_address(&self) -> Option<(Upstream, String, u16)> {
         self.wanted().upstream.map(|follow| (follow.of, follow.host, follow.port))
     }

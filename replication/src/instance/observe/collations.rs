@@ -9,17 +9,17 @@ use std::time::Duration;
 const DATABASES_MAX: usize = 200;
 const TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How much a check reads.
+/// How much of the catalog the collation check reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CollationScan {
-    /// It goes on into each database only if the default collation of one has changed.
+    /// Connects to each database only if the default collation of some database has changed its version.
     Defaults,
-    /// It also finds the collations of single columns and indexes, with one connection to each database.
+    /// Always connects to each database, and so also finds the collations of single columns and indexes.
     All,
 }
 
 impl Instance {
-    /// Each database whose indexes may be sorted by another version, with the collations: `shop ("default", "de-x-icu")`.
+    /// Lists each database whose indexes may be sorted by another collation version, with the collations: `shop ("default", "de-x-icu")`.
     pub async fn changed_collations(&self, scan: CollationScan) -> Result<Vec<String>, InstanceError> {
         let doing = "compare the versions of collations";
         let defaults = "SELECT datname FROM pg_database \

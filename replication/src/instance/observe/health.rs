@@ -1,5 +1,5 @@
-//! Looks at an instance that answer what one probe does not: where its log begins, whether recovery gets on, whether its pages and its
-//! storage are sound. Each is cheap; how often is the caller's decision.
+//! Health checks beyond the probe: the oldest WAL, the progress of recovery, checksum failures, and whether the storage is writable. Each
+//! check is cheap, and the caller decides how often it runs.
 
 use crate::files::{self, Survives};
 use crate::instance::connection::local_sql::Sql;
@@ -11,26 +11,26 @@ use pgstead_types::{Bytes, Lsn};
 use std::io;
 use std::path::Path;
 
-/// Below this Postgres cannot make a segment of its log, and its end is near.
+/// With less free space than this, Postgres will soon fail to create a WAL segment and crash.
 const FREE_MIN: Bytes = Bytes(48 << 20);
 
-/// How recovery goes; the same value after a long time means that it does not.
+/// The progress of the startup process. If it stays the same for a long time, recovery is stuck.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveryProgress {
-    /// The startup process' title, which names the segment that it is at.
+    /// The title of the startup process, which names the WAL segment that it is replaying.
     pub title: String,
-    /// MiB that it has read.
+    /// The MiB that the startup process has read so far.
     pub read_mib: u64,
 }
 
 impl Instance {
-    /// Where the oldest segment in `pg_wal` begins, on whatever timeline.
+    /// The start LSN of the oldest segment in `pg_wal`, on any timeline.
     pub async fn oldest_wal(&self) -> Option<Lsn> {
         let segment_bytes = self.control_data().await.ok()?.segment_bytes;
         timelines::oldest_segment(&self.config().pg_wal(), segment_bytes).ok().flatten()
     }
 
-    /// Where recovery is, for a Postgres that does not accept connections yet. `None` when there is no such process.
+    /// Reads the progress of recovery from `/proc`, for a Postgres that accepts no connections yet. `None` if no startup process runs.
     pub async fn recovery_progress(&self) -> Option<RecoveryProgress> {
         let postmaster = self.guard_status().await.ok()??.postmaster?;
         let children = proc::children_of(postmaster.pid).ok()?;
@@ -41,7 +41,7 @@ impl Instance {
         Some(RecoveryProgress { title, read_mib: read.unwrap_or(0) >> 20 })
     }
 
-    /// Reads that found a wrong checksum since Postgres counts, in all databases.
+    /// The sum of `checksum_failures` in `pg_stat_database` over all databases.
     pub async fn checksum_failures(&self) -> Result<u64, InstanceError> {
         let doing = "count the pages with wrong checksums";
         let sql = Sql::connect(&self.config()).await?;
@@ -50,8 +50,8 @@ impl Instance {
         answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })
     }
 
-    /// Writes and syncs a little beside the data, on the same file system, and on that of the log. An error says why Postgres cannot
-    /// write there either, or soon cannot: root, as the daemon may be, is left room that Postgres does not get. What is free for the log.
+    /// Writes and fsyncs a small file on the file systems of the data and of the WAL. Returns the free space for the WAL. Low free space is
+    /// also an error, because a root daemon can still write to reserved blocks when Postgres cannot.
     pub async fn check_storage(&self) -> Result<Bytes, InstanceError> {
         let config = self.config();
         let mut free = Bytes(0);

@@ -1,4 +1,5 @@
-//! A look at the instance: cheap, bounded in time, and never a guess. What cannot be told is said to be unknown.
+//! The probe reads a member's role, WAL positions and replication state. It is cheap and has a deadline, and it reports unknown values as
+//! unknown. On a primary, it also terminates WAL senders that pose as members or that members need.
 
 use crate::instance::config::sync_standby_names;
 use crate::instance::connection::local_sql::{NoConnection, Sql};
@@ -17,13 +18,13 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// For the whole look. Beyond it Postgres counts as unresponsive; a healthy one answers within a few milliseconds.
+/// The deadline of a whole probe, after which Postgres counts as unresponsive. A healthy Postgres answers within a few milliseconds.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// The stream and a copy. As many are kept for a member that is still to come.
+/// The WAL senders reserved per member, for streaming and a base backup. The same number is reserved for one future member.
 const SENDERS_OF_MEMBER: usize = 2;
 
-/// Three statements in one round trip: receiver and slots, then wait and positions as [`position`] wants them.
+/// Reads a standby's WAL receiver and physical slots. The probe sends it together with the statements of [`end_of_wal`].
 const STANDBY: &str = "SELECT json_build_object(\
       'streaming', status = 'streaming', \
       'slots', (SELECT coalesce(json_agg(slot_name), '[]') FROM pg_replication_slots \
@@ -57,7 +58,7 @@ struct PrimaryRow {
     sync_names: String,
     senders_max: usize,
     slots: Vec<String>,
-    /// Those that came first stand first.
+    /// The WAL senders, oldest first.
     senders: Vec<SenderRow>,
 }
 
@@ -73,7 +74,7 @@ struct SenderRow {
 }
 
 impl Instance {
-    /// How the member's Postgres is, as guard and Postgres say.
+    /// Reads the state of the member's Postgres from its guard and through SQL.
     pub async fn probe(&self) -> PostgresSeen {
         let unresponsive = |why: String| PostgresSeen::Unresponsive { why };
         let status = match self.guard_status().await {
@@ -103,7 +104,7 @@ impl Instance {
 
     async fn observe_postgres(&self, postmaster: ProcessId) -> Result<PostgresSeen, InstanceError> {
         let mut kept = self.kept.lock().await;
-        // Taken out while in use: a look that is given up drops the connection with it.
+        // Take the connection out while it is in use, so that a probe that times out drops it.
         if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())
             && let Ok(seen) = self.ask(&sql, postmaster).await
         {
@@ -116,7 +117,7 @@ impl Instance {
                 *kept = Some(sql);
                 Ok(seen)
             }
-            // A postmaster that has not opened its socket yet is starting as well.
+            // A postmaster that has not opened its socket yet also counts as starting.
             Err(NoConnection::NotYet | NoConnection::Refused) if is_standby_start(&self.config()) => {
                 Ok(PostgresSeen::Starting)
             }
@@ -157,8 +158,8 @@ impl Instance {
 }
 
 impl SenderRow {
-    /// It counts as a member, or would if the set named that one, and has no certificate of one. Postgres compares names without
-    /// regard to case.
+    /// True if this WAL sender is synchronous or uses a member's name, but lacks that member's certificate. Postgres compares standby names
+    /// without regard to case.
     fn is_false(&self) -> bool {
         let named = self.name.to_ascii_lowercase().parse::<Incarnation>().ok();
         (self.counts || named.is_some()) && (named.is_none() || certified(self.dn.as_deref()) != named)
@@ -166,8 +167,8 @@ impl SenderRow {
 }
 
 impl Instance {
-    /// Whoever may replicate can take a member's name and say that it has flushed what nobody has. It cannot be kept from that, and
-    /// is ended as soon as it is seen.
+    /// Terminates WAL senders that pose as members. Any role with `REPLICATION` can use a member's `application_name` and acknowledge WAL
+    /// that no standby has. Postgres cannot prevent that, so the probe ends such a sender on sight.
     async fn end_false_senders(&self, sql: &Sql, senders: &[SenderRow]) {
         for sender in senders.iter().filter(|sender| sender.is_false()) {
             let name = &sender.name;
@@ -185,8 +186,8 @@ impl Instance {
     }
 }
 
-/// Consumers that are to go, so that members find a place: `CONNECTION LIMIT` does not count WAL senders. Those that stream nothing go first,
-/// as a consumer leaves them that connects again and again, and then those that came last.
+/// Selects the consumers to terminate so that members find a free WAL sender; `CONNECTION LIMIT` does not count WAL senders. Senders that
+/// do not stream come first, because a consumer that keeps reconnecting leaves those behind. The newest come next.
 fn surplus(senders: &[SenderRow], room: usize) -> Vec<i32> {
     let others = senders.iter().filter(|sender| certified(sender.dn.as_deref()).is_none());
     let (streaming, idle): (Vec<_>, Vec<_>) = others.partition(|sender| sender.streaming == Some(true));
@@ -275,7 +276,7 @@ fn primary_seen(
     }))
 }
 
-/// The slots that are named after a member; what else there is belongs to someone else.
+/// The incarnations that have a slot in `slots`. Slots with other names are ignored.
 fn members_of(slots: &[String]) -> BTreeSet<Incarnation> {
     slots.iter().filter_map(|name| name.parse().ok()).collect()
 }
@@ -299,7 +300,7 @@ pub fn certified(dn: Option<&str>) -> Option<Incarnation> {
     (dn == Some(&format!("/CN={}", role_names::common_name(incarnation, epoch)))).then_some(incarnation)
 }
 
-/// An error with its causes, for a report.
+/// Formats an error with all its causes, for a report.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -311,13 +312,14 @@ fn chain(error: &dyn std::error::Error) -> String {
 }
 
 impl Instance {
-    /// A sender that called itself a member, without a member's certificate, since this was asked last. It was ended.
+    /// Returns and clears the name of the last WAL sender that posed as a member without that member's certificate. The probe has
+    /// terminated it.
     pub fn take_false_sender(&self) -> Option<String> {
         self.false_sender.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
     }
 }
 
-/// Every start is a standby start, and a promotion takes the sign of it away before anything is written as a primary.
+/// True if `standby.signal` exists. Every start creates the file, and a promotion removes it before Postgres writes as a primary.
 fn is_standby_start(config: &InstanceConfig) -> bool {
     pgstead_nofollow::exists(config.data_dir.join("standby.signal"))
 }

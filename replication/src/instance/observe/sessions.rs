@@ -1,4 +1,5 @@
-//! What clients are at, for whoever thinks of stopping this Postgres.
+//! Reads what a planned stop or change of leader would affect: open and prepared transactions, logical slots, unlogged tables, and roles
+//! with a weaker `synchronous_commit`.
 
 use super::unlogged_tables::count_unlogged;
 use crate::instance::connection::local_sql::Sql;
@@ -6,7 +7,8 @@ use crate::instance::{Instance, InstanceError};
 use pgstead_types::sessions::{LONG_TRANSACTION_MS, PREPARED_NAMED_MAX, SessionsSeen};
 use pgstead_types::slots::SLOTS_SHOWN_MAX;
 
-/// Postgres stores the setting as it was written, and takes `true`, `yes` and `1` for `on`. The first ten are enough for a message.
+/// Lists up to ten roles, databases and subscriptions with a weaker `synchronous_commit`. Postgres stores the value as it was written, so
+/// `true`, `yes` and `1` also mean `on`.
 const ASYNC_COMMITS: &str = "SELECT who || ' (' || lower(value) || ')' FROM ( \
     SELECT coalesce('role ' || quote_ident(rolname), 'every role') || coalesce(' in database ' || quote_ident(datname), '') AS who, \
            split_part(setting, '=', 2) AS value \
@@ -17,7 +19,7 @@ const ASYNC_COMMITS: &str = "SELECT who || ' (' || lower(value) || ')' FROM ( \
     WHERE lower(value) NOT IN ('on', 'true', 'yes', '1', 'remote_apply') ORDER BY 1 LIMIT 10";
 
 impl Instance {
-    /// Asks the running primary. Our own sessions do not count.
+    /// Reads the sessions of the running primary, without pgstead's own.
     pub async fn sessions(&self) -> Result<SessionsSeen, InstanceError> {
         let sql = Sql::connect(&self.config()).await?;
         let text = format!(
@@ -47,7 +49,7 @@ impl Instance {
     }
 }
 
-/// Those that are to be there after a change of leader.
+/// A query for the logical slots that are expected to survive a change of leader.
 fn logical_slots(major: u16) -> String {
     let kept = if major >= 17 { "failover" } else { "current_setting('wal_level') = 'logical'" };
     format!(

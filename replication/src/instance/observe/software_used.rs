@@ -1,4 +1,4 @@
-//! What the databases of a primary use beside Postgres itself: extensions, libraries and locales.
+//! Lists the extensions, shared libraries and locales that the databases of a primary use.
 
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
@@ -8,11 +8,11 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// All databases together. Each is asked on a connection of its own.
+/// The time limit for querying all databases together. Each database needs its own connection.
 const TIME_MAX: Duration = Duration::from_secs(10);
 const DATABASES_MAX: usize = 200;
 
-/// Of one database. Libraries are those of functions in C that are no part of the server.
+/// Lists one database's extensions, and the shared libraries of its C functions.
 const IN_DATABASE: &str = "SELECT json_build_object(\
     'extensions', (SELECT coalesce(json_object_agg(extname, extversion), '{}') FROM pg_extension), \
     'libraries', (SELECT coalesce(json_agg(DISTINCT probin), '[]') FROM pg_proc WHERE prolang = 13 AND probin IS NOT NULL))";
@@ -24,7 +24,7 @@ struct InDatabase {
 }
 
 impl Instance {
-    /// Asks the running primary of `epoch`. A database that does not answer is passed over: what it uses is found another time.
+    /// Queries the running primary of `epoch`. A database that does not answer is skipped, and is covered by a later call.
     pub async fn software_used(&self, epoch: Epoch) -> Result<SoftwareUsed, InstanceError> {
         let sql = Sql::connect(&self.config()).await?;
         let mut used = SoftwareUsed { epoch, ..SoftwareUsed::default() };
@@ -33,7 +33,7 @@ impl Instance {
             let value = sql.value("ask for preloaded libraries", &text).await?;
             used.libraries.extend(value.iter().flat_map(|value| library_names(value)));
         }
-        // Each login sets both, whichever library compares strings.
+        // Every login sets both `LC_COLLATE` and `LC_CTYPE`, even in a database that uses ICU.
         let locales = format!("SELECT DISTINCT unnest(ARRAY[datcollate, datctype]) FROM pg_database LIMIT {NAMES_MAX}");
         used.locales = sql
             .values("list the locales", &locales)

@@ -1,12 +1,14 @@
-//! What is checked in restored data before anybody uses it: the sort order of its indexes, and in a drill all its tables.
+//! Checks restored data in single-user mode before clients use it: the collation versions of its indexes and, in a restore drill, all
+//! tables.
 
 use crate::instance::config::settings_check::extract_error_text;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 
-/// Only a prepared transaction can hold a lock here, and nobody would end it.
+/// In single-user mode only a prepared transaction can hold a lock, and waiting for it would never end.
 const NO_WAITING: &str = "lock_timeout=10s";
 
-/// One statement per line. Sums and b-trees alone can look right in a restore that stopped too early; the heap does not.
+/// The amcheck statements, one per line. Checksums and b-trees can look valid in a restore that stopped too early, so the heap is checked
+/// too.
 const CHECKS: &str = "CREATE EXTENSION IF NOT EXISTS plpgsql\n\
     DROP EXTENSION IF EXISTS amcheck CASCADE\n\
     CREATE EXTENSION amcheck SCHEMA pg_catalog\n\
@@ -16,7 +18,8 @@ const CHECKS: &str = "CREATE EXTENSION IF NOT EXISTS plpgsql\n\
     SELECT count(bt_index_check(c.oid)) FROM pg_class c JOIN pg_am a ON a.oid = relam JOIN pg_index ON indexrelid = c.oid \
     WHERE amname = 'btree' AND relkind = 'i' AND relpersistence = 'p' AND indisvalid AND indisready\n";
 
-/// The collations in use that this host's glibc or ICU has in another version. 100 is the database's own.
+/// Lists the collations in use whose version in this host's glibc or ICU differs from the catalog. OID 100 is the database's default
+/// collation.
 pub(crate) const OUTDATED: &str = "WITH used AS MATERIALIZED (SELECT oid, collversion FROM pg_collation WHERE oid <> 100 AND oid IN \
     (SELECT attcollation FROM pg_attribute UNION SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)) \
     SELECT oid::regcollation AS name FROM used WHERE collversion <> pg_collation_actual_version(oid) UNION SELECT 100::regcollation \
@@ -27,13 +30,14 @@ const TEXT_INDEXES: &str = "SELECT indexrelid::regclass AS name, relowner FROM p
     WHERE c.oid >= 16384 AND indisvalid AND relkind = 'i' AND relpersistence = 'p' AND (indexprs IS NOT NULL OR indpred IS NOT NULL \
     OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = indrelid AND attnum = ANY (indkey) AND (attlen < 0 OR attcollation <> 0)))";
 
-/// The last of some statements. It is not reached after an error.
+/// The last statement of a script. An earlier error skips it, so `application_name` shows whether the script succeeded.
 const DONE: &str = "SET application_name = pgstead_done";
 
-/// Retention waits for a drill, and other clusters share its pool.
+/// Limits for a user's query in a restore drill. The expiry of backups waits for the drill, and other clusters share its storage pool.
 const QUERY_LIMITS: [&str; 2] = ["statement_timeout=1h", "temp_file_limit=1GB"];
 
-/// The function has the owner's rights, cannot change its role, and is never committed. Its statements are on one line each.
+/// Creates the function that runs a user's query with the owner's rights. It cannot change its role, and is never committed. Each statement
+/// is on one line, for single-user mode.
 const AS_OWNER: &str = "BEGIN\n\
     CREATE EXTENSION IF NOT EXISTS plpgsql\n\
     CREATE FUNCTION pg_temp.drill(query text, path text) RETURNS void SECURITY DEFINER SET search_path = pg_catalog LANGUAGE plpgsql AS $$ \
@@ -42,7 +46,7 @@ const AS_OWNER: &str = "BEGIN\n\
     END LOOP; IF NOT FOUND THEN RAISE 'the query returns no row'; END IF; \
     EXCEPTION WHEN invalid_cursor_definition THEN RAISE 'expected one SELECT, with a column for each check'; END $$\n";
 
-/// An SQL expression for any text. It has no quote and no line break.
+/// Encodes any text as an SQL expression in hexadecimal, so that its quotes and line breaks cannot end the statement.
 fn text_of(text: &str) -> String {
     let hex: Vec<String> = text.bytes().map(|byte| format!("{byte:02x}")).collect();
     format!("convert_from('\\x{}', 'UTF8')", hex.concat())
@@ -54,12 +58,13 @@ impl Instance {
         self.list_single_user("list the databases", "template1", query).await
     }
 
-    /// The collations that may sort differently on this host. Their indexes may miss rows and take duplicates.
+    /// Lists the collations that may sort differently on this host. Indexes that use them may miss rows and accept duplicates.
     pub async fn outdated_collations(&self, database: &str) -> Result<Vec<String>, InstanceError> {
         self.list_single_user("compare the versions of collations", database, OUTDATED).await
     }
 
-    /// Postgres goes on warning about a collation that bounds partitions: their rows are not moved.
+    /// Rebuilds the indexes that may compare text, and refreshes the collation versions. A collation that bounds range partitions is not
+    /// refreshed, so Postgres keeps warning about it: rows are not moved between partitions.
     pub async fn rebuild_text_indexes(&self, database: &str) -> Result<(), InstanceError> {
         let query = "SELECT lanname FROM pg_language WHERE lanname = 'plpgsql'";
         let (before, after) = match self.list_single_user("look for PL/pgSQL", database, query).await?.is_empty() {
@@ -80,7 +85,7 @@ impl Instance {
         self.run_users_code(&format!("rebuild the indexes of database {database}"), database, &[], &statement).await
     }
 
-    /// Reads every table and b-tree with amcheck. This changes the data, which is only good for deleting then.
+    /// Checks every table and b-tree with amcheck. This modifies the data directory, which must be deleted afterwards.
     pub async fn check_restored(&self, database: &str) -> Result<(), InstanceError> {
         self.run_single_user(&format!("check database {database}"), database, &[NO_WAITING, "fsync=off"], CHECKS)
             .await
@@ -98,7 +103,8 @@ impl Instance {
         self.run_users_code("confirm the drill's query", database, &QUERY_LIMITS, &statements).await
     }
 
-    /// With `exit_on_error`, Postgres would end even at an error that a function catches. So here the statements must reach [`DONE`].
+    /// Runs statements that call users' functions. `exit_on_error` would end Postgres even at an error that a function catches, so it is
+    /// off, and success means that the statements reached [`DONE`].
     async fn run_users_code(
         &self,
         doing: &str,
@@ -112,12 +118,12 @@ impl Instance {
         if said.stdout.contains("pgstead_done") {
             return Ok(());
         }
-        // Later errors only say that the transaction has failed.
+        // Report the first error. Later ones only say that the transaction is aborted.
         let first = said.stderr.lines().find(|line| line.contains("ERROR:")).unwrap_or(&said.stderr);
         Err(InstanceError::SingleUserMode { doing: doing.to_string(), why: extract_error_text(first) })
     }
 
-    /// The values of a query with one column.
+    /// Runs a one-column query in single-user mode and returns its values.
     pub(crate) async fn list_single_user(
         &self,
         doing: &'static str,

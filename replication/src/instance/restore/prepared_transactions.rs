@@ -8,7 +8,7 @@ use pgstead_types::WallTime;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PreparedTransaction {
     database: String,
-    /// In the encoding of its database, which may not be UTF-8.
+    /// The transaction's identifier, in the encoding of its database, which may not be UTF-8.
     gid: Vec<u8>,
 }
 
@@ -30,9 +30,9 @@ impl std::fmt::Display for PreparedTransaction {
 const ROWS: &str = "SELECT encode(textsend(gid), 'hex') || ' ' || database FROM pg_prepared_xacts";
 
 impl Instance {
-    /// For data whose replay has ended, while Postgres is down. Oldest first.
+    /// Lists the prepared transactions of restored data, oldest first. Replay must have finished, and Postgres must be down.
     pub async fn restored_prepared(&self) -> Result<Vec<PreparedTransaction>, InstanceError> {
-        // The shutdown checkpoint has written a file for each one.
+        // The shutdown checkpoint has written a file for each prepared transaction, so an empty `pg_twophase` means that there are none.
         let files = pgstead_nofollow::read_dir(self.config().data_dir.join("pg_twophase"));
         if files.is_ok_and(|mut files| files.next().is_none()) {
             return Ok(Vec::new());
@@ -42,7 +42,7 @@ impl Instance {
         Ok(rows.iter().filter_map(|row| PreparedTransaction::parse(row)).collect())
     }
 
-    /// Only for a drill: the source may have committed them.
+    /// Rolls back prepared transactions in restored data. This is only for restore drills, because the source may have committed them.
     pub async fn roll_back_restored(&self, prepared: &[PreparedTransaction]) -> Result<(), InstanceError> {
         for of_database in prepared.chunk_by(|one, next| one.database == next.database) {
             let statement = |one: &PreparedTransaction| {
@@ -56,7 +56,7 @@ impl Instance {
         Ok(())
     }
 
-    /// Asks the running Postgres. Oldest first.
+    /// Lists the transactions that were prepared before `time` on the running Postgres, oldest first.
     pub async fn prepared_before(&self, time: WallTime) -> Result<Vec<PreparedTransaction>, InstanceError> {
         let query = format!("{ROWS} WHERE prepared < to_timestamp({} / 1000.0) ORDER BY prepared", time.0);
         let rows = Sql::connect(&self.config()).await?.values("list the prepared transactions", &query).await?;

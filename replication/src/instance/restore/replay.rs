@@ -21,7 +21,7 @@ use pgstead_types::report::{ClientAccess, DataSeen};
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// Replay takes as long as the WAL is large; the caller ends it by dropping the future.
+/// In effect no limit, because the duration depends on the amount of WAL. The caller cancels a replay by dropping the future.
 const SINGLE_USER_TIME_MAX: Duration = Duration::from_hours(7 * 24);
 
 const PREPARED: &str = "max_prepared_transactions";
@@ -29,7 +29,7 @@ const PREPARED: &str = "max_prepared_transactions";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Replayed {
     Whole,
-    /// The source has raised `max_prepared_transactions` after the backup. The next replay gets that value.
+    /// Replay stopped because the source raised `max_prepared_transactions` after the backup. The next replay uses the higher value.
     InPart,
 }
 
@@ -51,7 +51,8 @@ impl Instance {
         .await
     }
 
-    /// Whether the folder is as an interrupted restore of this incarnation has left it. A replay that is still running there is ended.
+    /// True if the data directory holds an interrupted restore of this incarnation, which can be resumed. Kills a replay that still runs
+    /// there.
     pub async fn take_over_restore(&self) -> Result<bool, InstanceError> {
         let config = self.config();
         if !fs::exists(config.marker()) {
@@ -59,24 +60,25 @@ impl Instance {
         }
         kill_leftover_programs(&self.config()).await?;
         self.must_be_down().await?;
-        // After a reboot, its process number may be another program's.
+        // Remove `postmaster.pid`, because after a reboot its pid may belong to another program.
         let lock = config.data_dir.join("postmaster.pid");
         files::remove(&lock).map_err(InstanceError::file("remove", &lock))?;
         Ok(files::read_json(&config.restore_note()).is_ok_and(|noted| noted == Some(config.incarnation)))
     }
 
-    /// All files are restored, and replay has not ended. Postgres removes the signal before it begins a new timeline.
+    /// True if all files are restored and replay has not finished. Postgres removes `recovery.signal` before it begins a new timeline.
     pub fn awaits_replay(&self) -> bool {
         ["global/pg_control", "recovery.signal"].iter().all(|name| fs::exists(self.config().data_dir.join(name)))
     }
 
-    /// Replays all WAL in the folder. Postgres takes any unreadable record for the end, so the end must be exactly `stop`.
+    /// Replays all WAL in `pg_wal`. Postgres takes any unreadable record for the end of WAL, so this checks that replay ended exactly at
+    /// `stop`.
     pub async fn replay_restored(&self, stop: Position) -> Result<Replayed, InstanceError> {
         let config = self.config();
         let mut floors = ControlData::read(&config).await?.floors;
         {
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
-            // An earlier replay may have found that more are needed.
+            // An earlier replay may have found that `max_prepared_transactions` must be higher than the control file says.
             if let Some((own, found)) = floors.get_mut(PREPARED).zip(applied.floors.get(PREPARED)) {
                 *own = (*own).max(*found);
             }
@@ -108,7 +110,7 @@ impl Instance {
         }
     }
 
-    /// From here on it is this member's data. A standby replays the restored WAL when it starts.
+    /// Marks the restored data directory as complete and as this member's. A standby replays the restored WAL when it starts.
     pub async fn complete_restore(&self) -> Result<(), InstanceError> {
         let config = self.config();
         on_disk("complete", &config.data_dir.clone(), move || {

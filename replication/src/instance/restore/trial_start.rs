@@ -1,5 +1,5 @@
-//! A drill starts a real postmaster once. Single-user mode sets up no TLS, no sockets and no access rules, so it runs with settings
-//! that keep a restored cluster from starting.
+//! Starts a real postmaster once during a restore drill. Single-user mode sets up no TLS, sockets or access rules, so it would not reveal
+//! settings that keep a restored cluster from starting.
 
 use crate::files::{self, Survives};
 use crate::instance::config::postgresql_conf::conf_path;

@@ -6,7 +6,7 @@ use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_types::Incarnation;
 use std::collections::BTreeSet;
 
-/// A condition: the column names one of these.
+/// An SQL condition that is true if `column` holds the name of one of the incarnations.
 pub(crate) fn one_of(column: &str, incarnations: &BTreeSet<Incarnation>) -> String {
     if incarnations.is_empty() {
         return "false".to_string();
@@ -15,7 +15,7 @@ pub(crate) fn one_of(column: &str, incarnations: &BTreeSet<Incarnation>) -> Stri
     format!("{column} IN ({})", names.join(", "))
 }
 
-/// A physical slot per incarnation, which keeps WAL from its making on. Works on a standby as well.
+/// Creates a physical slot for each incarnation. A new slot reserves WAL at once. This also works on a standby.
 pub(crate) async fn ensure_slots(
     config: &InstanceConfig,
     sql: &Sql,
@@ -25,7 +25,7 @@ pub(crate) async fn ensure_slots(
     if text.is_empty() { Ok(()) } else { sql.values("make the slots", &text).await.map(drop) }
 }
 
-/// The statements for it; none of them twice does more.
+/// Idempotent SQL that creates a physical slot for each wanted incarnation except this member's own.
 pub(crate) fn create_slots_sql(config: &InstanceConfig, wanted: &BTreeSet<Incarnation>) -> String {
     let mine = config.incarnation;
     let statements: Vec<String> = wanted
@@ -33,8 +33,8 @@ pub(crate) fn create_slots_sql(config: &InstanceConfig, wanted: &BTreeSet<Incarn
         .filter(|one| **one != mine)
         .map(|incarnation| {
             let make_room = placeholder_slots::drop_placeholder_for(&incarnation.to_string());
-            // One that has lost its log to the budget streams no more, whatever else of the log is left: it is made anew,
-            // and whether its standby can go on is told by the log that is there.
+            // A slot that exceeded `max_slot_wal_keep_size` is unusable even if the WAL still exists, so it is recreated. The WAL in
+            // `pg_wal` then decides whether its standby can continue.
             format!(
                 "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
                  WHERE slot_name = '{incarnation}' AND wal_status = 'lost' AND NOT active; {make_room}; \
@@ -46,12 +46,12 @@ pub(crate) fn create_slots_sql(config: &InstanceConfig, wanted: &BTreeSet<Incarn
     statements.join("; ")
 }
 
-/// Drops the slots of incarnations that are not wanted; what else there is belongs to someone else.
+/// Drops the inactive slots of incarnations that are not wanted. Slots that are not named after an incarnation are not touched.
 pub(crate) async fn drop_slots(sql: &Sql, wanted: &BTreeSet<Incarnation>) -> Result<(), InstanceError> {
     let list = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active";
     for name in sql.values("list the slots", list).await?.into_iter().flatten() {
         if name.parse::<Incarnation>().is_ok_and(|incarnation| !wanted.contains(&incarnation)) {
-            // It may have become active since; it is dropped the next time then.
+            // If the slot has become active since the listing, the next call drops it.
             let text = format!(
                 "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
                  WHERE slot_name = '{name}' AND NOT active"

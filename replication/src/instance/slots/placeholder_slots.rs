@@ -2,18 +2,18 @@
 
 use crate::instance::{Instance, InstanceError};
 
-/// The slots that hold places: they keep nothing, and give way to a member's.
+/// An SQL condition for placeholder slots. They retain no WAL, and are dropped when a member needs a slot.
 pub const IS_PLACEHOLDER: &str = "(slot_type = 'physical' AND slot_name ~ '^pgstead_place_[0-9]+$')";
 
-/// As many as a leader of the largest cluster makes for others at once, and one for a member that returns under another number.
+/// The number of placeholder slots: one for each other member of the largest cluster, and one for a member that returns as a new
+/// incarnation.
 pub const PLACEHOLDERS: u32 = 7;
 
-/// Whether it is one of them, by its name.
 pub fn is_placeholder(slot: &str) -> bool {
     slot.starts_with("pgstead_place_")
 }
 
-/// Gives way to a slot for a member where there is no other place.
+/// SQL that drops one placeholder slot if `slot` does not exist and `max_replication_slots` is exhausted.
 pub fn drop_placeholder_for(slot: &str) -> String {
     format!(
         "SELECT pg_drop_replication_slot(slot_name) FROM (SELECT slot_name FROM pg_replication_slots WHERE {IS_PLACEHOLDER} AND NOT active \
@@ -23,7 +23,8 @@ pub fn drop_placeholder_for(slot: &str) -> String {
 }
 
 impl Instance {
-    /// Holds places for members' slots, as long as there are any: whoever leads must have one for each.
+    /// Creates the missing placeholder slots, as far as `max_replication_slots` allows. Any member may become leader, and then needs a slot
+    /// for each standby.
     pub async fn ensure_placeholder_slots(&self) -> Result<(), InstanceError> {
         let text = format!(
             "SELECT pg_create_physical_replication_slot(place) FROM (SELECT 'pgstead_place_' || number AS place \

@@ -1,4 +1,4 @@
-//! Replication slots as they are: whose, how much log each of them keeps, and which have lost theirs.
+//! Reports the replication slots of a running Postgres: their kind, how much WAL each retains, and which have been invalidated.
 
 use super::placeholder_slots::IS_PLACEHOLDER;
 use crate::instance::{Instance, InstanceError};
@@ -17,20 +17,20 @@ struct Row {
     slots: Vec<SlotSeen>,
 }
 
-/// One row, whatever the number of slots. `failover` and its like came with Postgres 17.
+/// A query that returns all slots as one JSON value. The columns `failover` and `synced` exist from Postgres 17.
 fn statement(major: u16) -> String {
     let newer = match major {
         17.. => ", 'failover', failover, 'synced', synced",
-        // Before, every one is to be there: pgstead copies it.
+        // Before version 17, pgstead copies every persistent logical slot, so each counts as a failover slot.
         _ => ", 'failover', slot_type = 'logical' AND NOT temporary AND current_setting('wal_level') = 'logical'",
     };
-    // A logical slot whose rows were removed, or whose log was, has a status of its own from 16 on.
+    // From version 16, a separate column shows that a logical slot was invalidated because its catalog rows or its WAL were removed.
     let lost = match major {
         17.. => "(wal_status = 'lost' OR invalidation_reason IS NOT NULL)",
         16 => "(wal_status = 'lost' OR coalesce(conflicting, false))",
         _ => "coalesce(wal_status = 'lost', false)",
     };
-    // Places that are held for members are nobody's slots.
+    // Placeholder slots are left out of the report.
     format!(
         "WITH there AS (SELECT * FROM pg_replication_slots WHERE NOT {IS_PLACEHOLDER}) \
          SELECT json_build_object('budget_mb', \
@@ -53,7 +53,8 @@ fn statement(major: u16) -> String {
 }
 
 impl Instance {
-    /// The slots of a Postgres that runs. It takes a millisecond, and is given up soon: others wait for this member.
+    /// Lists the slots of a running Postgres. The query takes a millisecond, and has a short deadline because the member's other work waits
+    /// for it.
     pub async fn slots(&self) -> Result<SlotsSeen, InstanceError> {
         let doing = "inspect the replication slots";
         let statement = statement(self.config().major);
@@ -64,7 +65,7 @@ impl Instance {
         if row.recovering {
             self.mark_copies(&mut row.slots);
         }
-        // -1 is no limit.
+        // A `max_slot_wal_keep_size` of -1 means no limit.
         let budget = u64::try_from(row.budget_mb).ok().map(|mb| pgstead_types::Bytes(mb << 20));
         Ok(SlotsSeen {
             budget,

@@ -1,7 +1,7 @@
-//! Slots that a standby keeps for the other members: whoever is promoted has one for each of them already.
+//! A standby keeps a physical slot for each other member, so that it already has all slots when it is promoted.
 //!
-//! Making a slot writes and flushes files, on the way of a failover and maybe on a disk that is full. A kept slot holds the log
-//! since the standby's last restartpoint, which its Postgres holds anyway, and so as much as one that is made at the promotion.
+//! Creating a slot writes and fsyncs files, which would slow a failover and could fail on a full disk. These slots only retain WAL since
+//! the standby's last restartpoint. Postgres keeps that WAL anyway, and a slot created at the promotion would retain the same.
 
 use super::member_slots::{create_slots_sql, one_of};
 use crate::instance::connection::role_names::MEMBER_NAME;
@@ -10,8 +10,8 @@ use pgstead_types::Incarnation;
 use std::collections::BTreeSet;
 
 impl Instance {
-    /// On a standby: a slot for each of `others`, moved on with its restartpoints, and none for any other incarnation. Those in
-    /// `relayed` are in use, or will be by who streams from here, and keep what that one needs. Does nothing where nobody is followed.
+    /// On a standby, keeps one slot for each of `others`, advances it to the last restartpoint, and drops the slots of other incarnations.
+    /// Slots in `relayed` belong to cascaded standbys, and are neither advanced nor dropped. Does nothing without an upstream.
     pub async fn keep_slots(
         &self,
         others: &BTreeSet<Incarnation>,
@@ -22,7 +22,8 @@ impl Instance {
             return Ok(());
         }
         let idle: BTreeSet<Incarnation> = others.difference(relayed).copied().collect();
-        // What the reader of a slot has said of rows is stale once nobody reads, and would be passed on to the leader for ever.
+        // Also recreate an idle slot that has an `xmin`. It is stale feedback of a former standby, and would be passed on to the leader
+        // forever.
         let stale = format!(
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE pg_is_in_recovery() \
              AND slot_type = 'physical' AND NOT active AND slot_name ~ '{MEMBER_NAME}' AND NOT {} AND (NOT {} \

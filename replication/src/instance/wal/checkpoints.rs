@@ -1,5 +1,4 @@
-//! Checkpoints that somebody waits for, written beside everything else: on a large Postgres one takes minutes, and its node
-//! has to look at it meanwhile.
+//! Runs checkpoints in a background task. On a large Postgres a checkpoint takes minutes, and the daemon must keep probing meanwhile.
 
 use super::timelines::timeline_of_file;
 use crate::instance::connection::local_sql::Sql;
@@ -8,12 +7,12 @@ use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_types::{OperationId, Timeline};
 use std::time::Duration;
 
-/// The caller's patience is the only bound that makes sense beyond this.
+/// The time limit for one `CHECKPOINT` statement. Callers stop waiting earlier, after their own `patience`.
 const TIME_MAX: Duration = Duration::from_secs(600);
 
 impl Instance {
-    /// So many checkpoints, one after the other, begun by the first call for this purpose. Whether they are written: after
-    /// `patience` the answer is no, and they go on.
+    /// Runs `count` checkpoints in a row. The first call for a `purpose` starts them, and later calls wait for the same ones. Returns false
+    /// if they are not finished after `patience`; they then continue in the background.
     pub(crate) async fn checkpoints(
         &self,
         purpose: Purpose,
@@ -35,22 +34,22 @@ impl Instance {
         let Some(held) = under_way.as_mut() else { return Ok(false) };
         let Ok(ended) = tokio::time::timeout(patience, &mut held.task).await else { return Ok(false) };
         *under_way = None;
-        // It ends otherwise only with the runtime.
+        // The task is only cancelled when the async runtime shuts down.
         ended.unwrap_or(Err(InstanceError::NotRunning)).map(|()| true)
     }
 
-    /// Whether some for this purpose are under way, or have ended and nobody has heard of it.
+    /// True if checkpoints for this purpose are running, or have finished and their result has not been collected.
     pub(crate) async fn checkpoints_for(&self, purpose: Purpose) -> bool {
         self.checkpointing.lock().await.as_ref().is_some_and(|held| held.purpose == purpose)
     }
 
-    /// Has the first checkpoint of a leader's timeline written now, where Postgres would take minutes over it; returns at once,
-    /// and nobody hears of the end but the log. Until it is written a leader that is lost cannot be rewound: before Postgres 16
-    /// `pg_rewind` goes by the timeline of its last checkpoint, and finds its log to end there.
+    /// Starts an immediate checkpoint after a promotion, where Postgres would spread its own over minutes. Does not wait, and only logs a
+    /// failure. If the leader is lost before this checkpoint, it cannot be rewound: before Postgres 16, `pg_rewind` takes the timeline from
+    /// the last checkpoint, and assumes that the WAL ends on that timeline.
     pub(crate) async fn checkpoint_timeline(&self) {
         let mut under_way = self.checkpointing.lock().await;
         if under_way.as_ref().is_some_and(|held| held.purpose != Purpose::Promotion || !held.task.is_finished()) {
-            return; // Somebody waits for one already.
+            return; // Another checkpoint has been requested already.
         }
         let config = self.config();
         let task = async move {
@@ -68,8 +67,8 @@ impl Instance {
         self.checkpoints(Purpose::Asked, 1, TIME_MAX).await.map(drop)
     }
 
-    /// Writes the checkpoint before a switchover; [`InstanceError::Checkpointing`] when that takes longer than `patience`:
-    /// asked again, it is waited for again.
+    /// Writes the checkpoint before a switchover. Returns [`InstanceError::Checkpointing`] if it takes longer than `patience`. A repeated
+    /// call waits for the same checkpoint.
     pub async fn checkpoint_for(&self, switchover: OperationId, patience: Duration) -> Result<(), InstanceError> {
         match self.checkpoints(Purpose::Switchover(switchover), 1, patience).await? {
             true => Ok(()),

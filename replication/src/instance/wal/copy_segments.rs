@@ -1,7 +1,7 @@
-//! Log that another member holds, segment by segment, for a Postgres that is stopped.
+//! Copies WAL segments from another member into the `pg_wal` of a stopped Postgres.
 //!
-//! On one timeline two logs agree as far as both go, so a longer one takes the place of a shorter one: each segment is either
-//! the old or the new whole, in order, and a part of them is a shorter prefix of the same log.
+//! On one timeline, the shorter of two WALs is a prefix of the longer one. Segments are replaced atomically and in order, so an interrupted
+//! copy still leaves a valid prefix.
 
 use super::timelines;
 use crate::files::{self, Survives, open_plain};
@@ -12,10 +12,10 @@ use pgstead_types::{Bytes, Lsn, Position};
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Left free beside what is fetched: the first checkpoint writes too.
+/// The space that must stay free after the segments are fetched, because the first checkpoint also writes WAL.
 const ROOM_LEFT: u64 = 64 << 20;
 
-/// A segment of the log by its name, `000000030000000100000002`.
+/// A WAL segment, with a file name such as `000000030000000100000002`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Segment {
     pub name: String,
@@ -23,7 +23,7 @@ pub struct Segment {
     bytes: u64,
 }
 
-/// The fields of a segment's first page header that tell whose it is, in the byte order of this machine.
+/// The fields of a segment's first page header that identify its position and its cluster, in this machine's byte order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct FirstPage {
     begin: Lsn,
@@ -32,8 +32,7 @@ struct FirstPage {
 }
 
 impl FirstPage {
-    /// `XLogLongPageHeaderData`: magic and flags, the timeline at 4, the page's address at 8, the system identifier at 24, the
-    /// size of segments at 32.
+    /// Parses `XLogLongPageHeaderData`. The page address is at offset 8, the system identifier at 24, and the segment size at 32.
     fn read(bytes: &[u8]) -> Option<Self> {
         let long = |at: usize| Some(u64::from_ne_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
         let segment_bytes = u32::from_ne_bytes(bytes.get(32..36)?.try_into().ok()?);
@@ -42,7 +41,7 @@ impl FirstPage {
 }
 
 impl Instance {
-    /// The segments from the one that `own` lies in to the one that ends with `upto`, all of `upto`'s timeline.
+    /// The segments from the one that contains `own` to the one that ends with `upto`, all on the timeline of `upto`.
     pub async fn segments_between(&self, own: Lsn, upto: Position) -> Result<Vec<Segment>, InstanceError> {
         let bytes = self.control_data().await?.segment_bytes;
         Ok(timelines::segment_numbers(own, upto.lsn, bytes)
@@ -54,7 +53,7 @@ impl Instance {
             .collect())
     }
 
-    /// A segment as it is on this disk, for another member.
+    /// Reads a segment from `pg_wal`, to send it to another member.
     pub async fn read_segment(&self, name: &str) -> Result<Vec<u8>, InstanceError> {
         if !timelines::is_segment_name(name) {
             let why = "that is not a WAL segment name; expected 24 hexadecimal digits".to_string();
@@ -63,14 +62,14 @@ impl Instance {
         let path = self.config().pg_wal().join(name);
         on_disk("read", &path.clone(), move || {
             let mut bytes = Vec::new();
-            // A link that Postgres' user has put there is not followed by a daemon that may be root.
+            // The daemon may run as root, so it must not follow a symlink that Postgres' OS user has placed in `pg_wal`.
             open_plain(&path)?.take(1 << 30).read_to_end(&mut bytes)?;
             Ok(bytes)
         })
         .await
     }
 
-    /// An error where there is no room for so many segments.
+    /// Fails unless the WAL's file system has space for these segments.
     pub async fn has_room_for(&self, segments: &[Segment]) -> Result<(), InstanceError> {
         let pg_wal = self.config().pg_wal();
         let needed = segments.iter().map(|segment| segment.bytes).sum::<u64>().saturating_add(ROOM_LEFT);
@@ -82,8 +81,8 @@ impl Instance {
         .await
     }
 
-    /// Puts a fetched segment in its place, durably. What is there of it up to `own`, the end of this member's log, must be the
-    /// same. Postgres is stopped.
+    /// Durably writes a fetched segment into `pg_wal`. The segment must match the local one up to `own`, the end of this member's WAL.
+    /// Postgres must be stopped.
     pub async fn install_segment(&self, segment: &Segment, bytes: Vec<u8>, own: Lsn) -> Result<(), InstanceError> {
         if self.guard_status().await?.is_some_and(|status| !status.tree_empty)
             || !postgres_processes(&self.config())?.is_empty()

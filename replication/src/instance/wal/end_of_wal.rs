@@ -1,9 +1,8 @@
-//! How far the WAL on a standby's disk reaches: what a promise is answered with.
+//! Finds the end of the WAL on a standby's disk. A member answers a promise with this position.
 //!
-//! `pg_last_wal_receive_lsn` is the end of what this postmaster's receivers have flushed. It is NULL when none ran since
-//! the start, and begins at the start of a segment when one did, so it can lie before what is on disk. Replay tells
-//! the end only when it has got there: then the startup process waits for more. So the greater of the two is the
-//! position, and where that is the replayed one, the startup process must be seen waiting.
+//! `pg_last_wal_receive_lsn` is NULL until a WAL receiver has run since the start, and then begins at a segment boundary. So it can be
+//! behind the WAL on disk. The replay position is the end only when the startup process is waiting for more WAL. The position is therefore
+//! the greater of the two, and the replay position counts only while the startup process waits.
 
 use super::timelines;
 use crate::instance::connection::local_sql::Sql;
@@ -13,12 +12,12 @@ use serde::Deserialize;
 use std::io;
 use std::path::Path;
 
-/// The startup process has found no more valid WAL on disk and waits: without an upstream, or for its receiver.
-/// Pauses and delays of replay have other names.
+/// The wait events of a startup process that has replayed all valid WAL on disk, without or with a WAL receiver. Paused and delayed replay
+/// have other wait events.
 const AT_THE_END: [&str; 2] = ["RecoveryRetrieveRetryInterval", "RecoveryWalStream"];
 
-/// What a standby says of its log. The wait is read first and the positions after it: once replay is at the end it stays
-/// there, unless a receiver brings more, which the received position then counts.
+/// A standby's wait event and WAL positions. The wait event must be read first. Replay that has reached the end stays there, unless the
+/// receiver brings more WAL, which `received` then includes.
 #[derive(Clone, Debug, Deserialize)]
 pub struct WalSeen {
     pub startup_wait: Option<String>,
@@ -26,15 +25,15 @@ pub struct WalSeen {
     pub replayed: Option<Lsn>,
 }
 
-/// Two statements for [`Sql::values`]: the wait, and the positions as JSON.
+/// Two statements for [`Sql::values`]: the startup process's wait event, and then the received and replayed positions as JSON.
 pub const STATEMENTS: &str = "SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'; \
      SELECT json_build_object('received', pg_last_wal_receive_lsn(), 'replayed', pg_last_wal_replay_lsn())";
 
-/// The end of the WAL on disk; `None` while replay has not reached it and no receiver tells.
+/// The end of the WAL on disk. `None` while replay has not reached the end and the received position does not show it.
 pub fn calc_end_of_wal(seen: &WalSeen) -> Option<Lsn> {
     let at_the_end = seen.startup_wait.as_deref().is_some_and(|wait| AT_THE_END.contains(&wait));
     match (seen.received, seen.replayed) {
-        // Flushed beyond all that was replayed: WAL arrives in order, so nothing lies behind it.
+        // The receiver has flushed at least as far as replay. WAL arrives in order, so there is none beyond that position.
         (Some(received), Some(replayed)) if received >= replayed => Some(received),
         (Some(_) | None, Some(replayed)) if at_the_end => Some(replayed),
         (Some(_) | None, Some(_) | None) => None,
@@ -62,8 +61,8 @@ fn parse_wal_seen(mut values: Vec<Option<String>>) -> Result<WalSeen, InstanceEr
 }
 
 impl Instance {
-    /// The end of the WAL on this standby's disk, on the timeline that it belongs to. As an answer to a promise it counts only
-    /// after [`Instance::cut_upstream`]. `None` while it is not known yet: ask again.
+    /// The end of the WAL on this standby's disk, with its timeline. It is valid for a promise only after [`Instance::cut_upstream`].
+    /// `None` means that replay has not reached the end yet, and the caller should ask again.
     pub async fn position(&self) -> Result<Option<Position>, InstanceError> {
         if !self.is_in_recovery().await? {
             return Err(InstanceError::NotAStandby);

@@ -1,10 +1,9 @@
-//! The log that a rewound data directory still lacks.
+//! Fetches the WAL that a data directory still lacks after `pg_rewind`, and checks that recovery will find all of its WAL.
 //!
-//! `pg_rewind` copies the leader's log first and then demands it up to where the leader was at the end. Under load that is
-//! more than was copied. A Postgres started without an upstream, as every one is, would wait for the rest for ever.
-//!
-//! It also removes the folder's own log, and counts on the leader for all since the last common checkpoint. A leader that
-//! has recycled that, or was itself copied later, has it no more; then only a copy helps.
+//! `pg_rewind` copies the leader's WAL first, and then sets the minimum recovery point to the leader's position at the end. Under load,
+//! that is beyond the copied WAL. Every member starts without an upstream, so it would wait for the rest forever.
+//! `pg_rewind` also removes the target's own WAL, and expects the leader to have all WAL since the last common checkpoint. If the leader
+//! has recycled it, or was itself copied later, the member must be rebuilt.
 
 use super::timelines;
 use crate::files::{self, Survives};
@@ -19,12 +18,12 @@ use std::time::Duration;
 use tokio_postgres::Client;
 use tokio_postgres::types::ToSql;
 
-/// Read from the leader at once: a backend holds it in memory, hex and all.
+/// The bytes that one query reads from the leader. The leader's backend holds them in memory.
 const PIECE_BYTES: u64 = 1 << 20;
-/// For the leader to flush what it has inserted. Its WAL writer does so every 200 ms.
+/// How long the leader may take to flush the WAL that it has inserted. Its WAL writer flushes every 200 ms.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// What a data directory needs before it is consistent, from its control file.
+/// The minimum recovery point from the control file. Postgres must replay up to it before the data is consistent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Needed {
     upto: Lsn,
@@ -33,7 +32,7 @@ struct Needed {
 }
 
 impl Needed {
-    /// From what `pg_controldata` prints.
+    /// Parses the output of `pg_controldata`.
     fn parse(text: &str) -> Option<Self> {
         let field =
             |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim);
@@ -52,13 +51,13 @@ impl Needed {
         timelines::segment_numbers(from, self.upto, self.segment_bytes)
     }
 
-    /// Names of the segments from the one that holds `from`, all of the last timeline.
+    /// The names of the segments from `from` to the minimum recovery point, all on the last timeline.
     fn segments(&self, from: Lsn) -> Vec<String> {
         self.numbers(from).map(|segment| self.name(self.timeline, segment)).collect()
     }
 
-    /// Names of the segments as recovery looks for them: each on the newest timeline that has begun in or before it, since a
-    /// promotion takes the beginning of its segment along. `history` is the last timeline's file.
+    /// The names of the segments that recovery reads from `from` on. Each is on the newest timeline that begins in or before that segment,
+    /// because a promotion copies the start of its segment to the new timeline. `history` is the last timeline's history file.
     fn read_by_recovery(&self, from: Lsn, history: &str) -> Vec<String> {
         let ends = history.lines().filter_map(|line| {
             let mut words = line.split_whitespace();
@@ -79,7 +78,7 @@ impl Needed {
     }
 }
 
-/// `START WAL LOCATION: 0/2000028 (file 000000010000000000000002)`
+/// Parses the LSN from the line `START WAL LOCATION: 0/2000028 (file 000000010000000000000002)` of a backup label.
 fn first_needed(backup_label: &str) -> Option<Lsn> {
     let rest = backup_label.lines().find_map(|line| line.strip_prefix("START WAL LOCATION: "))?;
     rest.split(' ').next()?.parse().ok()
@@ -115,7 +114,7 @@ async fn ask(
         .map_err(InstanceError::sql(doing))
 }
 
-/// Where the leader's log on disk ends now.
+/// The leader's current flush position.
 pub(crate) async fn flushed_on(source: &Client) -> Result<Lsn, InstanceError> {
     let doing = "read where the leader's WAL ends";
     let row = ask(source, doing, "SELECT pg_current_wal_flush_lsn()::text", &[]).await?;
@@ -123,11 +122,11 @@ pub(crate) async fn flushed_on(source: &Client) -> Result<Lsn, InstanceError> {
     answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })
 }
 
-/// Fetches the log from `from`, which the folder has all of, up to what it needs to be consistent by itself.
+/// Copies the leader's WAL segments from `from` up to the minimum recovery point. The data directory already has the WAL before `from`.
 pub(crate) async fn fetch_needed_wal(config: &InstanceConfig, source: &Client, from: Lsn) -> Result<(), InstanceError> {
     let needed = read_needed(config).await?;
     let begun = Tick::now();
-    // Nothing beyond its end on disk may be taken for the leader's history.
+    // Wait for the leader's flush first. WAL beyond its flush position is not yet a durable part of its history.
     while flushed_on(source).await? < needed.upto {
         let waited = Tick::now().since(begun);
         if waited > FLUSH_TIME_MAX {
@@ -152,7 +151,7 @@ async fn read_needed(config: &InstanceConfig) -> Result<Needed, InstanceError> {
     Needed::parse(&output.stdout).ok_or_else(unreadable)
 }
 
-/// Whether each segment that recovery will read is there, from the checkpoint at which it begins.
+/// Checks that `pg_wal` has every segment from the checkpoint in `backup_label` to the minimum recovery point.
 pub(crate) async fn has_needed_wal(config: &InstanceConfig) -> Result<(), InstanceError> {
     let needed = read_needed(config).await?;
     let read = |path: &Path| fs::read_to_string(path).map_err(InstanceError::file("read", path));
@@ -211,7 +210,7 @@ mod tests {
                 "000000030000000100000002"
             ]
         );
-        // Up to the end of a segment is all of it and nothing of the next.
+        // A position at the very end of a segment needs that segment, but not the next one.
         assert_eq!(
             Needed { upto: Lsn(0x0200_0000), ..needed }.segments(Lsn(0x0100_0000)),
             ["000000030000000000000001"]

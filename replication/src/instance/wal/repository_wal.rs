@@ -1,4 +1,4 @@
-//! WAL for repositories: the slots that keep it until it is sent, how far it is flushed, and restore points in it.
+//! Supports WAL archiving to backup repositories: the slots that retain WAL until it is sent, the flush position, and restore points.
 
 use super::timelines;
 use super::timelines::timeline_of_file;
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 pub struct WalOnDisk {
     pub directory: PathBuf,
     pub segment_size: Bytes,
-    /// Where the oldest segment begins.
+    /// The start LSN of the oldest segment in the directory.
     pub oldest: Lsn,
 }
 
@@ -33,7 +33,7 @@ impl Instance {
         .await
     }
 
-    /// The directory of a tablespace outside of the data directory, if there is one. It reads no catalog.
+    /// The location of a tablespace outside the data directory, if one exists. It reads `pg_tblspc`, not the catalog.
     pub async fn tablespace(&self) -> Result<Option<PathBuf>, InstanceError> {
         let links = self.config().data_dir.join("pg_tblspc");
         on_disk("read", &links.clone(), move || {
@@ -42,7 +42,7 @@ impl Instance {
         .await
     }
 
-    /// An error unless this is the primary of `timeline`.
+    /// The WAL flush position. Fails unless this Postgres is a primary on `timeline`.
     pub async fn flushed_as_primary(&self, timeline: Timeline) -> Result<Lsn, InstanceError> {
         let text = "SELECT pg_walfile_name(pg_current_wal_insert_lsn()) || ' ' || pg_current_wal_flush_lsn() WHERE NOT pg_is_in_recovery()";
         let answer =
@@ -51,7 +51,8 @@ impl Instance {
         answer.and_then(|(_, flushed)| flushed.parse().ok()).ok_or(InstanceError::NotAPrimary)
     }
 
-    /// Makes the repository's slot, again if it was lost to the budget, and lets go of the WAL before `sent`.
+    /// Creates the repository's slot, or recreates it if it has lost its WAL. Then advances it to `sent`, which releases the WAL before
+    /// that.
     pub async fn ensure_repository_slot(&self, repository: RepositoryId, sent: Lsn) -> Result<(), InstanceError> {
         let name = slot_name(repository);
         let slot = format!("FROM pg_replication_slots WHERE slot_name = '{name}'");
@@ -64,7 +65,7 @@ impl Instance {
         self.query_briefly("keep WAL for a repository", &text).await.map(drop)
     }
 
-    /// Drops the slots of all other repositories. Postgres is asked only if there is one.
+    /// Drops the slots of all repositories except `kept`. It lists `pg_replslot` first, and connects only if there is a slot to drop.
     pub async fn drop_repository_slots(&self, kept: &BTreeSet<RepositoryId>) -> Result<(), InstanceError> {
         let directory = self.config().data_dir.join("pg_replslot");
         let found =
@@ -84,10 +85,10 @@ impl Instance {
         Ok(())
     }
 
-    /// On the leader. Returns where the point ends; it is flushed then.
+    /// Creates a named restore point on the leader, and returns its end LSN. The WAL is flushed up to there on return.
     pub async fn create_restore_point(&self, name: &str) -> Result<Lsn, InstanceError> {
         let doing = "create a restore point";
-        // A commit is flushed only if its transaction has an id.
+        // Assign a transaction id, because only then does the commit flush the WAL.
         let text = format!("SELECT pg_create_restore_point('{}'), pg_current_xact_id()", name.replace('\'', "''"));
         let answer = Sql::connect(&self.config()).await?.value(doing, &text).await?.unwrap_or_default();
         answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })

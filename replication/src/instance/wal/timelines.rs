@@ -1,4 +1,6 @@
-//! Timelines as `pg_wal` shows them: history files, and which timeline the WAL on disk belongs to.
+//! Reads and cleans up the timelines in `pg_wal`: history files, segment names, and the timeline of the WAL on disk.
+//!
+//! A *burned* timeline has only a placeholder history file. It makes Postgres skip that number when it chooses a timeline at promotion.
 
 use pgstead_nofollow as fs;
 use pgstead_types::{Lsn, Timeline};
@@ -7,15 +9,15 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-/// In the last column of a history file that only keeps a number from being used.
+/// The reason column of a placeholder history file, which only keeps Postgres from using that timeline number.
 const BURNED: &str = "burned by pgstead";
 
-/// What a timeline's history file says of its beginning.
+/// The branch point of a timeline, from the last line of its history file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fork {
     pub parent: Timeline,
     pub at: Lsn,
-    /// Not a timeline: its number was given by the record to a promotion that happened elsewhere or nowhere.
+    /// True for a placeholder history file. The record gave this number to a promotion that happened on another member, or not at all.
     pub burned: bool,
 }
 
@@ -23,7 +25,7 @@ pub fn history_name(timeline: Timeline) -> String {
     format!("{:08X}.history", timeline.0)
 }
 
-/// The content that burns a number for a member on `own`.
+/// The content of a placeholder history file, for a member on timeline `own`.
 pub fn burned_history(own: Timeline) -> String {
     format!("{own}\t0/0\t{BURNED}\n")
 }
@@ -36,7 +38,7 @@ fn parse_history(text: &str) -> Option<Fork> {
     Some(Fork { parent, at, burned: columns.next().is_some_and(|reason| reason.contains(BURNED)) })
 }
 
-/// `Ok(None)` when there is no history file for it, or one that cannot be understood.
+/// Reads a timeline's branch point. Returns `Ok(None)` if its history file is missing or cannot be parsed.
 pub fn read_fork(pg_wal: &Path, timeline: Timeline) -> io::Result<Option<Fork>> {
     match fs::read_to_string(pg_wal.join(history_name(timeline))) {
         Ok(text) => Ok(parse_history(&text)),
@@ -45,28 +47,28 @@ pub fn read_fork(pg_wal: &Path, timeline: Timeline) -> io::Result<Option<Fork>> 
     }
 }
 
-/// The timelines with a history file, burned ones included.
+/// The timelines that have a history file in `pg_wal`, including placeholder files.
 pub fn histories(pg_wal: &Path) -> io::Result<BTreeSet<Timeline>> {
     names(pg_wal, |name| name.strip_suffix(".history").filter(|number| number.len() == 8))
 }
 
-/// The timelines with a WAL segment.
+/// The timelines that have a segment in `pg_wal`.
 fn with_segments(pg_wal: &Path) -> io::Result<BTreeSet<Timeline>> {
     names(pg_wal, digits_of_segment)
 }
 
-/// What Postgres calls the segment with this number, counted from the beginning of the log.
+/// The file name of a WAL segment. `number` is its start LSN divided by the segment size.
 pub fn segment_name(timeline: Timeline, number: u64, segment_bytes: u64) -> String {
     let per_name = (1 << 32) / segment_bytes;
     format!("{:08X}{:08X}{:08X}", timeline.0, number / per_name, number % per_name)
 }
 
-/// The numbers of the segments from the one that holds `from` to the one that ends with `upto`; none where nothing lies between.
+/// The numbers of the segments from the one that contains `from` to the one that contains the last byte before `upto`.
 pub fn segment_numbers(from: Lsn, upto: Lsn, segment_bytes: u64) -> RangeInclusive<u64> {
     from.0 / segment_bytes..=upto.0.saturating_sub(1) / segment_bytes
 }
 
-/// Of a whole segment, not of a `.partial` one.
+/// True for the name of a complete WAL segment, and false for a `.partial` one.
 pub fn is_segment_name(name: &str) -> bool {
     name.len() == 24 && digits_of_segment(name).is_some()
 }
@@ -81,7 +83,7 @@ fn timeline_of_segment(name: &str) -> Option<Timeline> {
     u32::from_str_radix(digits_of_segment(name)?, 16).ok().map(Timeline)
 }
 
-/// Which one a whole segment is, counted from the beginning of the log, on whatever timeline.
+/// The segment number in the name of a complete WAL segment, regardless of its timeline.
 pub fn number_of_segment(name: &str, segment_bytes: u64) -> Option<u64> {
     let per_name = (1 << 32) / segment_bytes;
     if !is_segment_name(name) {
@@ -91,7 +93,7 @@ pub fn number_of_segment(name: &str, segment_bytes: u64) -> Option<u64> {
     Some(high * per_name + u64::from_str_radix(&name[16..], 16).ok()?)
 }
 
-/// Where the oldest whole segment begins. The names beyond the log's end, which Postgres keeps for later, are no matter.
+/// The start LSN of the oldest complete segment. Recycled segments have names beyond the end of WAL, so they do not affect the result.
 pub fn oldest_segment(pg_wal: &Path, segment_bytes: u64) -> io::Result<Option<Lsn>> {
     let mut oldest = None;
     for entry in fs::read_dir(pg_wal)? {
@@ -112,8 +114,8 @@ fn names(pg_wal: &Path, number: impl Fn(&str) -> Option<&str>) -> io::Result<BTr
     Ok(found)
 }
 
-/// The timeline that the last record before `end` belongs to: the greatest that has WAL here and began before `end`. A
-/// timeline whose history file came ahead of its WAL, or that is burned, has none of it.
+/// The timeline of the last WAL record before `end`: the highest one that has segments here and began before `end`. Placeholder timelines
+/// do not count, nor do timelines whose history file arrived ahead of their WAL.
 pub fn timeline_at(pg_wal: &Path, end: Lsn) -> io::Result<Timeline> {
     for timeline in with_segments(pg_wal)?.into_iter().rev() {
         if timeline == Timeline(1) {
@@ -121,15 +123,15 @@ pub fn timeline_at(pg_wal: &Path, end: Lsn) -> io::Result<Timeline> {
         }
         match read_fork(pg_wal, timeline)? {
             Some(fork) if fork.burned || fork.at >= end => {}
-            // Copied data has the WAL of its timeline and may lack older history; without its own it cannot have come
-            // to be, so a missing file means that it began long before.
+            // A copied data directory may lack old history files. If a timeline has segments but no history file, it must have begun long
+            // before.
             Some(_) | None => return Ok(timeline),
         }
     }
     Ok(Timeline(1))
 }
 
-/// The newest timeline beyond `own` that has a true history file: one whose log has not come.
+/// The newest timeline after `own` that has a real history file. The member has received that file, but none of the timeline's WAL.
 pub fn expected_after(pg_wal: &Path, own: Timeline) -> io::Result<Option<Timeline>> {
     for timeline in histories(pg_wal)?.into_iter().rev().take_while(|timeline| *timeline > own) {
         if !read_fork(pg_wal, timeline)?.is_some_and(|fork| fork.burned) {
@@ -139,9 +141,9 @@ pub fn expected_after(pg_wal: &Path, own: Timeline) -> io::Result<Option<Timelin
     Ok(None)
 }
 
-/// Removes the histories of all timelines beyond `own`, and their segments, which hold nothing but what `own` has as well: an
-/// upstream sends a segment from its beginning. Without its history, one would pass for the log's timeline. Returns
-/// whose histories were removed.
+/// Removes the history files and segments of all timelines after `own`, and returns those timelines. Such segments hold only WAL that `own`
+/// also has, because an upstream sends a segment from its start. Left without their history file, they would be mistaken for the WAL's
+/// timeline.
 pub fn remove_after(pg_wal: &Path, own: Timeline) -> io::Result<Vec<Timeline>> {
     for entry in fs::read_dir(pg_wal)? {
         let entry = entry?;
@@ -158,9 +160,8 @@ pub fn remove_after(pg_wal: &Path, own: Timeline) -> io::Result<Vec<Timeline>> {
     Ok(removed)
 }
 
-/// Removes burned numbers beyond the newest true timeline. They are left by a promotion that did not happen, or came from
-/// an upstream whose own history file did not arrive any more; Postgres would take the last of them for its target.
-/// Returns what was removed.
+/// Removes the placeholder history files above the newest real timeline, and returns their timelines. They remain after an abandoned
+/// promotion, or if the upstream's real history file never arrived. Postgres would take the highest one as its recovery target.
 pub fn remove_leading_burned(pg_wal: &Path) -> io::Result<Vec<Timeline>> {
     let mut removed = Vec::new();
     for timeline in histories(pg_wal)?.into_iter().rev() {

@@ -1,5 +1,5 @@
-//! Whether an upstream can send what comes after the end of a standby's log. Its refusals say so as well, in whatever language its
-//! messages are; here it is told by positions, timelines and the names of its files.
+//! Checks whether an upstream can send the WAL that follows a standby's position. Postgres' own error messages may be translated, so this
+//! compares positions, timelines and segment names instead.
 
 use super::timelines;
 use crate::instance::handle::upstream_source::{UpstreamSource, try_connect_to_source};
@@ -11,27 +11,27 @@ use tokio_postgres::SimpleQueryMessage;
 
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// What the role of `pg_rewind` may read of a server's log. Only a primary says which timeline it is on.
+/// Reads an upstream's WAL position, segment names and history with the rights of the rewind role. Only a primary reports its timeline.
 const UPSTREAM_WAL: &str = "SELECT json_build_object('ends', CASE WHEN pg_is_in_recovery() \
        THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) ELSE pg_current_wal_flush_lsn() END, \
      'file', file, 'files', (SELECT json_agg(name) FROM pg_ls_dir('pg_wal', true, false) AS name), \
      'history', convert_from(pg_read_binary_file('pg_wal/' || left(file, 8) || '.history', 0, 1 << 20, true), 'UTF8')) \
      FROM (SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_walfile_name(pg_current_wal_insert_lsn()) END AS file) AS present";
 
-/// An upstream's log.
+/// The WAL that an upstream has.
 #[derive(Debug, Deserialize)]
 struct UpstreamWal {
     ends: Lsn,
-    /// Where a primary writes.
+    /// The name of the segment that a primary is writing. `None` on a standby.
     file: Option<String>,
-    /// In `pg_wal`.
+    /// The names of the files in `pg_wal`.
     files: Vec<String>,
-    /// The file of its timeline; none of the first.
+    /// The history file of the primary's timeline. Timeline 1 has none.
     history: Option<String>,
 }
 
 impl UpstreamWal {
-    /// Why a standby whose log ends at `position` cannot go on from here. `None` where it can, or where that cannot be told.
+    /// The reason why a standby whose WAL ends at `position` cannot stream from this upstream. `None` if it can, or if that is unknown.
     fn refusal(&self, position: Position, segment_bytes: u64) -> Option<String> {
         let Position { timeline, lsn } = position;
         let next = lsn.0 / segment_bytes;
@@ -52,7 +52,7 @@ impl UpstreamWal {
             .then(|| format!("its WAL ends at {position}, but the upstream's history left that timeline at {left}"))
     }
 
-    /// Where its history left an earlier timeline.
+    /// The LSN at which the upstream's history branched off an earlier timeline.
     fn left_at(&self, timeline: Timeline) -> Option<Lsn> {
         self.history.as_deref()?.lines().find_map(|line| {
             let mut words = line.split_whitespace();
@@ -63,7 +63,7 @@ impl UpstreamWal {
 }
 
 impl Instance {
-    /// Why `source` cannot go on with the log of this standby, which ends at `position`.
+    /// The reason why `source` cannot stream to this standby, whose WAL ends at `position`. `None` if no obstacle was found.
     pub async fn stream_refusal(
         &self,
         source: &UpstreamSource,
@@ -94,7 +94,7 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// A primary on timeline 7, which left 2 at 40 MiB and 5 at 50 MiB; its log goes from 32 to 70 MiB.
+    /// A primary on timeline 7, which left timeline 2 at 40 MiB and timeline 5 at 50 MiB. Its WAL reaches from 32 to 70 MiB.
     fn upstream_wal() -> UpstreamWal {
         UpstreamWal {
             ends: Lsn(70 * MIB),
@@ -133,7 +133,7 @@ mod tests {
     fn an_unknown_history_is_no_refusal() {
         assert_eq!(refused(&upstream_wal(), 3, 40), None, "a timeline that it does not know");
         assert_eq!(refused(&UpstreamWal { history: None, ..upstream_wal() }, 2, 41), None);
-        // Another standby says nothing of timelines.
+        // An upstream that is a standby reports no timeline, so only its end of WAL is checked.
         assert_eq!(refused(&UpstreamWal { file: None, ..upstream_wal() }, 2, 41), None);
         assert!(refused(&UpstreamWal { file: None, ..upstream_wal() }, 2, 71).is_some());
     }

@@ -1,9 +1,8 @@
-//! The log on a file system of its own: `pg_wal` is then a link, and each life of the data has a folder there.
+//! Manages WAL on a separate file system. `pg_wal` is then a symlink, and each incarnation has its own directory there:
+//! `<volume>/data/pgdata/pg_wal -> ../../wal/log/<incarnation>`.
 //!
-//! ```text
-//! <volume>/data/pgdata/pg_wal -> ../../wal/log/<incarnation>
-//! ```
-//! The link is relative: a fork's volume is mounted elsewhere, and has both. No other link out of a data directory is ours.
+//! The symlink is relative, because a fork's volume has both file systems under another mount point. pgstead creates no other symlink that
+//! leaves a data directory.
 
 use super::timelines::number_of_segment;
 use crate::files;
@@ -20,12 +19,12 @@ use std::path::{Component, Path, PathBuf};
 const PG_WAL: &str = "pg_wal";
 
 impl InstanceConfig {
-    /// The folder behind the link of a data directory of this volume; `None` where its log is within it, or elsewhere.
+    /// The directory on the WAL volume that `pg_wal` of `data_dir` links to. `None` if `pg_wal` is a real directory or links elsewhere.
     pub(crate) fn linked_wal_directory(&self, data_dir: &Path) -> io::Result<Option<PathBuf>> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(None) };
         let target = match fs::read_link(data_dir.join(PG_WAL)) {
             Ok(target) => target,
-            // It is a folder, or not there.
+            // `pg_wal` is a real directory, or does not exist.
             Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::NotFound) => return Ok(None),
             Err(error) => return Err(error),
         };
@@ -34,7 +33,7 @@ impl InstanceConfig {
         Ok(is_ours.then(|| wal_dir.join(name)))
     }
 
-    /// A link of the data directory that leads out of the volume: a tablespace, or log on another disk.
+    /// Finds a symlink that leads from the data directory out of the volume: a tablespace, or WAL on another disk.
     pub(crate) fn link_out_of_volume(&self) -> io::Result<Option<PathBuf>> {
         let own = self.linked_wal_directory(&self.data_dir)?.map(|_| self.pg_wal());
         for directory in [self.data_dir.clone(), self.data_dir.join("pg_tblspc")] {
@@ -48,7 +47,7 @@ impl InstanceConfig {
         Ok(None)
     }
 
-    /// This data directory and what is kept beside it, each with its log.
+    /// The data directory and the previous data beside it, each paired with its directory on the WAL volume.
     fn wal_directories_in_use(&self) -> io::Result<Vec<(PathBuf, PathBuf)>> {
         let beside = self.data_dir.parent().unwrap_or(&self.data_dir);
         let mut used = Vec::new();
@@ -61,7 +60,7 @@ impl InstanceConfig {
         Ok(used)
     }
 
-    /// Removes the logs of data that is gone.
+    /// Removes the directories on the WAL volume that no data directory links to.
     pub(crate) fn remove_unused_wal(&self) -> io::Result<()> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(()) };
         let used: BTreeSet<PathBuf> = self.wal_directories_in_use()?.into_iter().map(|(_, wal)| wal).collect();
@@ -75,18 +74,18 @@ impl InstanceConfig {
         Ok(())
     }
 
-    /// Where a program that makes data is to put the log, which makes the folder itself: a name that no other life has.
+    /// Chooses an unused path on the WAL volume for a new data directory. `initdb` or `pg_basebackup` creates the directory itself.
     fn new_wal_directory(&self) -> io::Result<Option<PathBuf>> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(None) };
         self.remove_unused_wal()?;
-        // A rewind takes the log along into the next life; so may a fork that of another member.
+        // The name may be taken: a rewind keeps the previous incarnation's WAL directory, and a fork keeps its source's.
         let plain = self.incarnation.to_string();
         let numbered = (2..).map(|number| format!("{plain}-{number}"));
         let mut paths = std::iter::once(plain.clone()).chain(numbered).map(|name| wal_dir.join(name));
         Ok(paths.find(|path| !fs::exists(path)))
     }
 
-    /// Such programs make a link of the whole path, which is another one in a fork.
+    /// Makes the `pg_wal` symlink relative. `initdb` and `pg_basebackup` create an absolute one, which would be wrong in a fork.
     fn make_link_relative(&self) -> io::Result<()> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(()) };
         let link = self.data_dir.join(PG_WAL);
@@ -105,10 +104,10 @@ impl InstanceConfig {
     }
 }
 
-/// Makes the link of the data directory the folder itself. `false`: there is no room for that.
+/// Replaces the `pg_wal` symlink with a real directory that holds a copy of the WAL. Returns false if there is not enough space.
 fn replace_link_with_copy(data_dir: &Path, wal: &Path) -> io::Result<bool> {
     let (link, new) = (data_dir.join(PG_WAL), data_dir.join("pg_wal.new"));
-    // Left of an attempt that was cut short: a folder before the exchange, the link after it.
+    // Clean up after an interrupted attempt. `pg_wal.new` is a directory before the exchange, and the old symlink after it.
     match fs::symlink_metadata(&new) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(&new)?,
         Ok(_) => fs::remove_file(&new)?,
@@ -136,21 +135,21 @@ fn replace_link_with_copy(data_dir: &Path, wal: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Of a folder's name: `<incarnation>`, or that with a number.
+/// Parses the name of a WAL directory, which is `<incarnation>` or `<incarnation>-<number>`.
 fn incarnation_of(name: &str) -> Option<Incarnation> {
     name.split('-').next()?.parse().ok()
 }
 
-/// From one folder to another, by what they have in common. Both are absolute, without links and dots.
+/// The relative path from one directory to another. Both paths must be absolute, without symlinks and dots.
 fn relative(from: &Path, to: &Path) -> Option<PathBuf> {
     let (from, to): (Vec<Component<'_>>, Vec<Component<'_>>) = (from.components().collect(), to.components().collect());
     let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
     let up = from[common..].iter().map(|_| Component::ParentDir);
-    // The root alone is not a volume.
+    // Two paths that share only the root directory are not on the same volume.
     (common > 1).then(|| up.chain(to[common..].iter().copied()).collect())
 }
 
-/// What `initdb` and `pg_basebackup` are told of the log; nothing where it belongs with the data.
+/// Makes room on the WAL volume, and returns the `--waldir` option for `initdb` and `pg_basebackup`. It is empty without a WAL volume.
 pub(crate) async fn prepare_waldir_option(config: &InstanceConfig) -> Result<Vec<String>, InstanceError> {
     move_kept_wal_inside(config).await?;
     let config = config.clone();
@@ -159,8 +158,8 @@ pub(crate) async fn prepare_waldir_option(config: &InstanceConfig) -> Result<Vec
     Ok(wal.map(|wal| format!("--waldir={}", wal.to_string_lossy())).into_iter().collect())
 }
 
-/// Data that is kept beside the next one gets the log that its recovery reads into its own folder, and no more of it: what has filled the
-/// log's file system would leave no room for the copy that is to take its place, and whoever moves the folder has all of it.
+/// Moves the WAL of previous data into that data's own directory, keeping only the segments that its recovery needs. A full WAL volume
+/// would leave no space for the new copy, and an operator who moves the directory then gets its WAL too.
 async fn move_kept_wal_inside(config: &InstanceConfig) -> Result<(), InstanceError> {
     if config.wal_dir.is_none() {
         return Ok(());
@@ -170,7 +169,7 @@ async fn move_kept_wal_inside(config: &InstanceConfig) -> Result<(), InstanceErr
     kept.retain(|(data_dir, _)| *data_dir != config.data_dir);
     for (data_dir, wal) in kept {
         let of_it = InstanceConfig { data_dir: data_dir.clone(), ..config.clone() };
-        // What cannot be read keeps all that it has.
+        // If the control file is unreadable, leave all WAL of this data directory where it is.
         let Ok(control) = ControlData::read(&of_it).await else { continue };
         let first = control.redo.0 / control.segment_bytes;
         let path = data_dir.clone();
@@ -192,7 +191,7 @@ async fn move_kept_wal_inside(config: &InstanceConfig) -> Result<(), InstanceErr
     Ok(())
 }
 
-/// Gives an empty data directory its link, where the log has a file system of its own.
+/// Creates the WAL directory and the `pg_wal` symlink for an empty data directory, if the member has a WAL volume.
 pub(crate) async fn link_wal_directory(config: &InstanceConfig) -> Result<(), InstanceError> {
     let config = config.clone();
     on_disk("link the WAL of", &config.data_dir.clone(), move || {
@@ -204,7 +203,7 @@ pub(crate) async fn link_wal_directory(config: &InstanceConfig) -> Result<(), In
     .await
 }
 
-/// After such a program, before the data is complete.
+/// Makes the `pg_wal` symlink relative after `initdb` or `pg_basebackup`. Call it before the data is marked as complete.
 pub(crate) async fn finish_wal_link(config: &InstanceConfig) -> Result<(), InstanceError> {
     let config = config.clone();
     on_disk("link the WAL of", &config.data_dir.clone(), move || config.make_link_relative()).await

@@ -41,7 +41,8 @@ pub async fn locale_mismatch(sql: &Sql, database: &str, spec: &DatabaseSpec) -> 
     }))
 }
 
-/// With those that it needs. They go where the extension says, or into `public`: our sessions have no other schema in their path.
+/// The statement that creates an extension and its dependencies. It sets `search_path` to `public` for extensions that name no schema,
+/// because pgstead's sessions have only `pg_catalog` in their path.
 pub fn create_extension(extension: &str) -> String {
     format!("SET search_path = public; CREATE EXTENSION IF NOT EXISTS {} CASCADE", name(extension))
 }

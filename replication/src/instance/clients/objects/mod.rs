@@ -1,5 +1,5 @@
-//! Roles, databases, extensions and passwords on the leader: those that the record names are made and kept so, and `asked` does what a person
-//! asks for. Nothing that the record does not name is changed.
+//! Creates and maintains the roles, databases, extensions and passwords that the record declares, on the leader. Objects that the record
+//! does not name are not changed. `requests` executes an operator's one-time requests.
 
 mod databases;
 mod requests;
@@ -20,18 +20,18 @@ use roles::{RoleFound, change_role, create_role, grant, roles_found, with_host_a
 use statements::{ask, list, run, session};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the record says of them.
+/// The roles, databases and passwords that the record declares for a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ObjectsWanted {
     pub roles: Roles,
     pub databases: Databases,
     pub passwords: BTreeMap<String, PasswordHeld>,
-    /// Owns databases whose spec names nobody.
+    /// The owner of each database whose spec names no owner.
     pub owner: String,
 }
 
 impl ObjectsWanted {
-    /// Every object, named for people: `role reporter`, `database shop`, `extension pg_trgm in database shop`.
+    /// A readable name for every object: `role reporter`, `database shop`, `extension pg_trgm in database shop`.
     pub fn names(&self) -> BTreeSet<String> {
         let mut names: BTreeSet<String> = self.roles.keys().map(|role| role_label(role)).collect();
         for (database, spec) in &self.databases {
@@ -52,7 +52,7 @@ fn extension_label(extension: &str, database: &str) -> String {
     format!("extension {extension} in database {database}")
 }
 
-/// Whether passwords were seen to fit what Postgres keeps: that costs milliseconds each, and changes seldom.
+/// Caches whether each role's password matches its stored verifier. A comparison costs milliseconds, and the result seldom changes.
 #[derive(Debug, Default)]
 pub struct PasswordsSeen(BTreeMap<String, (Secret, String, bool)>);
 
@@ -69,7 +69,7 @@ impl PasswordsSeen {
     }
 }
 
-/// Refusals are for the person who wrote the spec, and the next thing is tried all the same; anything else ends the attempt.
+/// Adds a statement that Postgres refused to `refused`, for the spec's author, so that the caller can continue. Returns any other error.
 fn note_refused(refused: &mut Vec<String>, what: &str, done: Result<(), InstanceError>) -> Result<(), InstanceError> {
     match done {
         Err(error) => match error.refusal() {
@@ -84,14 +84,14 @@ fn note_refused(refused: &mut Vec<String>, what: &str, done: Result<(), Instance
 }
 
 impl InstanceError {
-    /// What Postgres says against a statement, in its own words; `None` where it was something else, which may pass.
+    /// Postgres' message, detail and hint if it refused a statement. `None` for errors that may be temporary.
     pub fn refusal(&self) -> Option<String> {
         if let Self::ObjectRefused { why } = self {
             return Some(why.clone());
         }
         let Self::Sql { error, .. } = self else { return None };
         let said = error.as_db_error()?;
-        // Shutting down, cancelled, or short of something: it may be taken the next time.
+        // These SQLSTATE classes may succeed on retry: shutdown or cancel, lack of resources, lost connection, and rollback.
         if ["57", "53", "08", "40"].iter().any(|class| said.code().code().starts_with(class)) {
             return None;
         }
@@ -101,9 +101,9 @@ impl InstanceError {
 }
 
 impl Instance {
-    /// Makes what the record names and is not there, on the primary. What Postgres refuses is told, and who has another password than the
-    /// recorded one. `revision` is for the answer. `created` gets each new object, named as by [`ObjectsWanted::names`], also if a later
-    /// statement fails.
+    /// Creates the declared objects that are missing, on the primary. The result lists the statements that Postgres refused, and the roles
+    /// whose password differs from the record. `revision` is copied into the result. `created` gets each new object, named as by
+    /// [`ObjectsWanted::names`], even if a later statement fails.
     pub async fn ensure_objects(
         &self,
         wanted: &ObjectsWanted,
@@ -114,7 +114,7 @@ impl Instance {
         let sql = session(self, None).await?;
         let config = self.config();
         let mut refused = Vec::new();
-        // A right may be that of another one that is still to be made.
+        // Grant memberships after all roles exist, because a role may be a member of one that is created later.
         let mut late = Vec::new();
         let names = list(wanted.roles.keys().chain(wanted.passwords.keys()));
         let found = roles_found(&sql, &names).await?;
@@ -142,7 +142,8 @@ impl Instance {
         Ok(ObjectsSeen { revision, refused, other_passwords, host_access, recreated: BTreeSet::new() })
     }
 
-    /// Roles that have passwords which are not recorded. A role that is not there, or that cannot log in, has none to speak of.
+    /// Sets the recorded passwords that wait to be applied, and returns the other roles whose password differs from the record. Roles that
+    /// are missing or cannot log in are skipped.
     async fn ensure_passwords(
         &self,
         sql: &Sql,
@@ -213,7 +214,7 @@ impl Instance {
         created: &mut Vec<String>,
     ) -> Result<(), InstanceError> {
         let sql = match session(self, Some(database)).await {
-            // Such as a database that takes no connections.
+            // For example, the database may not allow connections.
             Err(error) if error.refusal().is_some() => {
                 return note_refused(refused, &format!("extensions in database {database}"), Err(error));
             }

@@ -1,4 +1,4 @@
-//! What a person asks the leader for: lists, and objects that are made or dropped at once.
+//! Executes an operator's requests on the leader: lists, creates, alters and drops roles, databases and extensions.
 
 use super::databases::{create_database, create_extension, locale_mismatch};
 use super::roles::{change_role, create_role, roles_found};
@@ -10,7 +10,7 @@ use crate::instance::{Instance, InstanceError};
 use pgstead_types::Secret;
 use pgstead_types::objects::{DatabaseSpec, ExtensionSeen, ObjectsAnswer, ObjectsAsked, RoleSpec};
 
-/// Databases whose extensions are listed: each takes a session of its own.
+/// The most databases whose extensions are listed, because each needs its own connection.
 const DATABASES_MAX: usize = 200;
 
 const ROLES: &str = "SELECT coalesce(json_agg(one), '[]') FROM (SELECT rolname AS name, rolcanlogin AS login, rolsuper AS superuser, \
@@ -38,7 +38,7 @@ async fn exists(sql: &Sql, table: &str, column: &str, object: &str) -> Result<bo
     Ok(sql.value("check whether it is there", &question).await?.is_some())
 }
 
-/// Runs the statement where the object is not as asked yet.
+/// Runs `statement` if `needed`, and reports whether it changed anything.
 async fn run_if_needed(sql: &Sql, needed: bool, statement: &str) -> Result<ObjectsAnswer, InstanceError> {
     if needed {
         run(sql, statement).await?;
@@ -47,7 +47,7 @@ async fn run_if_needed(sql: &Sql, needed: bool, statement: &str) -> Result<Objec
 }
 
 impl Instance {
-    /// On the primary. Doing it again changes nothing.
+    /// Executes one request on the primary. Repeating the request changes nothing more.
     pub async fn run_object_request(&self, asked: &ObjectsAsked) -> Result<ObjectsAnswer, InstanceError> {
         let sql = session(self, None).await?;
         match asked {
@@ -71,7 +71,7 @@ impl Instance {
             ObjectsAsked::UpdateExtension { name: extension, database } => {
                 let sql = session(self, Some(database)).await?;
                 let installed: Vec<ExtensionSeen> = ask(&sql, EXTENSIONS).await?;
-                // For a missing extension the statement runs, so that Postgres says so.
+                // For a missing extension the statement still runs, so that the operator gets Postgres' error.
                 let is_current = installed.iter().any(|one| one.name == *extension && one.newer.is_none());
                 run_if_needed(&sql, !is_current, &format!("ALTER EXTENSION {} UPDATE", name(extension))).await
             }
@@ -120,7 +120,7 @@ impl Instance {
         if statements.is_empty() {
             return Ok(ObjectsAnswer::Done { changed: false });
         }
-        // Statements that are sent together are one transaction.
+        // Postgres runs the statements of one query string in one transaction.
         run(sql, &statements.join("; ")).await?;
         Ok(ObjectsAnswer::Altered)
     }
@@ -164,7 +164,7 @@ impl Instance {
     }
 }
 
-/// For a fork: roles of the source that have passwords get those that they have now, or none.
+/// The statement that sets a role's password in a fork to the given verifier, or removes the password.
 pub(crate) fn take_verifier(role: &str, verifier: Option<&Secret>) -> String {
     match verifier {
         Some(verifier) => format!("ALTER ROLE {} PASSWORD {}", name(role), text(verifier.expose())),

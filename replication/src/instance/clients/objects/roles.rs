@@ -10,9 +10,9 @@ use pgstead_types::objects::{HOST_ACCESS_ROLES, RoleSpec};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From this major version on, each grant says itself whether the member inherits the role's privileges.
+/// From this major version on, each grant of a role has its own `INHERIT` option.
 const GRANT_OPTIONS_SINCE: u16 = 16;
-/// The names go into every report and into one finding.
+/// The most roles with host access that are listed, because their names go into every report and into one finding.
 const HOST_ACCESS_MAX: usize = 20;
 
 #[derive(Deserialize)]
@@ -20,12 +20,12 @@ pub struct RoleFound {
     pub login: bool,
     createdb: bool,
     connection_limit: i32,
-    /// Without grants that lack `INHERIT`.
+    /// The roles that this role is a member of, without grants that lack `INHERIT`.
     member_of: BTreeSet<String>,
     pub verifier: Option<String>,
 }
 
-/// `names` is an SQL array.
+/// Reads the attributes of the named roles from `pg_authid`. `names` is an SQL array expression.
 pub async fn roles_found(sql: &Sql, names: &str) -> Result<BTreeMap<String, RoleFound>, InstanceError> {
     let question = format!(
         "SELECT coalesce(json_object_agg(rolname, json_build_object('login', rolcanlogin, 'createdb', rolcreatedb, \

@@ -1,15 +1,15 @@
-//! The session in which objects are changed, and the quoting of names and texts for it.
+//! Opens the session that changes roles and databases, and quotes identifiers and literals for it.
 
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// Making a database copies a template, and a commit waits for standbys.
+/// Longer than for other statements, because `CREATE DATABASE` copies a template and each commit waits for standbys.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(60);
 const DOING: &str = "manage roles and databases";
 
-/// A session for statements that people count on: each waits for as many standbys as their own commits do. What they say stays out of logs.
+/// Opens a session on the primary whose commits wait for standbys, like those of clients. Its statements stay out of the server log.
 pub async fn session(instance: &Instance, database: Option<&str>) -> Result<Sql, InstanceError> {
     let config = instance.config();
     let sql = match database {
@@ -28,13 +28,13 @@ pub async fn session(instance: &Instance, database: Option<&str>) -> Result<Sql,
 pub async fn run(sql: &Sql, statement: &str) -> Result<(), InstanceError> {
     let done = sql.values_within(DOING, statement, STATEMENT_TIME_MAX).await;
     if let Err(InstanceError::SqlTooSlow { .. }) = done {
-        // Its session would stay for as long as no standby confirms, and the next attempt's beside it.
+        // Cancel the statement. Otherwise its backend would wait until a standby acknowledges, and each retry would add another.
         sql.cancel().await;
     }
     done.map(drop)
 }
 
-/// One row of JSON.
+/// Runs a query that returns one JSON value, and parses it.
 pub async fn ask<T: DeserializeOwned>(sql: &Sql, question: &str) -> Result<T, InstanceError> {
     let answer = sql.value(DOING, question).await?.unwrap_or_default();
     serde_json::from_str(&answer).map_err(|error| InstanceError::SqlAnswer {
@@ -47,7 +47,7 @@ pub fn name(text: &str) -> String {
     format!("\"{}\"", text.replace('"', "\"\""))
 }
 
-/// Our sessions have `standard_conforming_strings`.
+/// Quotes a string literal. Backslashes need no escaping, because pgstead's sessions set `standard_conforming_strings`.
 pub fn text(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }

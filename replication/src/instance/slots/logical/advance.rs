@@ -1,5 +1,5 @@
-//! Copies of logical slots on a standby: moved along to where the leader's are, dropped with them, and judged at each look. Before
-//! Postgres 17 nobody else does. `slot_judged` says when one is good, `copied` keeps the note of it.
+//! Keeps a standby's copies of logical slots in step with the leader, on Postgres 15 and 16. It advances each copy to the position of the
+//! leader's slot, drops copies of dropped slots, and updates their readiness.
 
 use super::readiness::{Leader, Readiness, Slot, TrackedCopies, calc_readiness, last_rewriting, logical_slots};
 use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, Sql, first_columns};
@@ -13,17 +13,18 @@ use serde::Deserialize;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// For a slot to be moved one step along: it is read from where its oldest open transaction began. Nobody waits for it.
+/// The time limit for one `pg_replication_slot_advance`, which decodes from the start of the slot's oldest open transaction. No other work
+/// waits for it.
 const ADVANCE_TIME_MAX: Duration = Duration::from_secs(60);
-/// So many steps as fit in this at one look: other slots wait for their turn.
+/// After this time, one round stops advancing a slot, so that the other slots get their turn.
 const STEPS_TIME: Duration = Duration::from_secs(10);
-/// What is read is lost where a step is cut short.
+/// The most WAL that one call advances a slot by. An interrupted call loses all its progress.
 const STEP_BYTES: u64 = 128 << 20;
-/// Reading is a core's work, and may be in vain.
+/// The longest pause between advances of a slot. Decoding occupies a CPU core, and may fail again.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-/// A quarter of a core at most; after failures less and less.
+/// The pause before a slot is advanced again. It limits decoding to a quarter of a core, and doubles with each consecutive failure.
 fn calc_pause(failures: u32, took: Duration) -> Duration {
     let pause = match failures.checked_sub(1) {
         None => took * 3,
@@ -32,7 +33,7 @@ fn calc_pause(failures: u32, took: Duration) -> Duration {
     pause.min(PAUSE_MAX)
 }
 
-/// Whom the leader keeps what for, in one answer.
+/// The leader's answer about its role, its version, and the catalog rows that it retains for this member.
 #[derive(Deserialize)]
 struct LeaderRow {
     primary: bool,
@@ -44,8 +45,8 @@ struct LeaderRow {
 }
 
 impl Instance {
-    /// Moves the copies on this standby to where the leader's slots are, drops those that the leader has no more, and notes which of
-    /// them a consumer could go on with. It may take long; nobody is to wait for it.
+    /// Advances this standby's copies of logical slots to the leader's positions, and drops those that the leader no longer has. Then it
+    /// records which copies a consumer could continue from. This may take long, so run it in the background.
     pub async fn sync_slot_copies(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
         let Some(mut note) = self.copies_under(source.of).await? else { return Ok(()) };
         if note.copies.is_empty() {
@@ -82,7 +83,7 @@ impl Instance {
         let there = noted_slots(&sql, config.major, &note).await?;
         let readiness = |slot: &Slot| {
             let before = note.copies.get(&slot.name).copied().unwrap_or_default();
-            // Where the leader has none it is left, or in use just now and dropped the next time.
+            // A slot without an original on the leader is either left over and kept, or is in use and will be dropped in the next round.
             let unknown = Readiness { left: before.left, ..Readiness::default() };
             let readiness =
                 leader.slot_of(slot).map_or(unknown, |original| calc_readiness(before, slot, original, &leader));
@@ -96,7 +97,7 @@ impl Instance {
         self.save_readiness(source.of, note).await
     }
 
-    /// Nobody can move them along: they would keep log and rows for nothing.
+    /// Drops the copies when they cannot be advanced, because they would retain WAL and catalog rows for nothing.
     async fn drop_all(
         &self,
         sql: &Sql,
@@ -119,7 +120,7 @@ impl Instance {
     async fn ask_leader(&self, source: &UpstreamSource) -> Result<Leader, InstanceError> {
         let config = self.config();
         let doing = "ask the leader for its logical slots";
-        // One after the other: by when the slots are looked at, that is kept.
+        // Read the retained `catalog_xmin` before the slots, so that it is known to be in force when the slots are read.
         let text = format!(
             "SELECT json_build_object('primary', NOT pg_is_in_recovery(), 'settled', {SETTLED}, \
                'version', current_setting('server_version_num')::int, 'held', catalog_xmin::text::bigint, \
@@ -153,8 +154,9 @@ impl Instance {
         })
     }
 
-    /// As far as the leader's slot is and the log was replayed here, in steps. To where its log was read: not where it is beyond
-    /// both, or its log is not there. What was read to `read` and need not move is not read again.
+    /// Advances a copy in steps, up to the leader's slot or this standby's replay position, unless it must pause. Returns the position up
+    /// to which its WAL was decoded, or `None` if nothing was decoded, for example because the copy is ahead or lacks its WAL. A copy that
+    /// was decoded up to `read` and need not move is skipped.
     async fn advance_paced(&self, slot: &Slot, upto: Lsn, read: Option<Lsn>) -> Option<Lsn> {
         let begun = Tick::now();
         let was_read = read.is_some_and(|read| slot.confirmed <= read);
@@ -184,7 +186,7 @@ impl Instance {
         begun: Tick,
         reached: &mut Option<Lsn>,
     ) -> Result<(), InstanceError> {
-        // Before 17 only from its own database.
+        // Before version 17, a logical slot can only be advanced from its own database.
         let sql = Sql::try_connect_to(&self.config(), slot.what.0.as_deref().unwrap_or("postgres")).await?;
         let doing = "advance a copied slot";
         while reached.is_none_or(|reached| reached < upto) && Tick::now().since(begun) < STEPS_TIME {
@@ -200,10 +202,11 @@ impl Instance {
     }
 }
 
-/// Whether a leader has none left of the copies that it may have had and that may lack something.
+/// An SQL expression that is true on a leader that has dropped all possibly incomplete copies from its time as standby.
 pub const SETTLED: &str = "coalesce(current_setting('pgstead.slots_settled', true) = 'on', false)";
 
-/// No row where it cannot be moved. `was_read`: its log was, to where it is.
+/// SQL that advances a slot by one step, and returns no row if the slot cannot move. Unless `was_read` is set, it also runs when the slot
+/// is at its target, to prove that the slot's WAL can be decoded.
 fn step(name: &str, upto: Lsn, was_read: bool) -> String {
     let from = if was_read { ">" } else { ">=" };
     format!(
@@ -230,7 +233,7 @@ pub(crate) fn slots_in(rows: Vec<Option<String>>) -> Result<Vec<Slot>, InstanceE
     rows.into_iter().flatten().map(slot).collect()
 }
 
-/// On a standby alone: once it leads they may be good.
+/// Drops a copy of a slot, but only while Postgres is in recovery. After a promotion, the slot may be valid and needed.
 async fn drop_slot(sql: &Sql, name: &str) -> Result<(), InstanceError> {
     let text = format!(
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \

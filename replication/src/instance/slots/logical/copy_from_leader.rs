@@ -1,5 +1,5 @@
-//! Copies of the leader's logical slots, written while this member's Postgres is down: before 17 none can be made on a standby that
-//! runs. `slots_tended` says what becomes of them.
+//! Copies the leader's logical slots into `pg_replslot` while this member's Postgres is down. Postgres 15 and 16 cannot create such copies
+//! on a running standby. `advance` then keeps them up to date.
 
 use super::advance::SETTLED;
 use super::copy_tracking::{slots_on_disk, tracked_copies_under};
@@ -22,32 +22,32 @@ use std::path::Path;
 use std::time::Duration;
 use tokio_postgres::SimpleQueryMessage;
 
-/// A leader that does not answer must not hold a start up.
+/// The time limit for reading the leader's slots. An unresponsive leader must not delay this member's start.
 const COPY_TIME_MAX: Duration = Duration::from_secs(2);
-/// A state of decoding has a few bytes for each transaction that was open.
+/// The size limit for a decoding snapshot file, which holds only a few bytes per transaction.
 const SNAPSHOT_BYTES_MAX: usize = 16 << 20;
 
-/// A slot as the leader has it on disk.
+/// A logical slot as read from the leader's disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct LeaderSlot {
     state: Vec<u8>,
     slot: SlotState,
-    /// Where decoding goes on from, with what was known there. None where nothing was open.
+    /// The decoding snapshot at the slot's `restart_lsn`, from `pg_logical/snapshots`. `None` if the leader has no such file.
     snapshot: Option<Vec<u8>>,
 }
 
-/// What is in `pg_replslot` and `pg_wal` here.
+/// The slots and the WAL that this member has on disk.
 #[derive(Debug, Default)]
 struct LocalSlots {
-    /// Logical slots that came from a leader or are left from when this member led, and are not known to be good.
+    /// Logical slots that may be overwritten: earlier copies, or slots from this member's time as leader, that may be incomplete.
     replaceable: BTreeSet<String>,
     others: BTreeSet<String>,
-    /// For further slots.
+    /// How many more slots fit into `max_replication_slots`, after those reserved for members.
     free_slots: usize,
     oldest_wal: Option<Lsn>,
 }
 
-/// Those to be written, and why the others are not.
+/// Splits the leader's slots into those to copy, and those to skip with the reason for each.
 fn choose(offered: Vec<LeaderSlot>, local: &LocalSlots) -> (Vec<LeaderSlot>, BTreeMap<String, &'static str>) {
     let (mut chosen, mut skipped) = (Vec::new(), BTreeMap::new());
     let mut free_slots = local.free_slots;
@@ -88,7 +88,7 @@ impl LocalSlots {
     }
 }
 
-/// Postgres sees the folder whole or not at all: it removes what is called `.tmp` at its start.
+/// Writes a copy of a slot atomically. A new slot is built in a `.tmp` directory, which Postgres removes at startup if it is left over.
 fn write(config: &InstanceConfig, offer: &LeaderSlot) -> io::Result<()> {
     let (data, owner) = (&config.data_dir, config.owner());
     if let Some(snapshot) = &offer.snapshot {
@@ -109,17 +109,17 @@ fn write(config: &InstanceConfig, offer: &LeaderSlot) -> io::Result<()> {
     files::sync_parent(&directory)
 }
 
-/// A link to one is none.
+/// True for a real directory, and false for a symlink to one.
 fn is_directory(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|found| found.is_dir())
 }
 
-/// As Postgres calls it.
+/// The name that Postgres gives the decoding snapshot file for this LSN.
 fn snapshot_name(at: Lsn) -> String {
     format!("{}.snap", at.to_string().replace('/', "-"))
 }
 
-/// `\x` and digits, as Postgres writes bytes.
+/// Parses a `bytea` in hex format, such as `\x00ff`.
 fn bytes_of(text: &str) -> Option<Vec<u8>> {
     let digits = text.strip_prefix("\\x")?.as_bytes();
     let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
@@ -127,8 +127,8 @@ fn bytes_of(text: &str) -> Option<Vec<u8>> {
 }
 
 impl Instance {
-    /// Writes the leader's logical slots to a member that is about to be started for them. What is there and known to be good stays.
-    /// Those that were written.
+    /// Copies the leader's logical slots to this stopped member, and returns the names of the slots written. Existing copies that are ready
+    /// are kept.
     pub async fn copy_slots(&self, source: &UpstreamSource) -> Result<Vec<String>, InstanceError> {
         let config = self.config();
         if config.major >= 17 {
@@ -140,7 +140,7 @@ impl Instance {
         }
         self.must_be_down().await?;
         let control: ControlData = self.control_data().await?;
-        // Postgres does not start over such a slot otherwise.
+        // Without `wal_level = logical`, Postgres would refuse to start with a logical slot.
         if !(config.logical_replication || control.logical || self.applied().logical) {
             return Ok(Vec::new());
         }
@@ -168,7 +168,7 @@ impl Instance {
         Ok(names)
     }
 
-    /// Slots that did not change while they and what decoding of them goes on from were read.
+    /// Reads the state files and decoding snapshots of the leader's logical slots. It omits slots that advanced during the read.
     async fn offered(&self, source: &UpstreamSource) -> Result<Vec<LeaderSlot>, InstanceError> {
         let doing = "read the leader's logical slots";
         let leader = try_connect_to_source(&self.config(), source).await?;
@@ -204,7 +204,8 @@ fn can_copy(version: Option<u32>) -> Result<(), InstanceError> {
     can_copy_slots(version.unwrap_or_default()).map_err(|needed| InstanceError::MinorTooOld { needed })
 }
 
-/// By both answers: what was read, and where the slots are afterwards. While a slot is where it was, so is what it needs.
+/// Keeps the slots whose `restart_lsn` is the same in the state file and in the queries before and after reading it. While `restart_lsn`
+/// stays the same, Postgres keeps the slot's snapshot file.
 fn unchanged(rows: &[Vec<Option<String>>]) -> Vec<LeaderSlot> {
     let text = |row: &[Option<String>], at: usize| row.get(at).cloned().flatten();
     let after: BTreeMap<String, String> =

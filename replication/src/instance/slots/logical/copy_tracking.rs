@@ -1,6 +1,5 @@
-//! The note of the logical slots that came from a leader, or are left from when this member led, before Postgres 17, which keeps
-//! them itself: what is on disk of it, and what a member does by it that leads. `slot_copy` makes copies, `slots_tended` moves them
-//! along, `slot_judged` says which of them are good.
+//! Tracks a standby's copies of logical slots in a file beside the data directory, for Postgres 15 and 16. After a promotion, it drops the
+//! copies that may be incomplete before consumers are admitted.
 
 use super::advance::slots_in;
 use super::readiness::{TrackedCopies, logical_slots};
@@ -20,10 +19,10 @@ use std::path::PathBuf;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// Consumers wait for it, and the next step. What takes longer is done at a later look.
+/// How long dropping incomplete copies may take. Consumers and the member's next step wait for it. After a timeout, a later call retries.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// By their folders: `None` for what is no whole logical slot.
+/// Reads all slots in `pg_replslot`. The state is `None` for a slot that is not a valid, persistent logical slot.
 pub(crate) fn slots_on_disk(config: &InstanceConfig) -> io::Result<BTreeMap<String, Option<SlotState>>> {
     let mut slots = BTreeMap::new();
     for entry in fs::read_dir(config.data_dir.join("pg_replslot"))? {
@@ -42,15 +41,15 @@ pub(crate) fn slots_on_disk(config: &InstanceConfig) -> io::Result<BTreeMap<Stri
     Ok(slots)
 }
 
-/// All logical slots that there are, with nothing known of them.
+/// Tracks every logical slot on disk as left over from this member's time as leader, and so as not ready.
 fn found(config: &InstanceConfig) -> io::Result<TrackedCopies> {
     let logical = slots_on_disk(config)?.into_iter().filter(|(_, state)| state.is_some());
     Ok(TrackedCopies::found(config.incarnation, logical.map(|(name, _)| name)))
 }
 
 impl Instance {
-    /// From here on what the leader removes is removed here as well: unless this very upstream was followed before, no slot is known
-    /// to have all that it needs. Slots that are made from here on are people's.
+    /// Records that this member starts to follow `of`. It will replay that leader's removal of catalog rows, so no copy stays ready unless
+    /// `of` was its upstream already. Slots that users create on this standby later are not tracked.
     pub(crate) async fn note_follows(&self, of: Upstream) -> Result<(), InstanceError> {
         if !self.applied().copies_logical_slots(self.config().major) {
             return Ok(());
@@ -59,7 +58,7 @@ impl Instance {
         self.note_under(of).await.map(drop)
     }
 
-    /// The caller has locked the note.
+    /// Updates the tracking file for the upstream `of`. The caller must hold the `copies` lock.
     async fn note_under(&self, of: Upstream) -> Result<TrackedCopies, InstanceError> {
         let next = tracked_copies_under(&self.config(), of)?;
         if read_tracked_copies(&self.config())?.as_ref() != Some(&next) {
@@ -68,18 +67,18 @@ impl Instance {
         Ok(next)
     }
 
-    /// What is known of them, for as long as it follows `of`.
+    /// The tracked copies of slots. `None` if this member does not follow `of`, or if pgstead does not copy its slots.
     pub(crate) async fn copies_under(&self, of: Upstream) -> Result<Option<TrackedCopies>, InstanceError> {
         let follows = || self.applied().upstream() == Some(of);
         if !self.applied().copies_logical_slots(self.config().major) || !follows() {
             return Ok(None);
         }
         let _noting = self.copies.lock().await;
-        // One that was found running may have been told by a daemon that kept no such note.
+        // The tracking file may be missing if an older daemon started this Postgres, so create it if needed.
         if follows() { self.note_under(of).await.map(Some) } else { Ok(None) }
     }
 
-    /// Notes slots that are about to be written: nothing is known of them.
+    /// Tracks slots that are about to be copied from the leader, as not ready.
     pub(crate) async fn note_made(&self, of: Upstream, names: &[String]) -> Result<(), InstanceError> {
         let _noting = self.copies.lock().await;
         let mut note = tracked_copies_under(&self.config(), of)?;
@@ -87,15 +86,15 @@ impl Instance {
         write_tracked_copies(&self.config(), note).await
     }
 
-    /// Unless it follows another one by now.
+    /// Saves the readiness of the copies, unless the member has changed its upstream meanwhile.
     pub(crate) async fn save_readiness(&self, of: Upstream, note: TrackedCopies) -> Result<(), InstanceError> {
         let _noting = self.copies.lock().await;
         let held = read_tracked_copies(&self.config())?.filter(|held| held.life == note.life && held.of == Some(of));
         if held.is_none_or(|held| held == note) { Ok(()) } else { write_tracked_copies(&self.config(), note).await }
     }
 
-    /// On a member that leads: copies that are not known to be good are dropped, so that their consumers are told to start over. The
-    /// others are its own from then on.
+    /// On a new leader, drops the copies of slots that may be incomplete, so that their consumers get an error instead of missing changes.
+    /// The other copies become ordinary slots.
     async fn settle_copies(&self) -> Result<(), InstanceError> {
         let _noting = self.copies.lock().await;
         let begun = Tick::now();
@@ -110,7 +109,7 @@ impl Instance {
         on_disk("remove", &path.clone(), move || files::remove(&path).and_then(|_| files::sync_parent(&path))).await
     }
 
-    /// Until none is there.
+    /// Drops the possibly incomplete copies, and repeats until none is left.
     async fn drop_incomplete(&self, note: &TrackedCopies) -> Result<(), InstanceError> {
         let doing = "drop incomplete copies of slots";
         let listed = logical_slots(self.config().major);
@@ -130,7 +129,7 @@ impl Instance {
                      must start over");
             }
             let names = incomplete.iter().map(|name| format!("'{name}'")).collect::<Vec<_>>().join(", ");
-            // One that moves it along may not have ended yet.
+            // A backend that was advancing the copy may still hold the slot.
             let text = format!(
                 "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name IN ({names}) AND active; \
                  SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ({names}) AND NOT active"
@@ -140,7 +139,8 @@ impl Instance {
         }
     }
 
-    /// Has consumers wait where it leads and has slots that may lack something; whether it has.
+    /// Makes the next configuration reject consumers if this is a primary that may have incomplete copies of slots. Returns true in that
+    /// case.
     pub(crate) async fn hold_consumers(&self) -> Result<bool, InstanceError> {
         let copies = self.applied().copies_logical_slots(self.config().major) && may_have_copies(&self.config());
         let wait = copies && !self.is_in_recovery().await?;
@@ -148,7 +148,8 @@ impl Instance {
         Ok(wait)
     }
 
-    /// Lets consumers in that had to wait for it, and has standbys told that the slots here are good.
+    /// On a new leader, drops incomplete copies of slots, admits the blocked consumers, and tells standbys that the remaining slots are
+    /// valid.
     pub async fn settle_waiting_consumers(&self) -> Result<(), InstanceError> {
         let applied = self.applied();
         let settled = applied.slots_settled && !applied.consumers_wait;
@@ -165,7 +166,7 @@ impl Instance {
         }
         let told = self.reload().await;
         if told.is_err() {
-            // What Postgres has loaded nobody knows: it is told again, by another daemon as well.
+            // It is unknown whether the reload took effect. Save that, so that this daemon or the next one repeats it.
             let config = self.config();
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
             applied.consumers_wait = true;
@@ -174,7 +175,7 @@ impl Instance {
         told
     }
 
-    /// On a standby: which of its slots are copies, and which of those are not complete.
+    /// Marks pgstead's copies in a standby's slot report as Postgres 17 would: `synced`, and `temporary` until they are ready.
     pub(crate) fn mark_copies(&self, slots: &mut [SlotSeen]) {
         if !self.applied().copies_logical_slots(self.config().major) {
             return;
@@ -189,7 +190,8 @@ impl Instance {
     }
 }
 
-/// `None`: its logical slots are its own. What cannot be understood, or is of other data, vouches for none of them.
+/// Reads the tracking file. `None` means that the member's logical slots are originals. If the file is unreadable or from another
+/// incarnation, every logical slot counts as not ready.
 pub(crate) fn read_tracked_copies(config: &InstanceConfig) -> Result<Option<TrackedCopies>, InstanceError> {
     match files::read_json::<TrackedCopies>(&slot_copies_path(config)) {
         Ok(None) => Ok(None),
@@ -198,7 +200,8 @@ pub(crate) fn read_tracked_copies(config: &InstanceConfig) -> Result<Option<Trac
     }
 }
 
-/// The same where there is no note, and before one is made: its slots are from when it led.
+/// The tracked copies for a member that follows `of`. Without a tracking file, its logical slots count as left over from its time as
+/// leader.
 pub(crate) fn tracked_copies_under(config: &InstanceConfig, of: Upstream) -> Result<TrackedCopies, InstanceError> {
     let known = match read_tracked_copies(config)? {
         Some(known) => known,

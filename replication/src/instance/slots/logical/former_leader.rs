@@ -1,5 +1,5 @@
-//! Consumers of logical slots: their role, their slots after a change of leader, and the places that they must leave to members.
-//! Nothing of this is on the way to a promotion.
+//! Finds and drops the logical slots that a former leader still has as a standby. They block Postgres 17's slot synchronization. A
+//! promotion never waits for this.
 
 use crate::instance::connection::local_sql::BRIEF_QUERY_TIME_MAX;
 use crate::instance::handle::upstream_source::{UpstreamSource, try_connect_to_source};
@@ -7,21 +7,21 @@ use crate::instance::{Instance, InstanceError};
 use std::collections::BTreeSet;
 use tokio_postgres::SimpleQueryMessage;
 
-/// A member that led has its logical slots still, as its own, and Postgres copies none over one of the same name. `synced` marks
-/// the copies.
+/// An SQL condition for the logical slots that a standby still has from its time as leader. Postgres does not synchronize a slot over an
+/// existing one of the same name. Synchronized copies have `synced` set.
 const LEFT_OVER: &str =
     "pg_is_in_recovery() AND slot_type = 'logical' AND failover AND NOT synced AND NOT active AND NOT temporary";
-/// Those that Postgres would copy from the leader.
+/// Lists the leader's slots that Postgres synchronizes to standbys.
 const COPIED: &str = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND failover AND NOT temporary \
      AND invalidation_reason IS NULL";
 
 impl Instance {
-    /// Whether the running Postgres was started for logical slots.
+    /// True if the running Postgres was started with `wal_level = logical`.
     pub fn is_logical(&self) -> bool {
         self.applied().logical
     }
 
-    /// Logical slots from a time when this standby led that keep it from having copies of the leader's.
+    /// Lists the logical slots that this standby has from its time as leader. They prevent the synchronization of the new leader's slots.
     pub async fn slots_left_over(&self) -> Result<BTreeSet<String>, InstanceError> {
         let config = self.config();
         if !self.applied().keeps_logical_slots(config.major) {
@@ -32,8 +32,8 @@ impl Instance {
         Ok(names.into_iter().flatten().collect())
     }
 
-    /// Drops those of them that the leader has too, so that Postgres copies the leader's here. What the leader does not have may
-    /// be the last of its kind, and is for a person.
+    /// Drops each left-over logical slot that the leader also has, so that Postgres synchronizes the leader's. A slot that the leader lacks
+    /// may be the last copy, and is left for an administrator.
     pub async fn drop_slots_left_over(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
         let left = self.slots_left_over().await?;
         if left.is_empty() {
@@ -52,7 +52,7 @@ impl Instance {
         };
         let copied: BTreeSet<String> = rows.iter().filter_map(name).collect();
         for slot in left.intersection(&copied) {
-            // A slot's name is of lower-case letters, digits and underscores.
+            // Slot names have only lower-case letters, digits and underscores, so they need no escaping.
             let text = format!(
                 "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {LEFT_OVER} AND slot_name = '{slot}'"
             );

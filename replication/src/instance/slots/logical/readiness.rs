@@ -1,23 +1,23 @@
-//! Whether a copy of a logical slot lacks nothing, by what was seen of it, of the leader's slot, and of what the leader keeps. No
-//! input or output: `slots_tended` looks, `copied` keeps the note.
+//! Decides whether a standby's copy of a logical slot is complete, so that a consumer could continue from it after a failover. No I/O.
 //!
-//! A slot needs rows of the catalogs that its leader may remove as soon as nobody there needs them any more, and Postgres 15 says
-//! nothing when they are gone. So a copy counts only once it was seen that they are kept for it, and what was seen under one leader
-//! says nothing under another (`docs/decisions/0026-logical-slots.md`).
+//! A logical slot needs catalog rows that the leader may vacuum once its own slots are past them, and Postgres 15 reports no error when
+//! they are gone. So a copy is ready only after the leader was observed to retain them, and only under that leader
+//! (`docs/decisions/0026-logical-slots.md`).
 
 use pgstead_types::report::Upstream;
 use pgstead_types::{Incarnation, Lsn};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What is known of the logical slots that a member had when it began to follow somebody, and of those that were written since.
-/// Without this note it has followed nobody since it led, and its slots are good. Others are people's, made on a standby.
+/// The content of the tracking file: the logical slots that a member had when it began to follow an upstream, and those copied since.
+/// Without the file, the member has not followed since it led, and its slots are valid. Untracked slots were created by users on the
+/// standby.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TrackedCopies {
     pub life: Incarnation,
-    /// Under whom the copies were judged. A leader has another view of what may go.
+    /// The upstream under which the copies were checked. Another leader may have vacuumed other rows.
     pub of: Option<Upstream>,
-    /// The stream by which the leader has heard what to keep. Between two of them it may have kept nothing.
+    /// Identifies the WAL sender that carried the standby's feedback. Between two senders, the leader may have retained no rows.
     #[serde(default)]
     pub stream: Option<String>,
     pub copies: BTreeMap<String, Readiness>,
@@ -25,24 +25,24 @@ pub struct TrackedCopies {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Readiness {
-    /// A consumer misses nothing that goes on here, from `passes` on.
+    /// True if a consumer could continue from this copy without missing changes, provided that the copy has reached `passes`.
     pub ready: bool,
-    /// From when this member led, and the leader was not seen to have it.
+    /// True if the slot is left from this member's time as leader, and has not been matched with a slot of the current leader.
     #[serde(default)]
     pub left: bool,
-    /// From here on it needs no rows that may be gone: 0 where none are, or what the leader's slot had confirmed when rows were
-    /// first seen to be kept for the copy.
+    /// The position from which the copy needs no catalog rows that may be vacuumed. It is 0 if none can be gone. Otherwise it is the
+    /// confirmed position of the leader's slot when the leader was first seen to retain rows for the copy.
     pub passes: Option<Lsn>,
-    /// Its log was read to here, on this member.
+    /// The position up to which this member has decoded the slot's WAL, which proves that it has that WAL.
     #[serde(default)]
     pub read: Option<Lsn>,
 }
 
-/// A logical slot, here or on the leader.
+/// A logical slot from `pg_replication_slots`, on this standby or on the leader.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Slot {
     pub name: String,
-    /// All that tells whether two slots of a name are the same. The first is its database.
+    /// The slot's database, plugin and `two_phase`. Two slots of the same name are the same slot only if these match.
     pub what: (Option<String>, Option<String>, bool),
     pub confirmed: Lsn,
     pub restart: Lsn,
@@ -50,30 +50,31 @@ pub struct Slot {
     pub lost: bool,
 }
 
-/// What the leader said of itself in one answer, and of its logical slots after that.
+/// The leader's state from one query, and its logical slots from the query after it.
 #[derive(Clone, Debug, Default)]
 pub struct Leader {
-    /// None of its slots is a copy that may lack something.
+    /// True if the leader has no possibly incomplete copies of slots from its own time as standby.
     pub settled: bool,
     pub version: u32,
-    /// The oldest transaction whose rows it keeps for this member.
+    /// The `catalog_xmin` of this member's physical slot on the leader: the oldest transaction whose catalog rows the leader retains for
+    /// it.
     pub held: Option<u32>,
-    /// `None` while nothing streams.
+    /// Identifies this member's WAL sender on the leader. `None` while the member does not stream.
     pub stream: Option<String>,
-    /// Where the last rewriting of a catalog began of which it keeps what decoding needs. Only members that had a slot by then have
-    /// kept that.
+    /// The LSN of the last catalog rewrite for which the leader keeps files in `pg_logical/mappings`. A standby keeps those files only if
+    /// it had a logical slot at that time.
     pub rewritten: Option<Lsn>,
     pub slots: BTreeMap<String, Slot>,
 }
 
 impl Leader {
-    /// Its slot that a copy is one of.
+    /// The leader's slot that `copy` is a copy of, if it still exists.
     pub fn slot_of(&self, copy: &Slot) -> Option<&Slot> {
         self.slots.get(&copy.name).filter(|original| original.what == copy.what)
     }
 }
 
-/// The logical slots there, a JSON text each.
+/// A query that returns each persistent logical slot as a JSON object.
 pub fn logical_slots(major: u16) -> String {
     let lost = if major >= 16 { "wal_status = 'lost' OR coalesce(conflicting, false)" } else { "wal_status = 'lost'" };
     format!(
@@ -84,7 +85,8 @@ pub fn logical_slots(major: u16) -> String {
     )
 }
 
-/// By the names of the files: `map-<database>-<table>-<high>_<low>-<xid>-<xid>`. One that cannot be understood is of now.
+/// The newest LSN in the names of mapping files, `map-<database>-<table>-<high>_<low>-<xid>-<xid>`. An unparsable name counts as the newest
+/// possible.
 pub fn last_rewriting(files: &[String]) -> Option<Lsn> {
     let began = |name: &String| {
         let at = name.strip_prefix("map-").and_then(|rest| rest.split('-').nth(2));
@@ -93,32 +95,34 @@ pub fn last_rewriting(files: &[String]) -> Option<Lsn> {
     files.iter().map(began).max()
 }
 
-/// Whether a transaction id is not newer than another one. They go round.
+/// True if transaction id `one` is not newer than `other`, allowing for wraparound.
 fn not_newer(one: u32, other: u32) -> bool {
     one.wrapping_sub(other).cast_signed() <= 0
 }
 
-/// What one look says of a copy. The leader's slots, `theirs` among them, were read after what it keeps, and `copy` after both.
+/// Computes a copy's readiness from one round of readings. They must be taken in this order: the leader's retained `catalog_xmin`, the
+/// leader's slots including `original`, and then `copy`.
 pub fn calc_readiness(before: Readiness, copy: &Slot, original: &Slot, leader: &Leader) -> Readiness {
     let held = leader.held.filter(|_| leader.settled);
     let kept = held.is_some_and(|held| not_newer(held, copy.catalog_xmin)) && copy.catalog_xmin != 0;
     if !kept || copy.lost || original.lost {
         return Readiness { read: before.read, ..Readiness::default() };
     }
-    // The leader's slot has kept them all the time.
+    // If the leader's own slot is at least as old as the copy, it has protected the copy's catalog rows all along.
     let nothing_gone = not_newer(original.catalog_xmin, copy.catalog_xmin);
     let passes = if nothing_gone { Lsn(0) } else { before.passes.unwrap_or(original.confirmed) };
     let was_read = before.read.is_some_and(|to| copy.confirmed <= to);
-    // What is rewritten while a slot is here is kept here.
+    // A catalog rewrite matters only until the copy is ready, because the standby keeps the mapping files of later rewrites.
     let mapped = !before.ready && leader.rewritten.is_some_and(|began| began >= copy.restart);
     let readiness = Readiness { ready: false, left: false, passes: Some(passes), read: before.read };
-    // One that is ahead would skip what the leader's has yet to send.
+    // A copy that is ahead of the leader's slot would skip changes that the consumer has not confirmed yet.
     let ready = was_read && !mapped && readiness.has_passed(copy.confirmed) && copy.confirmed <= original.confirmed;
     Readiness { ready, ..readiness }
 }
 
 impl Readiness {
-    /// A position is on disk only from the next checkpoint on, so after a crash the slot may be behind where it was judged.
+    /// True if the copy is complete at this confirmed position. A slot's position reaches disk only at a checkpoint, so after a crash the
+    /// slot may be behind the position at which it became ready.
     pub fn is_good_at(&self, confirmed: Lsn) -> bool {
         self.ready && self.has_passed(confirmed)
     }
@@ -128,20 +132,20 @@ impl Readiness {
     fn forget(&mut self) {
         (self.ready, self.passes) = (false, None);
     }
-    /// A copy whose slot the leader does not have. On 16 one that is left may be the last of its kind; 15 has none that a promotion
-    /// would not drop.
+    /// True if this slot is dropped when the leader has no such slot. On Postgres 16, a slot left from this member's time as leader may be
+    /// the last copy and is kept. On 15 it is dropped too, as a promotion would drop it anyway.
     pub fn is_dropped_without_original(&self, major: u16) -> bool {
         !self.left || major < 16
     }
 }
 
 impl TrackedCopies {
-    /// Of slots of which nothing is known but that they are there.
+    /// Tracks slots that were found on disk without any history. They count as left from the member's time as leader, and as not ready.
     pub fn found(life: Incarnation, names: impl IntoIterator<Item = String>) -> Self {
         let left = Readiness { left: true, ..Readiness::default() };
         Self { life, of: None, stream: None, copies: names.into_iter().map(|name| (name, left)).collect() }
     }
-    /// The same for a member that follows `of`: unchanged where it did.
+    /// Resets the readiness of all copies if `of` is another upstream than the one they were checked under.
     pub fn under(self, of: Upstream) -> Self {
         if self.of == Some(of) {
             return self;
@@ -150,7 +154,7 @@ impl TrackedCopies {
         let copies = self.copies.into_iter().map(|(name, readiness)| (name, unknown(readiness))).collect();
         Self { life: self.life, of: Some(of), stream: None, copies }
     }
-    /// What rested on another stream than the present one must be seen anew. What was read was.
+    /// Resets the readiness of all copies if the member's WAL sender on the leader has changed. The decoded positions stay valid.
     pub fn note_stream(&mut self, stream: Option<&str>) {
         if stream.is_none() || self.stream.as_deref() == stream {
             return;
@@ -161,7 +165,7 @@ impl TrackedCopies {
     pub fn forget(&mut self) {
         self.copies.values_mut().for_each(Readiness::forget);
     }
-    /// What would be silently lacking in a slot of this name and position. Those that are not noted are people's.
+    /// True if a consumer of this slot might silently miss changes. Untracked slots belong to users, and are trusted.
     pub fn may_be_incomplete(&self, name: &str, confirmed: Lsn) -> bool {
         self.copies.get(name).is_some_and(|readiness| !readiness.is_good_at(confirmed))
     }
@@ -182,7 +186,7 @@ mod tests {
         Leader { settled: true, version: 150_018, held, ..Leader::default() }
     }
 
-    /// Its log was read to where it is.
+    /// Computes the readiness of a copy whose WAL has been decoded up to its confirmed position.
     fn read(before: Readiness, copy: &Slot, original: &Slot, held: Option<u32>) -> Readiness {
         calc_readiness(Readiness { read: Some(copy.confirmed), ..before }, copy, original, &leader(held))
     }
@@ -219,7 +223,7 @@ mod tests {
         let next = read(late, &slot(199, 7), &slot(300, 12), Some(7));
         assert!(!next.ready);
         assert!(read(next, &slot(200, 7), &slot(300, 12), Some(7)).ready);
-        // What kept the rows was away meanwhile: from the beginning.
+        // The leader retained no rows for the standby in between, so the copy must pass a new position.
         let away = read(next, &slot(199, 7), &slot(300, 12), None);
         assert!(!read(away, &slot(200, 7), &slot(300, 12), Some(7)).ready);
     }
@@ -230,7 +234,7 @@ mod tests {
         let ready = read(late, &slot(200, 7), &slot(300, 12), Some(7));
         assert!(ready.ready && ready.is_good_at(Lsn(200)) && !ready.is_good_at(Lsn(199)));
         assert!(!calc_readiness(ready, &slot(199, 7), &slot(300, 12), &leader(Some(7))).ready);
-        // Where nothing was gone it may be anywhere.
+        // If no catalog rows can be gone, the copy is complete at any position.
         let whole = first(&slot(200, 7), &slot(300, 7), Some(7));
         assert!(whole.is_good_at(Lsn(100)));
         assert!(calc_readiness(whole, &slot(100, 7), &slot(300, 9), &leader(Some(7))).ready);
@@ -302,7 +306,7 @@ mod tests {
         note.note_stream(Some("13 1"));
         let before = note.copies["warehouse"];
         assert_eq!(before, Readiness { ready: false, passes: None, ..READY });
-        // The leader's slot needs rows that are as old, or it has come by since.
+        // The copy becomes ready again if the leader's slot needs equally old rows, or if the copy has reached that slot's position.
         assert!(calc_readiness(before, &slot(100, 7), &slot(200, 7), &leader(Some(7))).ready);
         assert!(!calc_readiness(before, &slot(100, 7), &slot(200, 9), &leader(Some(7))).ready);
         assert!(calc_readiness(before, &slot(100, 7), &slot(100, 9), &leader(Some(7))).ready);

@@ -1,16 +1,15 @@
-//! The state of a slot as Postgres 15 and 16 keep it in `pg_replslot/<name>/state`: `ReplicationSlotOnDisk` of `slot.c`, whose
-//! fields up to the position are where they were in both. Postgres ends its start over a file that is not right, so it is checked
-//! before it is written anywhere.
+//! Parses `pg_replslot/<name>/state` of Postgres 15 and 16. The format is `ReplicationSlotOnDisk` in `slot.c`, and the fields used here
+//! have the same offsets in both versions. Postgres refuses to start with a damaged state file, so every copy is validated first.
 
 use pgstead_types::Lsn;
 
-/// Of what is not covered by the checksum, the version and the length.
+/// The size of the header: magic number, checksum, version and length.
 const HEAD_BYTES: usize = 16;
 const MAGIC: u32 = 0x0105_1CA1;
-/// 200 in both versions; a longer file is no slot's.
+/// A state file has 200 bytes in both versions. A file beyond this limit is not a slot's state.
 pub const STATE_BYTES_MAX: usize = 4096;
 
-/// What a copy must know of it.
+/// The fields of a logical slot's state file that pgstead needs in order to copy the slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SlotState {
     pub name: String,
@@ -19,7 +18,7 @@ pub struct SlotState {
 }
 
 impl SlotState {
-    /// `None` for what is no whole, persistent, logical slot of this machine's byte order.
+    /// Returns `None` unless the bytes are a valid, persistent logical slot in this machine's byte order.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let word = |at: usize| Some(u32::from_ne_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
         let lsn = |at: usize| Some(Lsn(u64::from_ne_bytes(bytes.get(at..at + 8)?.try_into().ok()?)));
@@ -34,13 +33,13 @@ impl SlotState {
     }
 }
 
-/// What Postgres allows, and what no path or statement is bent by.
+/// True for a name that Postgres allows for a slot. Such a name is safe in a path and in an SQL literal.
 pub fn is_slot_name(name: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
     (1..=63).contains(&name.len()) && name.bytes().all(fits)
 }
 
-/// CRC-32C, as Postgres has it for its files.
+/// CRC-32C, the checksum that Postgres uses for its state files.
 fn crc32c(bytes: &[u8]) -> u32 {
     let step = |crc: u32, _| if crc & 1 == 1 { crc >> 1 ^ 0x82F6_3B78 } else { crc >> 1 };
     !bytes.iter().fold(!0, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), step))
@@ -50,7 +49,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
 mod tests {
     use super::*;
 
-    /// What Postgres 15 wrote for a slot `warehouse` of `test_decoding`.
+    /// The state file that Postgres 15 wrote for a slot `warehouse` with the plugin `test_decoding`.
     fn written() -> Vec<u8> {
         let mut bytes = vec![0; 200];
         let head = [0xa1, 0x1c, 0x05, 0x01, 0x2f, 0x81, 0x76, 0x09, 2, 0, 0, 0, 0xb8, 0, 0, 0];
