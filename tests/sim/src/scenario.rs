@@ -258,7 +258,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.inflict(Fault::RegainQuorum);
             Ok(())
         }
-        // `cut off` isolates the whole node. `cut daemon` cuts only its link to the controller's node, so its other standbys still stream.
+        // `cut off` isolates the whole node. `cut daemon` cuts only the link between that node and the node of the controller.
         ["cut", "off", node] => fault(world, node, Fault::CutOff),
         ["cut", "daemon", "of", node, "from", "the", "controller"] => {
             let node = resolve_machine(world, node)?;

@@ -107,7 +107,7 @@ pub(crate) fn leader_seen<'a>(
             let since = *memory.hung.get_or_insert(observed.now);
             let until = since + policy.hung_patience;
             let text = format!("the Postgres of leader {name} does not answer its node: {why}");
-            // Any reachable standby that could take over is enough here, even a cascaded one that is no witness.
+            // Any reachable standby is enough to replace a hung leader, even a cascaded one that is no witness.
             if observed.now >= until && standbys.connected + standbys.inconclusive > 0 {
                 let finding = about(Finding::error("leader_hung", text));
                 return LeaderSeen::Lost { reason: EpochReason::PostgresHung, finding };

@@ -136,7 +136,7 @@ pub enum Fault {
     },
     TrueClock(usize),
     LoseData(usize),
-    /// The member removes all WAL that it has flushed. Only standbys that are already streaming can continue.
+    /// The member removes all WAL that it has flushed. A disconnected standby that lacks some of it cannot resume.
     RemoveWal(usize),
     /// A page of the member's data becomes corrupt.
     Corrupt(usize),
