@@ -4,15 +4,15 @@ use crate::ids::{ClusterId, MemberId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// How much a person should care.
+/// How urgently a finding needs an operator's attention.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Explains what goes on.
+    /// Explains normal activity.
     Info,
-    /// Odd, and handled.
+    /// Something is unusual, and pgstead handles it.
     Warning,
-    /// A person must look.
+    /// An operator must investigate.
     Error,
 }
 
@@ -20,7 +20,7 @@ pub enum Severity {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Finding {
     pub severity: Severity,
-    /// In snake case, such as `leader_lost` or `promise_missing`.
+    /// A stable identifier in snake case, such as `leader_lost` or `promise_missing`.
     pub code: String,
     pub message: String,
     #[serde(default)]

@@ -1,11 +1,11 @@
-//! Identities. A UUID names a thing for life; names are labels and addresses are never identity.
+//! Typed ids. A UUID identifies an object permanently. Names and addresses can change, so they never serve as ids.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 use uuid::Uuid;
 
-/// Not a UUID, or not the identity that was expected here.
+/// The text could not be parsed as an id of the expected kind.
 #[derive(Debug, thiserror::Error)]
 #[error("{text:?} is not a {kind} id; expected a UUID such as 0192f3a0-7c1e-7000-8000-000000000001")]
 pub struct BadId {
@@ -24,7 +24,7 @@ macro_rules! id {
             pub const fn from_uuid(uuid: Uuid) -> Self {
                 Self(uuid)
             }
-            /// For the simulation and tests, whose identities must repeat.
+            /// Builds a fixed id for the simulation and tests, which must be reproducible.
             pub const fn from_u128(value: u128) -> Self {
                 Self(Uuid::from_u128(value))
             }
@@ -35,7 +35,7 @@ macro_rules! id {
             pub fn simple(&self) -> String {
                 self.0.simple().to_string()
             }
-            /// The last 8 hexadecimal digits (the random end of a v7 UUID): for people and short paths, never identity.
+            /// The last 8 hexadecimal digits, which are random in a v7 UUID. They serve for display and short paths, and may not be unique.
             pub fn short(&self) -> String {
                 let text = self.simple();
                 text[24..].to_string()
@@ -65,11 +65,11 @@ id!(
     DeploymentId, "deployment"
 );
 id!(
-    /// A host that runs the daemon; also its identity in Raft. A node that lost its state joins under a new one.
+    /// A host that runs the daemon. Raft uses the same id. A node that has lost its state joins again with a new id.
     NodeId, "node"
 );
 id!(
-    /// One Postgres system and its history.
+    /// One Postgres cluster: a leader and its standbys.
     ClusterId, "cluster"
 );
 id!(
@@ -77,19 +77,19 @@ id!(
     MemberId, "member"
 );
 id!(
-    /// A file system pinned to its node for life.
+    /// The storage for one member's data. A volume never leaves its node.
     VolumeId, "volume"
 );
 id!(
-    /// A volume as it was at one moment.
+    /// A read-only copy of a volume at one instant.
     SnapshotId, "snapshot"
 );
 id!(
-    /// A long piece of work that can be waited for.
+    /// A long-running request that a client can wait for.
     OperationId, "operation"
 );
 id!(
-    /// A recovery from the permanent loss of most voters; what came before it has none.
+    /// A recovery of the record after most Raft voters were lost. A deployment that was never recovered has no such id.
     RecoveryId, "recovery"
 );
 id!(
@@ -97,7 +97,7 @@ id!(
     TokenId, "token"
 );
 id!(
-    /// A place for backups and WAL, at whatever URL it is found.
+    /// A repository for backups and WAL. The id stays the same when its URL changes.
     RepositoryId, "repository"
 );
 id!(
@@ -112,8 +112,8 @@ impl From<u64> for NodeId {
     }
 }
 
-/// One life of a member's data. A member that was rewound or cloned has forgotten what it acknowledged, so it
-/// comes back under the next number; sync sets, slots and `application_name` name incarnations, never members.
+/// One copy of a member's data. A rewound or rebuilt member may lack WAL that it once acknowledged, so it gets the next number.
+/// Sync sets, slots and `application_name` therefore name incarnations, never members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Incarnation {
     pub member: MemberId,
@@ -121,8 +121,8 @@ pub struct Incarnation {
 }
 
 impl fmt::Display for Incarnation {
-    /// `<member, 32 hex digits>_<number>`: within Postgres' 63 bytes for `application_name` and slot names, and made
-    /// of the letters that slot names allow.
+    /// Formats as `<member, 32 hex digits>_<number>`. That fits Postgres' 63 bytes for `application_name` and slot names, and uses only
+    /// characters that slot names allow.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}_{}", self.member.simple(), self.number)
     }

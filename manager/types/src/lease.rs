@@ -1,4 +1,5 @@
-//! What nodes say to each other about leases: the controller's grant, and a member's refusal to obey an election.
+//! Messages and times of leases, which limit how long a node may run primaries without an answer from the controller.
+//! Without a controller, a leader can extend its time by asking members to refuse elections.
 
 use crate::ids::{ClusterId, Incarnation, MemberId};
 use crate::position::Epoch;
@@ -6,19 +7,19 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Long, because its end stops healthy primaries that merely cannot hear the controller; a change of leader in a
-/// synchronous cluster never waits for it, and detection has times of its own.
+/// The default lease is long, because its expiry stops healthy primaries that merely cannot reach the controller.
+/// A failover in a synchronous cluster never waits for the lease, and failure detection has its own timeouts.
 pub const LEASE_MS_DEFAULT: u64 = 10_000;
-/// Silence for so long is suspicious, of a node and of a WAL sender alike: whichever is noticed first waits for the other.
+/// A node or a WAL sender is suspected after this much silence. Both use the same time, because a failover waits for both signs.
 pub const SILENCE_MS_DEFAULT: u64 = 1600;
-/// Below this, a host that is busy for a moment would stop its primaries.
+/// With a shorter lease, a briefly overloaded host would stop its primaries.
 pub const LEASE_MS_MIN: u64 = 2_000;
 pub const LEASE_MS_MAX: u64 = 600_000;
 
-/// The times that follow from a lease's length.
+/// The timeouts that are derived from the length of the lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaseTimes {
-    /// What is granted, counted by the node from the moment at which it sent its report.
+    /// The length of the lease. A node counts it from the moment at which it sent its report.
     pub lease: Duration,
 }
 
@@ -26,24 +27,24 @@ impl LeaseTimes {
     pub const fn of_ms(lease_ms: u64) -> Self {
         Self { lease: Duration::from_millis(lease_ms) }
     }
-    /// What the controller waits beyond the lease, counted from its answer: clocks that run apart (they do by well under a
-    /// hundredth), and the time that a guard on a busy host takes to end the last process.
+    /// The extra time that the controller waits after a lease, counted from its own answer.
+    /// It covers clock drift (well under 1 %) and the time that a guard on a busy host needs to stop the last Postgres process.
     pub fn margin(self) -> Duration {
         (self.lease / 5).max(Duration::from_millis(500))
     }
-    /// A node asks for the next grant after this.
+    /// A node asks to renew its lease after this time.
     pub fn renew_after(self) -> Duration {
         self.lease / 5
     }
-    /// With no more than this left, the controller counts as lost, and members are asked to refuse elections.
+    /// When only this much of the lease is left, the node considers the controller lost and asks members to refuse elections.
     pub fn running_out(self) -> Duration {
         self.lease / 3
     }
-    /// For how long a member refuses at a time: a failover that becomes possible again waits at most so long for it.
+    /// The length of one refusal to join an election. A failover that becomes possible again is delayed by at most this time.
     pub fn refusal(self) -> Duration {
         self.lease / 2
     }
-    /// What the refusing member adds to its own count.
+    /// The extra time for which a member keeps refusing elections, beyond the time that the leader asked for.
     pub fn refusal_margin(self) -> Duration {
         (self.refusal() / 5).max(Duration::from_millis(250))
     }
@@ -55,27 +56,27 @@ impl Default for LeaseTimes {
     }
 }
 
-/// The controller's answer to a report, given after a quorum has confirmed that it leads.
+/// The controller's answer to a node's report. It is sent only after a Raft quorum has confirmed the controller.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LeaseGrant {
     pub lease_ms: u64,
-    /// It is good for what the record says at this revision or a later one: a node that has not applied so much cannot
-    /// count on it yet, as it may not lead any more.
+    /// The lease is valid from this revision of the record on. A node with an older record must not use it, because its members may no
+    /// longer lead.
     pub revision: u64,
 }
 
-/// A leader that cannot hear the controller asks a member to obey no election for a while.
+/// A leader that cannot reach the controller asks a member not to join any election for a limited time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RefusalRequest {
     pub cluster: ClusterId,
-    /// Who is asked.
+    /// The member that is asked to refuse elections.
     pub member: MemberId,
-    /// Who asks, and in which epoch it leads.
+    /// The leader that sends the request. `epoch` is the epoch in which it leads.
     pub leader: Incarnation,
     pub epoch: Epoch,
     /// The cluster's revision, as the leader knows it.
     pub revision: u64,
-    /// All members that the leader knows, and could ask.
+    /// All members that the leader knows and could send this request to.
     pub members: BTreeSet<MemberId>,
     pub for_ms: u64,
 }
@@ -83,8 +84,8 @@ pub struct RefusalRequest {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "answer")]
 pub enum RefusalAnswer {
-    /// Durable: until `for_ms` after the request was made it promises no newer epoch.
+    /// The member has durably stored that it will promise no newer epoch until `for_ms` after the request.
     Refuses,
-    /// It may obey an election.
+    /// The member declines the request, and may join an election.
     DoesNot { why: String },
 }

@@ -1,5 +1,5 @@
-//! The words that every room shares: identities, positions, specs, the replicated record and what nodes report.
-//! A leaf without IO: nothing here opens a file or a socket, and only `time` reads a clock.
+//! The types that all crates share: ids, WAL positions, specs, the replicated record, and the reports of nodes.
+//! This crate does no I/O: it opens no file or socket, and only `time` reads a clock.
 
 pub mod backups;
 pub mod finding;

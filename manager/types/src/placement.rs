@@ -1,4 +1,4 @@
-//! What was found of each node when somebody was to be placed: the first hard rule that speaks against it, or its score.
+//! The result of choosing nodes for new members: for each node, either the first hard rule that excludes it, or its score.
 
 pub use crate::spec_values::placement_weights::{BadWeights, PlacementWeights, REGIONS_MAX, WEIGHT_MAX};
 
@@ -7,20 +7,19 @@ use crate::record::NodeService;
 use std::fmt;
 use std::time::Duration;
 
-/// All that was looked at for one decision, and its outcome. The nodes come in the order in which they would be taken, those that
-/// cannot be after them.
+/// All nodes that one placement considered, best first. Excluded nodes come last.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Judgement {
-    /// Nodes that were wanted.
+    /// The number of nodes that the placement needed.
     pub wanted: usize,
-    /// The version of Postgres that they must have; `None` where nothing has any.
+    /// The major version of Postgres that a node must have; `None` if no node has Postgres.
     pub major: Option<u16>,
     pub weights: PlacementWeights,
     pub nodes: Vec<Judged>,
 }
 
 impl Judgement {
-    /// The nodes that were chosen, in their order.
+    /// The chosen nodes, best first.
     pub fn chosen(&self) -> impl Iterator<Item = &Judged> {
         self.nodes.iter().filter(|node| node.chosen.is_some())
     }
@@ -29,33 +28,33 @@ impl Judgement {
     }
 }
 
-/// One node.
+/// The evaluation of one node for a placement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Judged {
     pub node: NodeId,
     pub against: Option<Against>,
-    /// Its place among those that were chosen, from 1 on.
+    /// The node's rank among the chosen nodes, starting at 1.
     pub chosen: Option<usize>,
-    /// Members of the cluster in its zone and in its region, when it was chosen or came to be next. Fewer go first.
+    /// The number of the cluster's members in this node's zone (and region) when the node was ranked. Nodes with fewer are preferred.
     pub in_zone: usize,
     pub in_region: usize,
     pub terms: Terms,
-    /// The mean of the terms by their weights, per mille.
+    /// The weighted mean of the terms, from 0 to 1000.
     pub score: u16,
-    /// To the controller and back; `None` where the node has not said.
+    /// The round-trip time from the node to the controller; `None` if the node has not reported it.
     pub round_trip: Option<Duration>,
     pub load: Load,
 }
 
-/// What a node has to do already.
+/// The members that a node already runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Load {
-    /// Members of all clusters, leaders among them.
+    /// The node's members of all clusters, including leaders.
     pub members: usize,
     pub leaders: usize,
 }
 
-/// What a score is made of, each per mille: 1000 is the best that can be.
+/// The components of a node's placement score. Each is between 0 and 1000, and 1000 is best.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Terms {
     pub latency: u16,
@@ -65,7 +64,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Per mille.
+    /// The weighted mean of the terms, from 0 to 1000.
     pub fn score(&self, weights: PlacementWeights) -> u16 {
         let weighed = |term: u16, weight: u16| u32::from(term) * u32::from(weight);
         let sum = weighed(self.latency, weights.latency)
@@ -77,7 +76,7 @@ impl Terms {
     }
 }
 
-/// The first hard rule that speaks against a node, in the order in which they are looked at.
+/// The hard rule that excludes a node from a placement. The rules are checked in this order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Against {
     NotReachable,
@@ -85,19 +84,19 @@ pub enum Against {
     OtherRegion {
         region: String,
     },
-    /// Not the version that is wanted; `None`: none at all.
+    /// The node lacks this major version of Postgres. With `None`, it has no Postgres at all.
     NoPostgres {
         major: Option<u16>,
     },
     HasMember,
     HasVolume,
-    /// Extensions, libraries or locales that the cluster uses.
+    /// The node lacks extensions, libraries or locales that the cluster uses.
     LacksSoftware {
         what: String,
     },
     NoPoolOfClass {
         class: String,
-        /// Those that it has.
+        /// The storage classes that the node does have.
         has: Vec<String>,
     },
     NoRoom {
@@ -107,14 +106,14 @@ pub enum Against {
         zone: String,
         zones_min: u8,
     },
-    /// With a member there, the cluster would not survive what its spec says.
+    /// With a member on this node, the cluster would not survive the loss of a zone or region as its spec requires.
     TooClose {
         rule: String,
     },
 }
 
 impl Against {
-    /// A stable word for programs.
+    /// A stable code for API clients.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::NotReachable => "not_reachable",

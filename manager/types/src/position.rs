@@ -1,10 +1,10 @@
-//! Where a Postgres stands: epochs, timelines, log positions, sizes.
+//! Numeric types for a cluster's progress: epochs, timelines, WAL positions and sizes.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// A cluster's counter, raised in consensus at each change of leader. Every order carries it; an older one is refused.
+/// The number of a leader's term, raised through Raft at each change of leader. A member refuses an order with an older epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
@@ -20,7 +20,7 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// A Postgres timeline number. Numbers are given by the record and never twice; what is on a disk is checked against it.
+/// A Postgres timeline number. The record assigns each number only once, and the timelines on disk are checked against the record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Timeline(pub u32);
@@ -40,7 +40,7 @@ impl fmt::Display for Timeline {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Lsn(pub u64);
 
-/// Not of the form `X/X` in hexadecimal.
+/// The text is not an LSN of the form `X/X` in hexadecimal.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:?} is not a WAL position; expected the form 16/B374D848")]
 pub struct BadLsn(String);
@@ -83,7 +83,7 @@ impl<'de> Deserialize<'de> for Lsn {
     }
 }
 
-/// How far a member's log on disk reaches. The order (timeline first, then LSN) is the order of candidates.
+/// The end of a member's WAL on disk. Candidates for leader are compared by timeline first, then by LSN.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Position {
     /// The timeline that the last valid record on disk belongs to.
@@ -103,7 +103,7 @@ impl fmt::Display for Position {
 pub struct Bytes(pub u64);
 
 impl fmt::Display for Bytes {
-    /// Binary units with one decimal: `1.5 GiB`.
+    /// Formats in binary units with one decimal, such as `1.5 GiB`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
         if self.0 < 1024 {

@@ -1,16 +1,16 @@
-//! What a gateway needs to know, pushed to it whole at each change and kept by it on disk.
+//! The routes that a daemon sends to its gateway. They are sent in full at each change, and the gateway saves them on disk.
 
 use crate::ids::ClusterId;
 use crate::position::Epoch;
 use crate::secret::Secret;
 use serde::{Deserialize, Serialize};
 
-/// All clusters of a node's gateway.
+/// The routes of all clusters for one node's gateway.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Routes {
-    /// Version of this structure; a gateway that meets a newer one keeps what it has and says so.
+    /// The format version. A gateway that receives a newer version keeps its current routes and reports that.
     pub version: u32,
-    /// Revision of the record that this was made from; older ones are ignored.
+    /// The record's revision from which the routes were built. The gateway ignores older revisions.
     pub revision: u64,
     pub clusters: Vec<ClusterRoute>,
 }
@@ -20,16 +20,16 @@ pub struct Routes {
 pub struct ClusterRoute {
     pub cluster: ClusterId,
     pub name: String,
-    /// Connections made under an older epoch are cut.
+    /// The gateway closes connections that were made in an older epoch.
     pub epoch: Epoch,
     /// Addresses to listen on, `host:port`.
     pub read_write: String,
     pub read_only: String,
-    /// The published leader: only of a confirmed epoch. New read-write connections wait while it is `None`.
+    /// The leader, once its epoch is confirmed. New read-write connections wait while this is `None`.
     pub leader: Option<Endpoint>,
-    /// Members that stream, for read-only connections; the leader serves them when there is none.
+    /// The streaming standbys, for read-only connections. If there are none, the leader serves those connections.
     pub replicas: Vec<Endpoint>,
-    /// Why clients are sent away at once, as what the cluster does: "is deleted, and kept until …".
+    /// If set, clients are rejected at once. The text follows the cluster's name in the error: "is deleted, and kept until …".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<String>,
     pub certificate_pem: String,
@@ -38,14 +38,14 @@ pub struct ClusterRoute {
     pub ca_pem: String,
 }
 
-/// A member's Postgres.
+/// The address of a member's Postgres.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Endpoint {
     pub member: crate::ids::MemberId,
     /// Host name or IP address as in the certificate.
     pub host: String,
     pub port: u16,
-    /// Dialled instead of `host`, for a member on the gateway's own node: a NAT may not lead back to it.
+    /// The address to connect to instead of `host` for a member on the gateway's own node, because a NAT may not route back to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_address: Option<std::net::IpAddr>,
 }

@@ -13,7 +13,7 @@ impl Secret {
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
-    /// The text itself; the call is the place to look for when asking where a secret goes.
+    /// Returns the secret text. Search for calls of this method to find where secrets are used.
     pub fn expose(&self) -> &str {
         &self.0
     }

@@ -1,15 +1,15 @@
-//! Postgres settings of a running cluster: when a change of them takes effect, and what a member runs with.
+//! Postgres settings: parsing values as Postgres does, and the state of a change of settings on a member.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Names and values, as in `postgresql.conf`.
+/// Postgres settings by name, as in `postgresql.conf`.
 pub type Settings = BTreeMap<String, String>;
 
 /// Postgres' own default of `max_connections`.
 pub const CONNECTIONS_DEFAULT: u64 = 100;
 
-/// Settings that a standby must not have lower than the last primary had, and Postgres' own values for them.
+/// The settings that a hot standby must not have lower than its primary, with Postgres' defaults.
 const SHARED_WITH_STANDBYS: [(&str, u64); 4] = [
     ("max_connections", CONNECTIONS_DEFAULT),
     ("max_worker_processes", 8),
@@ -17,7 +17,7 @@ const SHARED_WITH_STANDBYS: [(&str, u64); 4] = [
     ("max_locks_per_transaction", 64),
 ];
 
-/// What is asked for of each of them.
+/// The values of the settings that a hot standby must not have lower than its primary, with defaults filled in.
 pub fn shared_with_standbys(settings: &Settings) -> impl Iterator<Item = (&'static str, u64)> + '_ {
     SHARED_WITH_STANDBYS.into_iter().map(|(name, standard)| {
         let held = settings.iter().find(|(held, _)| held.eq_ignore_ascii_case(name));
@@ -47,7 +47,7 @@ pub fn apply_delay(settings: &Settings) -> Option<&str> {
     (count(number) != Some(0)).then_some(value.as_str())
 }
 
-/// As Postgres reads a boolean: the beginning of a word will do.
+/// Parses a boolean as Postgres does, which accepts a prefix of `true` or `yes`.
 pub fn is_on(value: &str) -> bool {
     let value = value.to_ascii_lowercase();
     let begins = |word: &str| !value.is_empty() && word.starts_with(&value);
@@ -58,27 +58,26 @@ pub fn is_on(value: &str) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestartWhen {
-    /// At once.
     Now,
-    /// In the next maintenance window of the cluster's spec.
+    /// Restart in the cluster's next maintenance window.
     InWindow,
 }
 
-/// What a member's node says of its settings.
+/// A node's report on the Postgres settings of one member.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SettingsSeen {
-    /// The running Postgres has read what the spec asks for.
+    /// The running Postgres has loaded the spec's settings.
     pub loaded: bool,
-    /// Settings with a new value that Postgres takes only when it is restarted.
+    /// Changed settings that take effect only when Postgres is restarted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub waiting: BTreeSet<String>,
-    /// Those of them that no standby may have lower than its leader, and that this member has higher than they are asked for.
+    /// The pending settings that this member still runs with a higher value, of those that a standby must not have lower than its primary.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub higher: BTreeSet<String>,
-    /// Postgres does not start with the spec's settings and runs with the ones before: why, in its own words.
+    /// Postgres' error message, if it failed to start with the spec's settings and runs with the previous ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
-    /// `None` until the node has asked, and from a daemon that does not report it.
+    /// The running and the installed Postgres version. `None` until the node has checked, and from older daemons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub versions: Option<PostgresVersions>,
 }
@@ -102,7 +101,7 @@ pub struct Overrides {
 }
 
 impl Overrides {
-    /// Bounds the report and the event.
+    /// Limits the names of overridden settings, to keep reports and events small.
     const NAMES_MAX: usize = 20;
 
     pub fn merge(&mut self, other: Overrides) {
@@ -113,7 +112,7 @@ impl Overrides {
         }
     }
 
-    /// The names for a message.
+    /// The names of the overridden settings, joined for a message.
     pub fn listed(&self) -> String {
         let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
         if names.is_empty() { "unknown settings".to_string() } else { names.join(", ") }
@@ -128,7 +127,7 @@ pub struct OverridesSeen {
     pub found: Overrides,
 }
 
-/// One setting that differs between two sets of them; `None` is the default.
+/// A setting whose value has changed. `None` stands for Postgres' default.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Changed<'a> {
     pub name: &'a str,
@@ -136,7 +135,7 @@ pub struct Changed<'a> {
     pub after: Option<&'a str>,
 }
 
-/// What differs, by name.
+/// The settings that differ between `before` and `after`, sorted by name.
 pub fn changed<'a>(before: &'a Settings, after: &'a Settings) -> Vec<Changed<'a>> {
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let value = |settings: &'a Settings, name: &String| settings.get(name).map(String::as_str);

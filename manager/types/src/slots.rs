@@ -1,4 +1,4 @@
-//! Replication slots as a node sees them on its member, and how much log any one of them may keep.
+//! A member's replication slots as its node reports them, and the limit on the WAL that a slot may retain.
 
 use crate::ids::Incarnation;
 use crate::position::Bytes;
@@ -7,24 +7,23 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// So many slots are reported, those that keep most first: as many as a member can have, or what is not listed would be taken for
-/// what is not there.
+/// The most slots in a report. It must cover all slots that a member can have, because an unlisted slot is taken to be missing.
 pub const SLOTS_SHOWN_MAX: usize = 64;
-/// A budget below this loses a standby's slot while the standby is restarted under load.
+/// With a smaller WAL budget, a standby that restarts under load would lose its slot.
 pub const WAL_BUDGET_MIN: Bytes = Bytes(256 << 20);
-/// Postgres counts it in MB of 31 bits.
+/// Postgres stores `max_slot_wal_keep_size` as a 31-bit number of megabytes.
 pub const WAL_BUDGET_MAX: Bytes = Bytes(1 << 50);
 
-/// How much log a slot may keep on its member's volume, as asked for. Beyond it Postgres lets go of the log, and the slot is lost.
+/// The amount of WAL that a slot may retain. Beyond it, Postgres removes the WAL and the slot is lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum WalBudget {
-    /// A share of the room on the volume, and another one when that has changed much.
+    /// The budget is a share of the volume's space, and is recalculated when that space changes significantly.
     #[default]
     Auto,
     Fixed(Bytes),
 }
 
-/// What a budget is written like.
+/// An invalid value for `slot_wal_budget`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadWalBudget {
     #[error("{text:?} is not a slot_wal_budget; expected `auto`, or a size in MB, GB or TB such as 8GB")]
@@ -53,7 +52,7 @@ impl FromStr for WalBudget {
 }
 
 impl WalBudget {
-    /// Of whatever size.
+    /// Parses a WAL budget without checking its range.
     fn parse(text: &str) -> Result<Self, BadWalBudget> {
         let bad = || BadWalBudget::Form { text: text.chars().take(80).collect() };
         if text == "auto" {
@@ -79,25 +78,25 @@ impl Serialize for WalBudget {
 }
 impl<'de> Deserialize<'de> for WalBudget {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // What was recorded once is read for ever, whatever bounds a later version has for what is asked for then.
+        // Do not check the range: a recorded value must stay readable, even if a later version has other limits.
         let text = from_text::read(deserializer, "`auto`, or a size with its unit in quotes, such as \"8GB\"")?;
         Self::parse(&text).map_err(serde::de::Error::custom)
     }
 }
 
-/// One look at `pg_replication_slots`; some seconds old.
+/// The contents of `pg_replication_slots`, as read some seconds ago.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SlotsSeen {
     /// The effective `max_slot_wal_keep_size`; `None` for no limit.
     pub budget: Option<Bytes>,
-    /// Those that keep most first, [`SLOTS_SHOWN_MAX`] at most.
+    /// The slots, sorted by retained WAL with the largest first; at most [`SLOTS_SHOWN_MAX`].
     pub slots: Vec<SlotSeen>,
-    /// How many there are, without the places that are held for members.
+    /// The number of slots, without pgstead's placeholder slots.
     pub total: u32,
-    /// How many there can be besides those places; `None` from a node that does not say.
+    /// The most slots that can exist besides pgstead's placeholder slots. Older daemons do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots_max: Option<u32>,
-    /// How many can stream from here at once.
+    /// The most WAL senders that can run at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub senders_max: Option<u32>,
     /// Whether Postgres was started with `wal_level = logical`.
@@ -106,7 +105,7 @@ pub struct SlotsSeen {
     /// `server_version_num` of the Postgres that runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
-    /// The cluster's revision by which its node looked: a slot that was made since is not in it. 0 from a node that does not say.
+    /// The cluster revision at which the node read the slots. Slots created later are missing. Older daemons report 0.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub revision: u64,
 }
@@ -116,11 +115,11 @@ fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 
-/// From which minor version on copies of logical slots can be moved along without harm: before, moving a slot along without decoding
-/// let go too early of rows that it needs, and decoding could go on from what was known for another slot.
+/// The first minor versions in which copies of logical slots can be advanced safely. Before them, advancing a slot without decoding
+/// released needed catalog rows too early, and decoding could resume from another slot's saved state.
 const COPIES_SINCE: [(u32, u32); 2] = [(15, 13), (16, 9)];
 
-/// Whether a Postgres of this `server_version_num` can have copies, or offer slots to be copied. `Err` names the version that can.
+/// Checks that this `server_version_num` can hold or supply copies of logical slots. The error names the minimum version.
 pub fn can_copy_slots(version: u32) -> Result<(), String> {
     let (major, minor) = COPIES_SINCE.iter().rfind(|(major, _)| *major <= version / 10_000).unwrap_or(&COPIES_SINCE[0]);
     let can = version / 10_000 > *major || version >= major * 10_000 + minor;
@@ -132,33 +131,33 @@ pub fn can_copy_slots(version: u32) -> Result<(), String> {
 pub struct SlotSeen {
     pub name: String,
     pub kind: SlotKind,
-    /// Logical slots only.
+    /// The database of a logical slot.
     #[serde(default)]
     pub database: Option<String>,
     /// The output plugin of a logical slot.
     #[serde(default)]
     pub plugin: Option<String>,
-    /// Somebody streams from it now.
+    /// A client is streaming from the slot now.
     pub active: bool,
-    /// Log between what it needs next and the end of the log here; `None` where it needs none, or has lost it.
+    /// The WAL that the slot retains, up to the member's current position. `None` if it retains none or is lost.
     #[serde(default)]
     pub retained: Option<Bytes>,
-    /// The log that it needs is gone, or it was invalidated for another reason.
+    /// The slot's WAL has been removed, or the slot was invalidated for another reason.
     #[serde(default)]
     pub lost: bool,
-    /// Whether it is to be there after a failover. Before Postgres 17 every one is, where there is logical replication.
+    /// The slot should survive a failover. Before Postgres 17, this is true of every logical slot if the spec enables logical replication.
     #[serde(default)]
     pub failover: bool,
-    /// On a standby: a copy of the leader's, kept up to date by Postgres, before 17 by pgstead.
+    /// On a standby, the slot is a copy of the leader's slot. Postgres 17 keeps it in sync, and pgstead does so for older versions.
     #[serde(default)]
     pub synced: bool,
-    /// Gone with its session. Or a copy that is not complete yet, which is dropped at a promotion.
+    /// The slot is dropped when its session ends. An incomplete copy on a standby is also temporary, and is dropped at a promotion.
     #[serde(default)]
     pub temporary: bool,
-    /// Transactions since the oldest one whose rows it keeps from vacuum.
+    /// The age, in transactions, of the oldest rows that the slot keeps vacuum from removing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows_age: Option<u32>,
-    /// Its consumer has confirmed what is beyond the end of this leader's log.
+    /// The slot's consumer has confirmed an LSN beyond the end of this leader's WAL.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ahead: bool,
 }
@@ -171,15 +170,15 @@ pub enum SlotKind {
 }
 
 impl SlotSeen {
-    /// The incarnation whose slot it is; `None` for everything that people have made.
+    /// The incarnation that this physical slot belongs to. `None` for slots that users have created.
     pub fn member_incarnation(&self) -> Option<Incarnation> {
         self.name.parse().ok().filter(|_| self.kind == SlotKind::Physical)
     }
-    /// On a standby: no copy of the leader's, but its own, from a time when it led, or made there.
+    /// True for a standby's logical slot that is no copy of the leader's: it was created there, or when the member was leader.
     pub fn is_standbys_own(&self) -> bool {
         self.kind == SlotKind::Logical && !self.synced && !self.temporary
     }
-    /// On a standby: it can be used there once the standby leads.
+    /// True for a standby's copy of a logical slot that consumers can use after the standby is promoted.
     pub fn is_ready_copy(&self) -> bool {
         self.synced && !self.temporary && !self.lost
     }

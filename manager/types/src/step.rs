@@ -1,19 +1,19 @@
-//! The steps by which a node makes its members what the record says. Each is idempotent: a daemon killed before, in or
-//! after any of them converges when it is started again, and a test per step shows it (`tests/cluster`).
+//! The steps by which a node brings its members to the recorded state. Each step is idempotent, so a daemon that is killed at any point
+//! converges after its restart. `tests/cluster` has such a test for each step.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 macro_rules! steps {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)+) => {
-        /// What an agent can be doing to a member. One at a time per member.
+        /// An action of the agent on a member. Only one step runs per member at a time.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
         pub enum Step {
             $($(#[$doc])* $name,)+
         }
         impl Step {
-            /// Every step, in the order of a member's life. The kill tests run over this list.
+            /// All steps, roughly from a member's creation to its removal. The kill tests iterate over this list.
             pub const ALL: &'static [Step] = &[$(Step::$name,)+];
 
             pub const fn as_str(self) -> &'static str {
@@ -26,49 +26,50 @@ macro_rules! steps {
 }
 
 steps! {
-    /// Carve the volume.
+    /// Create the member's volume in its pool.
     CreateVolume = "create_volume",
-    /// `initdb` and the roles of a new cluster, on the first member only and only before the record knows a system identifier.
+    /// Run `initdb` and create the roles. Only the first member does this, and only while the record has no system identifier.
     InitDatabase = "init_database",
-    /// Make the data that a fork's first volume was made with the fork's own.
+    /// Turn the source's data on a fork's first volume into the fork's own data.
     AdoptData = "adopt_data",
     /// Remove what an interrupted `initdb` or copy has left, never a complete data directory.
     DiscardPartial = "discard_partial",
     /// Copy the data directory from the leader.
     Clone = "clone",
-    /// Make a diverged data directory a prefix of the leader's history again.
+    /// Run `pg_rewind`, so that diverged data can follow the leader's timeline again.
     Rewind = "rewind",
-    /// Start Postgres as a standby without an upstream. There is no other way to start it.
+    /// Start Postgres as a standby without an upstream. pgstead never starts Postgres in another way.
     StartStandby = "start_standby",
-    /// Write the promised epoch to the node's disk, before anything else hears of it.
+    /// Write the promised epoch to the node's disk, before the promise is reported or acted on.
     SavePromise = "save_promise",
-    /// End the WAL receiver of the older epoch and see it gone.
+    /// Stop the WAL receiver of the older epoch, and verify that it has exited.
     CutUpstream = "cut_upstream",
-    /// Read the end of the WAL on disk and keep it as the answer.
+    /// Read the end of the WAL on disk, and store it as the member's answer in the election.
     AnswerPromise = "answer_promise",
-    /// Take log that another promiser holds, and forget the answer that was given without it.
+    /// Copy missing WAL from another member in the election, and discard the position that was reported before.
     FetchLog = "fetch_log",
     /// SIGKILL every process of the Postgres until none is left.
     Fence = "fence",
-    /// Load the sync set, the holding `pg_hba`, the replication identities of the epoch, slots; place the burned timelines.
+    /// Load the sync set, a `pg_hba.conf` without clients, and the epoch's replication identities and slots.
+    /// Write history files for skipped timelines, so that Postgres promotes to the recorded one.
     PreparePromotion = "prepare_promotion",
-    /// Promote and see the recorded timeline.
+    /// Promote Postgres, and verify that it runs on the recorded timeline.
     Promote = "promote",
-    /// Let clients in: the epoch is confirmed.
+    /// Admit clients, because the epoch is confirmed.
     OpenClients = "open_clients",
     /// Make the running leader's sync set, slots and replication identities what the record says.
     UpdateSyncSet = "update_sync_set",
-    /// Stream from the leader of the recorded epoch, or from the standby that passes its log on.
+    /// Stream from the leader of the recorded epoch, or from the standby that relays its WAL.
     Follow = "follow",
-    /// Let the members that the record names stream from this standby, and nobody else.
+    /// Allow exactly the recorded cascaded standbys to stream from this standby.
     Relay = "relay",
-    /// Keep new clients out and end the ones that are in, for a planned change of leader.
+    /// Reject new clients and disconnect the current ones, for a planned change of leader.
     HoldClients = "hold_clients",
-    /// Let the leader take no writes while its pool has little room, or take them again.
+    /// Make the leader read-only while its pool is nearly full, or writable again.
     LimitWrites = "limit_writes",
     /// Write a checkpoint, so that the clean stop that follows is short.
     Checkpoint = "checkpoint",
-    /// Stop Postgres cleanly, its whole log sent.
+    /// Stop Postgres cleanly, after it has sent all WAL to its standbys.
     StopCleanly = "stop_cleanly",
     /// Load changed settings or certificates.
     Reload = "reload",

@@ -2,10 +2,10 @@
 
 /// A parser's error quotes the whole line or value, which may have hundreds of kilobytes. No message of our own is this long.
 const LINE_CHARS_MAX: usize = 2000;
-/// Kept at each end of a longer line. The end usually says what was expected.
+/// The characters kept at each end of an overlong line. The end usually says what was expected.
 const KEPT_CHARS: usize = 300;
 
-/// Quoted only where it must be: some readers of files with variables take quotes for a part of the value.
+/// Quotes text for a shell, but only if necessary, because some readers of environment files take quotes as part of the value.
 pub fn shell_word(text: &str) -> String {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./,:@%+=".contains(letter);
     if !text.is_empty() && text.chars().all(plain) {

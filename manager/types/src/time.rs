@@ -11,12 +11,12 @@ use std::time::Duration;
 pub struct Tick(u64);
 
 impl Tick {
-    /// Now. `core` and `agent` never call this: they are told.
+    /// Reads the clock. `core` and `agent` never call this, because they get the time as an argument.
     pub fn now() -> Self {
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
         Self(now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64)
     }
-    /// How far the wall clock is ahead of this one. It changes only when the wall clock is set or disciplined.
+    /// The offset of the wall clock from `CLOCK_BOOTTIME`. It changes only when the wall clock is set or adjusted.
     pub fn wall_ahead() -> Duration {
         let of = |clock| {
             let now = rustix::time::clock_gettime(clock);
@@ -24,14 +24,14 @@ impl Tick {
         };
         of(rustix::time::ClockId::Realtime).saturating_sub(of(rustix::time::ClockId::Boottime))
     }
-    /// For what passes between a daemon and its guards, which share the clock.
+    /// For times that a daemon exchanges with its guards, which run on the same host and share the clock.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
-    /// For simulated time.
+    /// Builds a time for the simulation.
     pub const fn from_millis(ms: u64) -> Self {
         Self(ms * 1_000_000)
     }
@@ -50,7 +50,7 @@ impl Add<Duration> for Tick {
     }
 }
 
-/// The time of day, for people: milliseconds since 1970-01-01 UTC. Never decides anything but the end of a token.
+/// Wall-clock time in milliseconds since 1970-01-01 UTC. It serves for display, schedules and expiry, never for a failover's safety.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct WallTime(pub i64);
@@ -61,7 +61,7 @@ impl WallTime {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         Self(since.map_or(0, |time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX)))
     }
-    /// From RFC 3339 with an offset, such as `2026-11-29T02:00:00Z`.
+    /// Parses RFC 3339 with an offset, such as `2026-11-29T02:00:00Z`.
     pub fn parse(text: &str) -> Result<Self, BadTime> {
         let time: jiff::Timestamp = text.parse().map_err(|_| BadTime(text.chars().take(40).collect()))?;
         Ok(Self(time.as_millisecond()))
@@ -70,13 +70,13 @@ impl WallTime {
         Self(self.0.saturating_add(i64::try_from(time.as_millis()).unwrap_or(i64::MAX)))
     }
 }
-/// Not a time of day with an offset.
+/// The text is not an RFC 3339 time with an offset.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a time; expected RFC 3339 with an offset, such as 2026-11-29T02:00:00Z")]
 pub struct BadTime(String);
 
 impl fmt::Display for WallTime {
-    /// RFC 3339 in UTC with milliseconds.
+    /// Formats as RFC 3339 in UTC, with milliseconds.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match jiff::Timestamp::from_millisecond(self.0) {
             Ok(time) => write!(f, "{time:.3}"),

@@ -8,18 +8,18 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TimingConfig {
-    /// A node that has nothing new to say reports so often.
+    /// The interval at which a node reports to the controller when nothing has changed.
     pub heartbeat_ms: u64,
-    /// How often a member's Postgres is looked at when nothing hints at a change.
+    /// The interval at which a node probes a member's Postgres when nothing signals a change.
     pub probe_ms: u64,
-    /// Twice this is the longest round trip between two nodes.
+    /// The interval of Raft's heartbeats. The round trip between two nodes may take at most twice this time.
     pub raft_heartbeat_ms: u64,
     pub raft_election_ms_min: u64,
     pub raft_election_ms_max: u64,
-    /// Silence of a node for so long makes it suspect; 1600 or three heartbeats where nothing is said.
+    /// A node is suspected to be lost after this much silence. The default is 1600 or three heartbeats, whichever is longer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspicion_ms: Option<u64>,
-    /// How long primaries may run without a controller's word. Read by `pgstead init` and recorded for the deployment.
+    /// How long primaries may run without an answer from the controller. `pgstead init` records it for the whole deployment.
     pub lease_ms: u64,
 }
 

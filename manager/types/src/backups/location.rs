@@ -1,10 +1,10 @@
-//! Where a repository is, and what opens it.
+//! The location of a backup repository (a directory or an S3 bucket), and the credentials to access it.
 
 use crate::Secret;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
 
-/// The record holds the certificates.
+/// Limits the CA certificates of a store, because they are kept in the replicated record.
 const CA_BYTES_MAX: usize = 64 << 10;
 /// The token goes into a request header. Amazon's have about 1 kB.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
@@ -15,11 +15,11 @@ const URL_BYTES_MAX: usize = 512;
 pub struct Location {
     /// An absolute path, or `s3://bucket/prefix`.
     pub url: String,
-    /// Of a store other than Amazon's.
+    /// The URL of an S3 server other than Amazon's.
     pub endpoint: Option<String>,
     pub region: Option<String>,
     pub credentials: Option<Credentials>,
-    /// The credentials cannot delete. Retention runs elsewhere, with others.
+    /// The credentials cannot delete objects. Retention must run elsewhere, with other credentials.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub append_only: bool,
     /// The path of a file on every host that has the current access key, or names a command that prints it. It replaces `credentials`.
@@ -41,7 +41,7 @@ pub struct Location {
 pub struct Credentials {
     pub access_key_id: String,
     pub secret_access_key: Secret,
-    /// Only a temporary key has one.
+    /// Only a temporary access key has a session token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session_token: Option<Secret>,
 }
@@ -53,7 +53,7 @@ pub enum AccessKey<'a> {
     HostFile(&'a str),
 }
 
-/// A location that was checked.
+/// A repository's location after its URL and options were validated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Place<'a> {
     Folder(&'a str),
@@ -82,7 +82,7 @@ impl Credentials {
 }
 
 impl Location {
-    /// True if version 0.2.0 would ignore a part of it.
+    /// True if version 0.2.0 would ignore an option of this location.
     pub fn has_safeguards(&self) -> bool {
         self.host_credentials_file.is_some()
             || self.virtual_hosted
@@ -91,7 +91,7 @@ impl Location {
             || self.credentials.as_ref().is_some_and(|key| key.session_token.is_some())
     }
 
-    /// A refusal never repeats the URL: people put passwords into URLs.
+    /// Validates the location. An error never repeats the URL, because people put passwords into URLs.
     pub fn place(&self) -> Result<Place<'_>, &'static str> {
         const EXPECTED: &str =
             "the URL names no repository; expected an absolute path such as /mnt/backups, or s3://bucket/prefix";

@@ -1,4 +1,4 @@
-//! The words of backups: where a repository is, what a spec asks for, where a restore stops, and what nodes report.
+//! Shared types for backups: repository locations, schedules, restore targets, and the state that nodes report.
 
 mod location;
 mod moment;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Repositories of one cluster. Each takes a replication slot on every member.
+/// The most repositories that one cluster may use. Each takes a replication slot on every member.
 pub const REPOSITORIES_MAX: usize = 4;
 
 /// The slot that keeps WAL for a repository has this name, followed by the repository's id.
@@ -26,23 +26,23 @@ pub const SLOT_PREFIX: &str = "pgstead_repository_";
 /// Where a restore stops.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Target {
-    /// At the end of the WAL in the repository.
+    /// Replays all WAL in the repository.
     Latest,
-    /// After the last commit up to this time.
+    /// Stops after the last commit up to this time.
     Time(Moment),
-    /// After the last WAL record that ends at or before this position.
+    /// Stops after the last WAL record that ends at or before this LSN.
     Position(Lsn),
-    /// After the commit of this transaction.
+    /// Stops after the commit of this transaction.
     Transaction(u64),
-    /// Before the commit of this transaction.
+    /// Stops before the commit of this transaction.
     BeforeTransaction(u64),
-    /// At the newest restore point of this name.
+    /// Stops at the newest restore point of this name.
     Named(String),
-    /// At the end of this backup.
+    /// Stops at the end of this base backup.
     Backup(BackupId),
 }
 
-/// Every moment between these two can be restored.
+/// A range of time in which every moment can be restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Restorable {
     pub from: Moment,
@@ -55,14 +55,14 @@ impl fmt::Display for Restorable {
     }
 }
 
-/// What a node knows of backups.
+/// The state of backups and restores that a node reports to the controller.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct BackupsSeen {
-    /// Of the clusters that it leads.
+    /// The archives of the clusters whose leader runs on this node.
     pub archives: Vec<ArchiveSeen>,
-    /// Restores that will never serve, by the new cluster.
+    /// Finished restore drills and failed restores, by the id of the cluster that was created for them.
     pub ended: BTreeMap<ClusterId, RestoreEnd>,
-    /// Restores that wait for the controller to record a note, by the new cluster.
+    /// Restores that wait for the controller to record a note, by the id of the new cluster.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub notes: BTreeMap<ClusterId, BackupNote>,
 }
@@ -73,7 +73,7 @@ impl BackupsSeen {
     }
 }
 
-/// One cluster in one repository, as the leader's node sees it.
+/// The state of one cluster's backups in one repository, as the leader's node sees it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ArchiveSeen {
     pub cluster: ClusterId,
@@ -81,12 +81,12 @@ pub struct ArchiveSeen {
     pub repository: String,
     /// Time since the repository last had all WAL, or since this leader began to send.
     pub wal_age_ms: u64,
-    /// The newest range. Its beginning is from a listing that may be an hour old.
+    /// The newest restorable range. Its start comes from a listing of the repository that may be an hour old.
     pub restorable: Option<Restorable>,
     pub last_backup: Option<Moment>,
 }
 
-/// How a drill has ended, or a restore that cannot succeed.
+/// The result of a restore drill, or of a restore that has failed permanently.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RestoreEnd {
     /// Time until the WAL was replayed, without the checks.
@@ -94,7 +94,7 @@ pub struct RestoreEnd {
     pub failure: Option<String>,
 }
 
-/// How far a backup, a restore or a verification is.
+/// The progress of a backup, a restore or a verification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Done {
     pub bytes: Bytes,

@@ -1,4 +1,4 @@
-//! A time of day as exact as the time stamps of Postgres' commits.
+//! A point in time with microsecond precision, like the commit timestamps of Postgres.
 
 use crate::WallTime;
 use serde::{Deserialize, Serialize};
@@ -12,12 +12,12 @@ use std::time::Duration;
 pub struct Moment(pub i64);
 
 impl Moment {
-    /// Zero when `earlier` is later.
+    /// The time since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0).try_into().unwrap_or(0))
     }
 
-    /// In either direction: what was stamped by a clock that ran ahead must not look new for ever.
+    /// The absolute difference, so that a timestamp from a clock that ran ahead does not look recent forever.
     pub fn distance(self, other: Self) -> Duration {
         Duration::from_micros(self.0.abs_diff(other.0))
     }

@@ -21,7 +21,7 @@ pub enum BackupNote {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OlderBackup {
     pub backup: BackupId,
-    /// The size of its files, and of the WAL from it to the target.
+    /// The size of the backup's files. `wal` is the WAL from that backup to the restore target.
     pub size: Bytes,
     pub wal: Bytes,
 }
@@ -31,7 +31,7 @@ impl BackupNote {
     pub const PREPARED_TRANSACTIONS: &str = "restored_prepared_transactions";
     pub const NOT_BACKED_UP: &str = "deleted_with_incomplete_backup";
 
-    /// The kind of its event.
+    /// The kind of the event that records this note.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::OlderBackup { .. } => Self::OLDER_BACKUP,

@@ -1,4 +1,4 @@
-//! What a spec says of backups: how often they are taken, how many are kept, how far back a restore reaches, and drills.
+//! The backup options of a spec: the schedule with its retention, the recovery window, and the interval of restore drills.
 
 use crate::spec_values::{from_text, snapshot_schedule};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -13,9 +13,9 @@ const NAMED: [(&str, Duration); 4] = [
     ("weekly", Duration::from_hours(7 * 24)),
     ("monthly", Duration::from_hours(30 * 24)),
 ];
-/// Each backup begins with a checkpoint on the leader.
+/// The shortest interval between backups. Each backup costs a checkpoint on the leader.
 const EVERY_MIN: Duration = Duration::from_mins(5);
-/// Backups that one rule keeps. Every listing reads the manifest of each.
+/// The most backups that one rule may keep. Every listing reads the manifest of each backup.
 const KEPT_MAX: u64 = 1000;
 const RULES_MAX: usize = 5;
 
@@ -35,7 +35,7 @@ enum Keep {
     Age(Duration),
 }
 
-/// Every moment of this time before now stays restorable.
+/// The recent period in which every moment must stay restorable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecoveryWindow(pub Duration);
 
@@ -44,7 +44,7 @@ pub struct RecoveryWindow(pub Duration);
 pub struct DrillSchedule(pub Option<Duration>);
 
 impl BackupRule {
-    /// How many periods keep a backup. An age is counted in periods too, so a clock that jumps expires one period only.
+    /// The number of intervals for which a backup is kept. An age is converted to intervals too, so a clock jump expires only one interval.
     pub fn periods(&self) -> u64 {
         match self.keep {
             Keep::Count(count) => count,
@@ -84,7 +84,7 @@ impl BackupSchedule {
         self.0.iter().map(|rule| rule.every).min().unwrap_or(DAY)
     }
 
-    /// For answers to people. `Display` is the stored form.
+    /// The schedule with its units spelled out, for users. `Display` gives the stored form.
     pub fn in_words(&self) -> String {
         self.0.iter().map(BackupRule::in_words).collect::<Vec<_>>().join(", ")
     }
@@ -109,7 +109,7 @@ impl BackupSchedule {
 }
 
 impl RecoveryWindow {
-    /// For answers to people. `Display` is the stored form.
+    /// The window with its unit spelled out, for users. `Display` gives the stored form.
     pub fn in_words(&self) -> String {
         in_words(self.0)
     }
@@ -193,7 +193,7 @@ impl fmt::Display for DrillSchedule {
     }
 }
 
-/// The value is stored as people write it, and read in any case and with any spacing.
+/// Implements parsing and serde for a value that is stored as text. Parsing ignores case and extra spaces.
 macro_rules! as_text {
     ($name:ident, $expected:literal) => {
         impl $name {

@@ -9,7 +9,7 @@ use std::str::FromStr;
 pub struct RecoveryKey(pub [u8; 20]);
 
 impl RecoveryKey {
-    /// Eleven groups of four hexadecimal digits.
+    /// Formats the key as eleven groups of four hexadecimal digits.
     pub fn written(&self) -> Secret {
         let bytes = [&self.0[..], &Sha256::digest(self.0)[..2]].concat();
         let groups: Vec<String> = bytes.chunks(2).map(|two| format!("{:02x}{:02x}", two[0], two[1])).collect();

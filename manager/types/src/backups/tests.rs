@@ -1,4 +1,4 @@
-//! What people write about backups is read as they mean it, or refused with the reason.
+//! Tests the parsing of backup schedules, times, recovery keys, credentials and repository locations.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! The entries of the replicated log. Each is stored as `{version, kind, body}` with named fields; a voter that meets a
-//! kind it does not know stops rather than skips it.
+//! The entries of the Raft log. Each is stored as `{version, kind, body}` with named fields.
+//! A voter that meets an unknown kind stops, because skipping the entry would make its record differ from the others.
 
 use super::state::cluster::{ClusterPorts, Forked};
 use super::state::leadership::{EpochReason, ForcedLoss, LogFetch, PossibleLoss, SyncSet};
@@ -18,7 +18,7 @@ use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One change of the record. `at` is the proposer's time of day, for people only.
+/// One change of the record. `at` is the proposer's wall-clock time, for people only.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind", content = "body")]
 pub enum Command {
@@ -28,24 +28,24 @@ pub enum Command {
         deployment: Deployment,
         node: NodeRecord,
     },
-    /// A known node says where it is now.
+    /// Updates the address and other properties of a node that has already joined.
     UpdateNode {
         at: WallTime,
         node: NodeRecord,
     },
-    /// A node joins by a token, which is used up by that.
+    /// Adds a node, and uses up its join token.
     AdmitNode {
         at: WallTime,
         token: TokenId,
         node: NodeRecord,
     },
-    /// A person takes a node out of service, or back.
+    /// An operator cordons, drains or reopens a node.
     SetNodeService {
         at: WallTime,
         node: NodeId,
         service: NodeService,
     },
-    /// A node without members leaves.
+    /// Removes a node that holds no members.
     RemoveNode {
         at: WallTime,
         node: NodeId,
@@ -58,27 +58,28 @@ pub enum Command {
         at: WallTime,
         cluster: Box<NewCluster>,
     },
-    /// The same with the data of another cluster. A kind of its own: a voter that does not know it must not make an empty one.
+    /// Creates a cluster from a snapshot of another cluster. This is a separate kind, so that an older voter cannot create an empty cluster
+    /// instead.
     ForkCluster {
         at: WallTime,
         cluster: Box<NewCluster>,
         forked: Forked,
     },
-    /// The same for a fork that is to take its source's place: the source goes back to what it was then.
+    /// Begins a rollback: creates a fork that will replace its source cluster.
     RollBackCluster {
         at: WallTime,
         cluster: Box<NewCluster>,
         forked: Forked,
         takes_place: TakesPlace,
     },
-    /// A cluster begins with a backup, and may take the place of its source then.
+    /// Creates a cluster from a backup. With `takes_place`, the new cluster will replace its source.
     RestoreCluster {
         at: WallTime,
         cluster: Box<NewCluster>,
         restored: Restored,
         takes_place: Option<TakesPlace>,
     },
-    /// A drill is over, or a restore has failed for good: the cluster that was made for it is deleted.
+    /// Deletes the cluster that was created for a restore drill that has ended, or for a restore that has failed permanently.
     EndRestore {
         at: WallTime,
         cluster: ClusterId,
@@ -95,33 +96,33 @@ pub enum Command {
         at: WallTime,
         repository: RepositoryRecord,
     },
-    /// Its files stay.
+    /// Removes a repository from the record. The files in the repository are not deleted.
     RemoveRepository {
         at: WallTime,
         name: String,
     },
-    /// A cluster takes the place of one that is set aside, and that one's leader has been seen to take no clients. Decided on exactly
-    /// these revisions of the two.
+    /// Completes a rollback: the new cluster replaces the cluster that was set aside, whose leader has been seen to reject clients.
+    /// The command applies only at exactly these revisions of the two clusters.
     TakePlace {
         at: WallTime,
         cluster: ClusterId,
         revision: u64,
         of_revision: u64,
     },
-    /// A change of one cluster, decided on exactly that revision of it.
+    /// Changes one cluster. The command applies only if the cluster is still at `revision`.
     ChangeCluster {
         at: WallTime,
         cluster: ClusterId,
         revision: u64,
         change: ClusterChange,
     },
-    /// Most voters were lost for good, and the record goes on from what one survivor had.
+    /// Continues the record from one surviving node's copy, after most Raft voters were lost permanently.
     RecoverQuorum {
         at: WallTime,
         recovery: RecoveryId,
-        /// Where.
+        /// The surviving node whose copy of the record is used.
         node: NodeId,
-        /// Who said that the others are lost.
+        /// The operator who declared the other nodes lost.
         by: String,
         lost: BTreeSet<NodeId>,
         /// Event numbers jump ahead, past those of the lost entries. Recoveries by version 0.2.0 did not do that.
@@ -135,7 +136,7 @@ pub enum Command {
     },
 }
 
-/// A cluster to be made, already placed.
+/// A cluster to create, whose members already have their nodes.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct NewCluster {
     pub id: ClusterId,
@@ -148,17 +149,17 @@ pub struct NewCluster {
     pub members: Vec<MemberRecord>,
 }
 
-/// What can change in a cluster.
+/// One change of a single cluster's record.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "change")]
 pub enum ClusterChange {
-    /// Open an election: from here on every member that sees it promises.
+    /// Opens an election. Every member that sees the new epoch promises to acknowledge no more WAL of the old leader.
     BeginEpoch {
         epoch: Epoch,
         reason: EpochReason,
         preferred: Option<MemberId>,
     },
-    /// Name the leader of the open epoch, once. `rebuild` lists members whose incarnation is raised with it.
+    /// Names the leader of the open election, once per epoch. The members in `rebuild` get a new incarnation with this change.
     Choose {
         epoch: Epoch,
         leader: Incarnation,
@@ -166,15 +167,15 @@ pub enum ClusterChange {
         start: Position,
         sync_set: SyncSet,
         rebuild: Vec<MemberId>,
-        /// Acknowledged commits may be left behind by it. Only from an asynchronous leader.
+        /// Acknowledged commits that this choice may lose. It is set only if the old leader was asynchronous.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         possible_loss: Option<PossibleLoss>,
     },
-    /// A promiser of the open election fetches log from another one, once in an epoch.
+    /// Orders a candidate of the open election to copy missing WAL from another member. It is allowed once per epoch.
     FetchLog {
         fetch: LogFetch,
     },
-    /// The chosen one runs on its timeline.
+    /// Records that the chosen leader was promoted to its timeline.
     NotePromotion {
         epoch: Epoch,
         timeline: Timeline,
@@ -183,95 +184,95 @@ pub enum ClusterChange {
         end_of_recovery: Lsn,
         system_identifier: String,
     },
-    /// `k` of the set have flushed past the end of recovery; everything acknowledged before is in this epoch.
+    /// Records that `k` standbys of the sync set have flushed past the promotion, so the epoch contains every earlier acknowledged commit.
     Confirm {
         epoch: Epoch,
     },
-    /// A member that has caught up counts from now on. Recorded before Postgres hears of it.
+    /// Adds a standby that has caught up to the sync set. The record changes before `synchronous_standby_names` does.
     AddToSyncSet {
         epoch: Epoch,
         incarnation: Incarnation,
     },
-    /// The set is to become this one, in place. The record is widened first, so that an election finds whatever the old
-    /// and the new set acknowledge; Postgres loads `set` then.
+    /// Begins a change of the sync set without an election. The recorded set is widened first, so that an election finds the commits that
+    /// the old or the new set acknowledged. Then Postgres loads `set`.
     SetSyncSet {
         epoch: Epoch,
         set: SyncSet,
     },
-    /// Every WAL sender goes by `set`, and so many of it as it asks for have flushed what was acknowledged before.
+    /// Completes a change of the sync set: every WAL sender uses `set`, and `k` of its standbys have flushed all WAL acknowledged before.
     SettleSyncSet {
         epoch: Epoch,
         set: SyncSet,
     },
-    /// Who streams from another standby from now on, and from whom; everybody else streams from the leader.
+    /// Maps each cascaded standby to the standby that it streams from. All other standbys stream from the leader.
     SetUpstreams {
         epoch: Epoch,
         upstreams: BTreeMap<Incarnation, Incarnation>,
     },
-    /// A member whose history has left the cluster's starts again under the next number.
+    /// Gives a member whose WAL has diverged a new incarnation, so that its data is rewound or rebuilt.
     Rebuild {
         member: MemberId,
         incarnation: u32,
         why: String,
     },
-    /// In the election after the record was recovered: a member holds a life of data that the record does not know.
+    /// Accepts an incarnation that a member has and the record lacks. It is allowed only in the election after a recovery of the record.
     AdoptIncarnation {
         member: MemberId,
         incarnation: u32,
     },
-    /// What a person asks of the cluster has changed, and not the number of members.
+    /// Changes the spec without changing the number of members.
     UpdateSpec {
         operation: OperationId,
         spec: Box<ClusterSpec>,
-        /// A new one, for a spec that begins to ask for logical replication.
+        /// The password for `pgstead_consumer`, if this change turns logical replication on.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         consumer_password: Option<Secret>,
     },
-    /// More members are asked for, or fewer, and maybe other things with it.
+    /// Changes the number of members, and possibly other parts of the spec.
     ChangeMembers {
         operation: OperationId,
         spec: Box<ClusterSpec>,
-        /// Members that it asks for beyond those that there are, already placed.
+        /// The new members, which already have their nodes.
         #[serde(default)]
         added: Vec<MemberRecord>,
-        /// As for [`ClusterChange::UpdateSpec`].
+        /// The password for `pgstead_consumer`, if this change turns logical replication on.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         consumer_password: Option<Secret>,
     },
-    /// Other Postgres settings, roles or databases are asked for, and maybe other things with them. A kind of its own: a voter that does not know it would refuse
-    /// what the others take.
+    /// Changes Postgres settings, roles or databases, and possibly other parts of the spec.
+    /// This is a separate kind, because an older voter would refuse a change that the other voters accept.
     ChangeSettings {
         operation: OperationId,
         spec: Box<ClusterSpec>,
-        /// As for [`ClusterChange::ChangeMembers`], where the number of members changes too.
+        /// The new members, if the number of members changes too.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         added: Option<Vec<MemberRecord>>,
-        /// As for [`ClusterChange::UpdateSpec`].
+        /// The password for `pgstead_consumer`, if this change turns logical replication on.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         consumer_password: Option<Secret>,
-        /// For settings that need it.
+        /// When to restart the members, if a changed setting needs a restart.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         restart: Option<RestartWhen>,
-        /// For roles that the spec asks for and that have none yet.
+        /// Passwords for the spec's roles that have no recorded password yet.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         passwords: BTreeMap<String, Secret>,
     },
-    /// A role gets another password; the leader sees to it. `None`: the role is gone.
+    /// Records a role's new password, which the leader then sets in Postgres. `None` means that the role was dropped.
     ChangePassword {
         role: String,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         password: Option<Secret>,
-        /// It has that one already.
+        /// The role already has this password in Postgres, so the leader need not set it.
         #[serde(default, skip_serializing_if = "is_false")]
         has_it: bool,
     },
-    /// Every role has its own.
+    /// Records that the leader has set all pending passwords in Postgres.
     SettlePasswords,
-    /// The leader has created objects of the spec again. It only records events. Of the form [`super::SAFEGUARDS`].
+    /// Adds events for roles, databases or extensions of the spec that the leader has created again. Needs [`super::SAFEGUARDS`].
     NoteRecreated {
         objects: Vec<String>,
     },
-    /// A member does not start with the new settings: the ones before are back.
+    /// Restores the previous Postgres settings, because a member does not start with the new ones.
     RevertSettings {
         member: MemberId,
         why: String,
@@ -281,35 +282,34 @@ pub enum ClusterChange {
         member: MemberId,
         seen: crate::settings::OverridesSeen,
     },
-    /// Every member runs with the settings of that revision.
+    /// Records that every member runs with the settings of that cluster revision.
     SettleSettings {
         settings: u64,
     },
-    /// Every member is to be restarted in the next maintenance window.
+    /// Schedules a restart of all members for the next maintenance window.
     PlanRestart {
         operation: OperationId,
     },
-    /// A person thinks again.
     CancelPlannedRestart,
-    /// The window is open.
+    /// Begins the planned restart, because the maintenance window is open.
     BeginPlannedRestart {
         operation: OperationId,
     },
-    /// There are more members than the spec asks for, and this one is to go.
+    /// Marks a member for removal, because the cluster has more members than its spec asks for.
     MarkLeaving {
         member: MemberId,
-        /// One that was to go, and stays, because this one has been lost.
+        /// A member that was marked for removal and now stays, because `member` has been lost.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         instead_of: Option<MemberId>,
     },
-    /// A member is to be replaced by a new one on another node, which is there beside it until it counts.
+    /// Begins to replace a member by a new one on another node. Both are members until the new one has caught up.
     MoveMember {
         operation: OperationId,
         member: MemberId,
         added: MemberRecord,
     },
-    /// The same while others are being replaced already: where several hosts are lost, no commit may be acknowledged before each of
-    /// them has been. A kind of its own, at which a voter that does not know it stops: it would refuse a second move.
+    /// Begins a further move while one is running. After several hosts are lost, commits may wait until all their members are replaced.
+    /// This is a separate kind, so that an older voter stops at it instead of refusing the second move.
     AlsoMoveMember {
         operation: OperationId,
         member: MemberId,
@@ -322,26 +322,26 @@ pub enum ClusterChange {
         member: MemberId,
         added: MemberRecord,
     },
-    /// The member stays, and the new one goes. By a person, or because the new one is lost.
+    /// Cancels a move: the old member stays and the new one leaves. An operator asked for that, or the new member was lost.
     CancelMove {
         operation: OperationId,
         why: String,
     },
-    /// A leaving member counts nowhere any more: it is none from here on.
+    /// Removes a leaving member that is no longer in any sync set.
     RemoveMember {
         member: MemberId,
-        /// Its node was not here.
+        /// The member's node was unreachable when the member was removed.
         #[serde(default, skip_serializing_if = "is_false")]
         lost: bool,
     },
-    /// The node of one that was lost is back. What it has stays on it, as a volume that no member has.
+    /// Forgets a member that was removed while its node was unreachable. The node is back, and keeps the data as an orphaned volume.
     LeaveVolume {
         member: MemberId,
     },
-    /// Its node is here, and those that are left have all of it in good order: the node removes what it has of it.
+    /// Lets a reachable node delete a removed member's volume, because the remaining members are healthy and have all the data.
     ReleaseData {
         member: MemberId,
-        /// Of its node's daemon. One that is started later asks anew.
+        /// The run of the node's daemon that may delete the volume. A restarted daemon needs a new permission.
         session: u64,
         /// The snapshots that are deleted with the volume, for an event. Of the form [`super::SAFEGUARDS`].
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -351,26 +351,26 @@ pub enum ClusterChange {
         operation: OperationId,
         to: MemberId,
     },
-    /// A switchover for later.
+    /// Schedules a switchover for a later time.
     ScheduleSwitchover {
         scheduled: ScheduledSwitchover,
     },
-    /// A person thinks again.
+    /// An operator cancels the scheduled switchover.
     CancelSwitchover {
         operation: OperationId,
     },
-    /// Its time is over and it could not be begun.
+    /// Drops the scheduled switchover, because it could not begin before its deadline.
     MissSwitchover {
         operation: OperationId,
         why: String,
     },
-    /// Its time has come.
+    /// Begins the scheduled switchover, because its time has come.
     BeginScheduledSwitchover {
         operation: OperationId,
         to: MemberId,
     },
-    /// A person opens an epoch whose election may do without the promises that are missing. `epoch` may skip numbers: it is
-    /// greater than any that was promised.
+    /// Begins a forced failover: an election that does not wait for the promises of unreachable members.
+    /// `epoch` may skip numbers, so that it is greater than any epoch that a member has promised.
     ForceEpoch {
         at: WallTime,
         epoch: Epoch,
@@ -379,20 +379,20 @@ pub enum ClusterChange {
         by: String,
         loss: ForcedLoss,
     },
-    /// The leader has checkpointed: clients go and it stops cleanly.
+    /// In a switchover, the leader has finished its checkpoint. It now disconnects its clients and stops cleanly.
     DrainLeader,
-    /// Ends a switchover, either way.
+    /// Ends a switchover, with success or with a failure.
     EndSwitchover {
         failure: Option<String>,
     },
     RequestRestart {
         operation: OperationId,
     },
-    /// Restart this member's Postgres next (`None`: that one has come back).
+    /// Restarts this member's Postgres next. `None` records that the member being restarted is running again.
     RestartMember {
         member: Option<MemberId>,
     },
-    /// The leader's part of a restart: it hands over and is started again as a standby, or it leads again where `to` is itself.
+    /// Restarts the leader: it hands over to `to` and returns as a standby. If `to` is the leader itself, it leads again.
     RestartLeader {
         to: MemberId,
     },
@@ -402,42 +402,42 @@ pub enum ClusterChange {
     RequestDelete {
         operation: OperationId,
     },
-    /// Members are stopped, and all of it is kept for a while.
+    /// Deletes a cluster reversibly: its members stop, and their volumes are kept for a limited time.
     DeleteForNow {
         operation: OperationId,
         deleted: Deleted,
     },
-    /// A deleted cluster is given back.
+    /// Reactivates a deleted cluster whose volumes were kept.
     Undelete {
         operation: OperationId,
     },
-    /// The cluster takes no clients from now on: that one takes its place.
+    /// In a rollback, makes the cluster reject clients, so that the cluster `to` can replace it.
     SetAside {
         to: ClusterId,
     },
-    /// A cluster that is kept aside takes the place back of the one that has taken it.
+    /// Undoes a rollback: the cluster that was kept aside replaces the cluster that had replaced it.
     TakeBackPlace {
         operation: OperationId,
-        /// What that one is called from then on.
+        /// The name under which the replaced cluster is kept.
         kept_as: String,
     },
-    /// It takes nobody's place after all.
+    /// Cancels a pending rollback, so that this cluster replaces no other cluster.
     CancelPlace {
         operation: OperationId,
         why: String,
     },
-    /// The volume of a member is gone, of a deleted cluster or of one that it has left.
+    /// Records that a node has deleted the volume of a removed member, or of a deleted cluster's member.
     NoteRemoved {
         member: MemberId,
     },
-    /// New certificates, because the nodes have changed.
+    /// Replaces the cluster's certificates, because the set of nodes has changed.
     ReplaceSecrets {
         secrets: ClusterSecrets,
     },
 }
 
 impl Command {
-    /// It makes a fork of which members begin with snapshots.
+    /// True if the command creates a fork whose standbys start from snapshots on their own nodes.
     pub fn has_seeds(&self) -> bool {
         match self {
             Self::ForkCluster { forked, .. } | Self::RollBackCluster { forked, .. } => !forked.seeds.is_empty(),

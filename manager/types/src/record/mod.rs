@@ -1,9 +1,7 @@
 //! The replicated record: what all nodes must agree on, and nothing else. Heartbeats and measurements are not here.
 //!
-//! `cluster` describes one cluster, `command` the log entries, `apply` the only way in which a record
-//! changes, `create` how clusters begin, `epoch` how one epoch comes to be, `operator` what people have asked of a cluster beyond its spec, `cascade`
-//! who streams from another standby, `place` how a cluster takes another one's place, `trash` how one is deleted and given back, `settings` how
-//! those of Postgres change.
+//! `state` has the recorded data, and `command` the entries of the Raft log. `transitions` applies an entry, which is the only way in which
+//! the record changes.
 
 mod command;
 mod newer_fields;
@@ -38,26 +36,26 @@ use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Events kept; older ones go. At a few hundred bytes each this bounds the record's growth to well under a megabyte.
+/// The record keeps only this many of the newest events. At a few hundred bytes each, they take well under a megabyte.
 pub const EVENTS_MAX: usize = 1000;
-/// Ended operations kept, for the same reason. Running ones are bounded by the clusters.
+/// Limits the ended operations in the record, to keep it small. The number of clusters limits the running operations.
 pub const OPERATIONS_MAX: usize = 500;
 
-/// The forms of the record's entries. It rises with a kind that an older voter does not know, and would stop at: such an entry is
-/// proposed once every node that is heard says that it knows it ([`crate::report::NodeReport::record_form`]).
+/// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
+/// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
 pub const FORM: u32 = SAFEGUARDS;
-/// The entries and fields that version 0.2.0 does not know. [`Record::has_safeguards`] finds them in a record.
+/// The format version for entries and fields that pgstead 0.2.0 does not know. [`Record::has_safeguards`] finds them in a record.
 pub const SAFEGUARDS: u32 = 4;
-/// Specs that survive the loss of a zone or a region.
+/// The format version for specs that survive the loss of a zone or a region.
 pub const SURVIVAL: u32 = 3;
-/// Repositories, restores, and specs that say anything of backups.
+/// The format version for repositories, restores, and the backup options of a spec.
 pub const BACKUPS: u32 = 2;
-/// [`ClusterChange::ChangeSettings`] with all that follows from it, planned restarts, and [`ClusterChange::ChangePassword`].
+/// The format version for changes of Postgres settings, planned restarts, and changes of passwords.
 pub const SETTINGS_CHANGE: u32 = 1;
-/// [`ClusterChange::AlsoMoveMember`].
+/// The format version for several member moves at once ([`ClusterChange::AlsoMoveMember`]).
 pub const SEVERAL_MOVES: u32 = 1;
 
-/// Everything that is agreed.
+/// The deployment's whole replicated state.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Record {
     /// Grows by one with every command that changed something.
@@ -65,8 +63,7 @@ pub struct Record {
     pub deployment: Option<Deployment>,
     #[serde(default)]
     pub nodes: BTreeMap<NodeId, NodeRecord>,
-    /// Nodes that were removed: their certificates are still good by themselves, and open nothing any more. Sixteen bytes
-    /// for each host that ever left.
+    /// The ids of removed nodes. Their certificates are still valid, so this list is needed to reject them. It costs 16 bytes per node.
     #[serde(default)]
     pub removed_nodes: BTreeSet<NodeId>,
     #[serde(default)]
@@ -75,13 +72,13 @@ pub struct Record {
     pub operations: BTreeMap<OperationId, OperationRecord>,
     #[serde(default)]
     pub join_tokens: BTreeMap<TokenId, JoinToken>,
-    /// By name.
+    /// The backup repositories, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub repositories: BTreeMap<String, RepositoryRecord>,
-    /// By the name of the repository.
+    /// The results of restore drills, by repository name and cluster.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drills: BTreeMap<String, BTreeMap<ClusterId, Drilled>>,
-    /// Oldest first.
+    /// The recent events, oldest first.
     #[serde(default)]
     pub events: VecDeque<EventRecord>,
     /// Sequence number of the next event; never reused.
@@ -89,32 +86,32 @@ pub struct Record {
     pub next_event: u64,
 }
 
-/// The installation itself.
+/// The identity, certificate authority and fixed settings of the whole installation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Deployment {
     pub id: DeploymentId,
     pub created_at: WallTime,
     pub ca_cert_pem: String,
-    /// Every voter can admit nodes, so every voter holds the key.
+    /// The CA's private key. Every voter holds it, because every voter can admit nodes.
     pub ca_key_pem: Secret,
     /// SHA-256 of the admin token, hexadecimal.
     pub admin_token_sha256: String,
-    /// First port of the range from which clusters take theirs.
+    /// The first port of the range from which clusters get their ports.
     pub port_first: u16,
-    /// Last port of that range.
+    /// The last port of the range from which clusters get their ports.
     pub port_last: u16,
-    /// How long a node may run primaries after its report without another answer, in milliseconds. The same for every
-    /// controller: a new one waits so long for what its predecessors have granted.
+    /// How long a node may run primaries after its last answered report, in milliseconds.
+    /// All controllers use the same value, because a new controller must wait out the leases that its predecessors granted.
     #[serde(default = "lease_ms")]
     pub lease_ms: u64,
 }
 
-/// Of deployments that were founded before there were leases.
+/// The lease of deployments that were founded before the record stored one.
 fn lease_ms() -> u64 {
     crate::lease::LEASE_MS_DEFAULT
 }
 
-/// A host.
+/// A host that runs the daemon.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeRecord {
     pub id: NodeId,
@@ -127,23 +124,23 @@ pub struct NodeRecord {
     pub zone: String,
     /// Major versions of Postgres found on the node.
     pub postgres_majors: Vec<u16>,
-    /// Names of its storage pools.
+    /// The names of the node's storage pools.
     pub pools: Vec<String>,
     pub joined_at: WallTime,
-    /// What a person has said of it.
+    /// Whether an operator has cordoned or drained the node.
     #[serde(default, skip_serializing_if = "NodeService::is_open")]
     pub service: NodeService,
 }
 
-/// Whether a node takes members, and keeps those that it has. The node itself does not say that.
+/// Whether a node accepts new members and keeps its current ones. Only an operator sets this, never the node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeService {
     #[default]
     Open,
-    /// It takes no new members.
+    /// The node gets no new members.
     Cordoned,
-    /// And those that it has are moved to other nodes.
+    /// The node gets no new members, and its members are moved to other nodes.
     Draining,
 }
 
@@ -160,14 +157,14 @@ impl NodeService {
     }
 }
 
-/// A join token: who holds its secret may become a node, once and before it expires.
+/// A token whose secret lets one host join as a node, until the token expires.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct JoinToken {
     pub id: TokenId,
     /// SHA-256 of the secret, hexadecimal.
     pub secret_sha256: String,
     pub expires_at: WallTime,
-    /// The node that used it, if any.
+    /// The node that has joined with this token, if any.
     pub used_by: Option<NodeId>,
 }
 
@@ -181,11 +178,11 @@ impl Record {
     pub fn place_of(&self, node: NodeId) -> Option<Place> {
         self.nodes.get(&node).map(NodeRecord::place)
     }
-    /// The most that any cluster is to survive.
+    /// The largest failure domain (host, zone or region) whose loss any cluster must survive.
     pub fn survives(&self) -> Survive {
         self.clusters.values().map(|cluster| cluster.spec.survive).max().unwrap_or_default()
     }
-    /// [`ClusterRecord::neighbours`] of its present leader.
+    /// The standbys that would be lost together with the cluster's current leader. See [`ClusterRecord::neighbours`].
     pub fn neighbours(&self, cluster: &ClusterRecord) -> BTreeSet<MemberId> {
         let of = |leader| cluster.neighbours(leader, |node| self.place_of(node));
         cluster.leadership.leader().map(of).unwrap_or_default()
@@ -202,7 +199,7 @@ impl Record {
             cluster.members.values().find(|member| member.node == node).map(|member| (cluster, member))
         })
     }
-    /// All that `node` has to look after: its members, and those that have left and have a volume there still.
+    /// All members with a volume on `node`, including removed members whose volume still exists.
     pub fn held_on(&self, node: NodeId) -> impl Iterator<Item = (&ClusterRecord, &MemberRecord)> {
         self.clusters.values().flat_map(move |cluster| {
             let departed = cluster.departed.values().map(|departed| &departed.member);

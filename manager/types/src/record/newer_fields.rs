@@ -2,13 +2,13 @@
 
 use super::Record;
 
-/// One check for each kind of such state.
+/// One check for each kind of state that version 0.2.0 would drop.
 const CHECKS: &[fn(&Record) -> bool] = &[Record::has_overrides, Record::has_newer_repositories, |record| {
     record.clusters.values().any(|cluster| cluster.spec.has_newer_object_options())
 }];
 
 impl Record {
-    /// True if the record holds state of the form [`super::SAFEGUARDS`].
+    /// True if the record holds state that needs the format version [`super::SAFEGUARDS`].
     pub fn has_safeguards(&self) -> bool {
         CHECKS.iter().any(|check| check(self))
     }

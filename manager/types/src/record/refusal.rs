@@ -3,7 +3,7 @@
 use crate::position::Epoch;
 use serde::{Deserialize, Serialize};
 
-/// Why a command did not apply. An answer, not an error: the record is as it was.
+/// The reason why a command did not apply. A refusal is a normal answer, and leaves the record unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "refusal")]
 pub enum Refusal {

@@ -68,7 +68,7 @@ fn world() -> Record {
     record
 }
 
-/// Of the cluster that is there: one member, on node 2.
+/// Builds a fork of the test cluster, with one member on node 2.
 pub(super) fn fork_of(record: &Record) -> (NewCluster, Forked) {
     let source = &record.clusters[&APP];
     let member = MemberRecord {
@@ -106,7 +106,7 @@ pub(super) fn fork_of(record: &Record) -> (NewCluster, Forked) {
 fn a_fork_begins_above_every_timeline_that_its_source_was_given() {
     let mut record = confirmed();
     change(&mut record, begin(2)).unwrap();
-    // Given, and not used yet.
+    // Timeline 3 is assigned, but no promotion has used it yet.
     change(&mut record, choice(2, 2, &[1, 3], 3)).unwrap();
     let (new, forked) = fork_of(&record);
     let id = new.id;
@@ -166,7 +166,7 @@ pub(super) fn choice(epoch: u64, leader: u128, standbys: &[u128], timeline: u32)
         possible_loss: None,
     }
 }
-/// In epoch 1, under member 1.
+/// A record whose cluster is confirmed in epoch 1, with member 1 as leader.
 pub(super) fn confirmed() -> Record {
     let mut record = world();
     change(&mut record, promotion(1, 2, 1, 300)).unwrap();
@@ -228,7 +228,7 @@ fn a_log_that_ends_inside_the_record_where_the_chosen_ones_ended_has_not_diverge
     change(&mut record, promotion(1, 2, 1, 300)).unwrap();
     change(&mut record, ClusterChange::Confirm { epoch: Epoch(1) }).unwrap();
     change(&mut record, begin(2)).unwrap();
-    // Chosen at 500, in the middle of a record that began at 480.
+    // The leader is chosen at LSN 500, in the middle of a WAL record that began at 480.
     change(&mut record, choice(2, 2, &[3], 3)).unwrap();
     change(&mut record, promotion(2, 3, 2, 480)).unwrap();
     let cluster = &record.clusters[&APP];
@@ -371,7 +371,7 @@ fn logical_replication_and_the_budget_of_slots_change_while_the_cluster_runs_and
     let password = |record: &Record| record.clusters[&APP].secrets.consumer_password.clone();
     change(&mut record, update(70, &spec, "one")).unwrap();
     assert_eq!((&record.clusters[&APP].spec, password(&record)), (&spec, Some(Secret::new("one"))));
-    // It does not change with something else, and is gone with what it was for.
+    // The consumer password survives other spec changes, and is removed when logical replication is turned off.
     spec.slot_wal_budget = "9GB".parse().unwrap();
     change(&mut record, update(71, &spec, "two")).unwrap();
     assert_eq!(password(&record), Some(Secret::new("one")));
@@ -401,7 +401,7 @@ fn a_volumes_size_changes_while_the_cluster_runs() {
     };
     ask(&mut record, Some("20GB"), None).unwrap();
     ask(&mut record, Some("30GB"), Some("90GB")).unwrap();
-    // What was mistyped can be taken back; what is there already does not shrink by it.
+    // A mistyped size can be lowered again in the spec. Existing volumes do not shrink.
     ask(&mut record, Some("29GB"), Some("90GB")).unwrap();
     assert_eq!(record.clusters[&APP].spec.volume_size, "29GB".parse().ok());
     ask(&mut record, Some("30GB"), None).unwrap();

@@ -1,42 +1,41 @@
-//! What a node has found wrong with a member over a while, which one look at it does not show.
+//! Lasting health problems of a member, which its node detects over several probes.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// One thing that is wrong. Each was seen again and again, or cannot pass by itself; what follows from it is the
-/// controller's decision.
+/// A problem that was seen repeatedly, or that cannot clear up without help. The controller decides how to react.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "trouble")]
 pub enum Trouble {
-    /// The upstream can be reached and refuses to stream: it no longer has the log, or the histories part.
+    /// The upstream is reachable but refuses to stream: it no longer has the WAL, or the timelines have diverged.
     StreamRefused { why: String },
-    /// Recovery does not reach the point from which Postgres can be asked, and does not move.
+    /// Recovery makes no progress, and has not reached the consistent state in which Postgres accepts queries.
     RecoveryStuck { why: String },
     /// Postgres ended soon after each of its last starts.
     CrashLoop { starts: u32 },
-    /// Its processes are there and have answered nothing for a long while.
+    /// The Postgres processes exist, but have not answered for a long time.
     Hung { why: String },
-    /// Pages whose checksum is wrong were read. True until the data is made anew, whatever Postgres' own counters say.
+    /// Postgres read pages with wrong checksums. This stays set until the member is rebuilt, even if Postgres' counters are reset.
     Corrupted { failures: u64 },
     /// The file system of the data takes no writes: it is full, read-only, failing, or a write does not return.
     Unwritable { why: String },
-    /// The pool that it is on has little room left, which it shares with others. Writes still work. `brimming`: not for long.
+    /// The member's shared storage pool is nearly full, but writes still work. `brimming` means that they will fail soon.
     PoolFull { brimming: bool },
 }
 
 impl Trouble {
-    /// Whether only other data helps.
+    /// Whether only rebuilding the member's data can solve the problem.
     pub fn needs_rebuild(&self) -> bool {
         match self {
             Trouble::StreamRefused { .. } | Trouble::RecoveryStuck { .. } | Trouble::Corrupted { .. } => true,
-            // A setting or the host may be the cause as well, and then a copy ends in the same way.
+            // The cause may be a setting or the host, and then a rebuilt member would fail in the same way.
             Trouble::CrashLoop { .. }
             | Trouble::Hung { .. }
             | Trouble::Unwritable { .. }
             | Trouble::PoolFull { .. } => false,
         }
     }
-    /// Whether another member should lead rather than this one.
+    /// Whether this problem makes the member a bad choice as leader.
     pub fn disqualifies_as_leader(&self) -> bool {
         match self {
             Trouble::RecoveryStuck { .. }

@@ -1,5 +1,5 @@
-//! What a node tells the controller of its members. The same observation is the agent's input on the node itself, so
-//! that both decide from one description.
+//! The reports that a node sends to the controller about its members. The node's own agent uses the same observations, so both decide from
+//! the same facts.
 
 pub(crate) mod member_trouble;
 pub mod sessions;
@@ -22,13 +22,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::StorageSeen;
 
-/// Everything that one node has to say; sent whole, at once on a change and briefly every heartbeat.
+/// A node's complete report. It is sent immediately after a change, and in a short form at every heartbeat.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct NodeReport {
     pub node: NodeId,
-    /// Random per start of the daemon, so that a restarted one is told from a delayed report.
+    /// A random number for each start of the daemon. It distinguishes a restarted daemon from a delayed report.
     pub session: u64,
-    /// Grows by one per report within a session; an older one is dropped.
+    /// Grows by one with each report of a session. The controller drops a report with an older number.
     pub sequence: u64,
     /// Revision of the record that the node had applied.
     pub revision: u64,
@@ -36,20 +36,20 @@ pub struct NodeReport {
     /// Facts about the node itself, such as a gateway that does not run.
     #[serde(default)]
     pub findings: Vec<Finding>,
-    /// Its pool, by a look of some seconds ago; `None` where there was none yet, or none since the last report.
+    /// The node's storage pools, as checked some seconds ago. `None` if they were not checked since the last report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageSeen>,
-    /// The shortest time that one of the last reports took to the controller and back, in microseconds; 0 on the controller itself.
-    /// `None` where none has yet, and from a daemon that does not say.
+    /// The shortest round trip of the recent reports to the controller, in microseconds; 0 on the controller itself.
+    /// `None` before the first measurement, and from older daemons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_us: Option<u64>,
-    /// The version of the daemon; `None` from one that does not say.
+    /// The daemon's version. Older daemons do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// What it has for Postgres; `None` where nothing has changed since the last report.
+    /// The host's Postgres extensions, libraries and locales. `None` if they have not changed since the last report.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::report::software::shared")]
     pub software: Option<Arc<SoftwareSeen>>,
-    /// What it knows of the record: [`crate::record::FORM`]. 0 from a daemon that does not say.
+    /// The newest format version of the record that this daemon understands ([`crate::record::FORM`]). Older daemons report 0.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub record_form: u32,
     #[serde(default, skip_serializing_if = "BackupsSeen::is_empty")]
@@ -61,81 +61,81 @@ pub struct NodeReport {
 pub struct MemberReport {
     pub cluster: ClusterId,
     pub member: MemberId,
-    /// Revision of the cluster's record at or after which all of this was seen, and by which nothing is still being done
-    /// that an older record has ordered. 0 from a daemon that does not say.
+    /// The cluster revision at or after which this report was observed. No step that an older revision ordered is still running.
+    /// Older daemons report 0.
     #[serde(default)]
     pub revision: u64,
     /// Whether the member's volume is on this node.
     pub volume_present: bool,
-    /// How much it may hold, where its driver says.
+    /// The volume's capacity, if its driver reports one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_size: Option<Bytes>,
-    /// The same of the part for its log; `None` where that is with the data.
+    /// The capacity of the WAL volume. `None` if `pg_wal` is on the data volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_volume_size: Option<Bytes>,
     pub data: DataSeen,
-    /// The epoch on the node's disk: the member streams only from the leader of this epoch or a newer one.
+    /// The promised epoch on the node's disk. The member streams only from the leader of this epoch or a newer one.
     pub promised: Epoch,
-    /// The answer to the promise of `promised`, once it is complete.
+    /// The member's answer in the election of the epoch `promised`, once its promise is complete.
     pub answer: Option<PromiseAnswer>,
-    /// The epoch in which it was last to fetch log, when it has done so or given it up.
+    /// The last epoch in which the member finished, or gave up, an order to copy WAL from another member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fetched: Option<Epoch>,
     pub postgres: PostgresSeen,
-    /// The restart that the member's Postgres was last started for; see `MemberRecord::restarts`.
+    /// The value of `MemberRecord::restarts` with which the member's Postgres was last started.
     #[serde(default)]
     pub restarts: u32,
     /// The switchover for which the leader has written a checkpoint.
     #[serde(default)]
     pub checkpointed: Option<OperationId>,
-    /// The record by which a sync set was loaded last, while it led, from the node's own notes. It loads none by an older one.
+    /// The record version from which this member, as leader, last loaded a sync set. It never loads a set from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set_by: Option<SetBy>,
-    /// The lease that the member's guard counts: at its end it stops Postgres. `None` where it counts none.
+    /// The lease that the member's guard enforces by stopping Postgres at its end. `None` if the guard enforces no lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseSeen>,
-    /// The member obeys no election for a while.
+    /// Set while the member refuses to join elections, at its leader's request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusing: Option<RefusalSeen>,
     /// The step in flight, or the one that failed last and waits to be tried again.
     pub working: Option<Working>,
-    /// Where the oldest log kept here begins; `None` while that is not known. Who needs older log cannot stream from here.
+    /// The start of the member's oldest WAL; `None` while unknown. A standby that needs older WAL cannot stream from this member.
     #[serde(default)]
     pub oldest_log: Option<Lsn>,
-    /// What it runs with; `None` while its Postgres is not at rest, and from a daemon that does not say.
+    /// The state of the member's Postgres settings. `None` while Postgres is changing its state, and from older daemons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<SettingsSeen>,
     /// Settings that the node has removed and that the record does not know of yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overrides: Option<OverridesSeen>,
-    /// Its replication slots, by a look of some seconds ago; `None` where there was none yet.
+    /// The member's replication slots, as read some seconds ago. `None` before the first reading.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<SlotsSeen>,
-    /// Roles and databases, where it leads; `None` where it does not, or has not looked yet.
+    /// The state of the spec's roles and databases. Only a leader reports it, after its first check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<ObjectsSeen>,
-    /// Of the daemon that has looked; random per start of it.
+    /// Identifies the run of the daemon that made this observation. It is random for each start.
     #[serde(default)]
     pub session: u64,
-    /// Lives of data that were given up and are kept beside the member's own, for a person.
+    /// The numbers of abandoned incarnations whose data is kept on the volume for an operator.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub kept: BTreeSet<u32>,
-    /// What is wrong with it and does not pass by itself.
+    /// The member's lasting health problems.
     #[serde(default)]
     pub troubles: Vec<Trouble>,
     #[serde(default)]
     pub findings: Vec<Finding>,
 }
 
-/// A cluster's record, by the order in which it changes within an epoch. Epochs come first: a record that was recovered counts
-/// its revisions from an earlier one, in a later epoch.
+/// Orders versions of a cluster's record. The epoch is compared first, because a recovered record has a higher epoch but may repeat
+/// revision numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct SetBy {
     pub epoch: Epoch,
     pub revision: u64,
 }
 
-/// What is left of a lease, when the report was made.
+/// The remaining time of a lease when the report was made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LeaseSeen {
     pub remaining_ms: u64,
@@ -153,24 +153,24 @@ pub struct RefusalSeen {
 #[serde(rename_all = "snake_case")]
 pub enum DataSeen {
     Absent,
-    /// An `initdb`, a copy or a rewind was cut short. A marker beside the folder says so; the folder alone never does.
+    /// An `initdb`, a copy or a rewind was interrupted. Only a marker file beside the data directory shows that.
     Partial,
-    /// Complete data of this incarnation was here by the node's own notes (kept outside the volume) and is gone.
+    /// The node's own notes, which are outside the volume, say that this incarnation's data was complete. The data is now missing.
     Lost {
         incarnation: Incarnation,
     },
     Present(DataIdentity),
-    /// Something that is not this member's: another cluster's, another major version's, or unreadable. Never touched.
+    /// The data is unreadable, or belongs to another cluster or major version. pgstead never touches it.
     Foreign {
         why: String,
     },
 }
 
-/// Whose data it is, written beside the folder when it became complete and checked against the folder's control file.
+/// Identifies a complete data directory. It is stored beside the directory, and checked against `pg_control`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DataIdentity {
     pub incarnation: Incarnation,
-    /// Postgres' own number for the system, in decimal (it exceeds what JSON numbers hold exactly).
+    /// Postgres' system identifier as decimal text, because JSON numbers cannot hold it exactly.
     pub system_identifier: String,
     pub postgres_major: u16,
 }
@@ -180,7 +180,7 @@ pub struct DataIdentity {
 pub struct PromiseAnswer {
     pub epoch: Epoch,
     pub incarnation: Incarnation,
-    /// The end of the WAL on disk after the receiver was seen gone (or Postgres was stopped).
+    /// The end of the WAL on disk, read after the WAL receiver had exited or Postgres had stopped.
     pub position: Position,
 }
 
@@ -188,14 +188,14 @@ pub struct PromiseAnswer {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PostgresSeen {
-    /// No process of it is left: the guard saw the tree empty, or there is neither a guard nor a postmaster.
+    /// No Postgres process is left: the guard saw the last one exit, or neither a guard nor a postmaster exists.
     Down {
-        /// Set when the control file says that it was shut down cleanly.
+        /// Set if `pg_control` says that Postgres was shut down cleanly.
         clean: Option<CleanStop>,
     },
-    /// A standby start whose postmaster does not accept yet (recovery before consistency).
+    /// The standby is starting, and accepts no connections until recovery reaches a consistent state.
     Starting,
-    /// Processes are there or may be, and nothing answers. Neither alive nor dead.
+    /// Postgres does not answer, but its processes may exist. It counts as neither running nor stopped.
     Unresponsive {
         why: String,
     },
@@ -203,41 +203,41 @@ pub enum PostgresSeen {
     Standby(StandbySeen),
 }
 
-/// What the control file of a cleanly stopped Postgres says.
+/// The shutdown checkpoint in `pg_control` of a cleanly stopped Postgres.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CleanStop {
     pub timeline: Timeline,
-    /// Start of the shutdown checkpoint; a standby has everything when its position lies beyond it.
+    /// The start of the shutdown checkpoint record. A standby whose position is beyond it has all WAL.
     pub checkpoint: Lsn,
 }
 
-/// Who may connect.
+/// The connections that the member's `pg_hba.conf` admits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientAccess {
-    /// Only the node itself and replication.
+    /// Only the node itself and replication may connect.
     Holding,
-    /// The cluster's roles as well.
+    /// Clients may connect too, with the cluster's roles.
     Open,
 }
 
 /// A Postgres that is out of recovery.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct PrimarySeen {
-    /// The epoch in which this very postmaster was promoted, from the node's own notes; `None` for a stranger.
+    /// The epoch in which the node promoted this postmaster, from its own notes. `None` if the node did not promote it.
     pub epoch: Option<Epoch>,
     pub timeline: Timeline,
-    /// End of the WAL flushed here.
+    /// The end of the WAL that the primary has flushed.
     pub flushed: Lsn,
-    /// Where the timeline left its parent.
+    /// The LSN at which the primary's timeline branched from its parent.
     pub fork_lsn: Lsn,
-    /// The timeline that it left, by the history on disk.
+    /// The parent timeline, according to the timeline history file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<Timeline>,
     /// A position at or beyond the end-of-recovery record of this promotion.
     pub end_of_recovery: Lsn,
     pub access: ClientAccess,
-    /// Transactions are begun as read-only, since there is little room left.
+    /// New transactions are read-only by default, because the storage pool is nearly full.
     #[serde(default, skip_serializing_if = "is_false")]
     pub read_only: bool,
     /// The effective `synchronous_standby_names`; `None` when it names anything that is not an incarnation, as the
@@ -245,7 +245,7 @@ pub struct PrimarySeen {
     pub sync_set: Option<SyncSet>,
     /// The incarnations that may replicate from here under `epoch`.
     pub admitted: BTreeSet<Incarnation>,
-    /// Physical slots that still keep log, by the incarnation that each is named after.
+    /// The incarnations whose physical replication slots still retain WAL on this primary.
     pub slots: BTreeSet<Incarnation>,
     /// One entry per WAL sender.
     pub senders: Vec<SenderSeen>,
@@ -254,9 +254,9 @@ pub struct PrimarySeen {
 /// A row of `pg_stat_replication` on a primary.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SenderSeen {
-    /// `application_name`, whatever it is.
+    /// The connection's `application_name`, unverified.
     pub name: String,
-    /// The incarnation, when the name is one and the client certificate says the same.
+    /// The standby's incarnation, if `application_name` names one and the client certificate agrees.
     pub incarnation: Option<Incarnation>,
     pub streaming: bool,
     pub flushed: Option<Lsn>,
@@ -266,49 +266,49 @@ pub struct SenderSeen {
 /// A Postgres in recovery.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct StandbySeen {
-    /// Whom it was told to stream from, and in which epoch; `None` while `primary_conninfo` is empty, which was seen.
+    /// The configured upstream and its epoch. `None` means that `primary_conninfo` was seen to be empty.
     pub upstream: Option<Upstream>,
-    /// What was begun of a change of `upstream` or `relays_to` and not seen to end: until it is done again those say the worse of
-    /// before and after, and neither may be so.
+    /// Set if a change of `upstream` or `relays_to` was interrupted. Until it is repeated, those fields show the worse of the old and the
+    /// new state, and neither state is certain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Unfinished>,
     /// `None` when no WAL receiver process exists.
     pub receiver: Option<ReceiverSeen>,
     pub replayed: Lsn,
-    /// The end of the WAL on disk, or `None` while that cannot be told yet (still replaying what a restart has left).
+    /// The end of the WAL on disk. `None` while Postgres is still replaying local WAL after a restart.
     pub position: Option<Position>,
-    /// A timeline after the position's whose history it was given and nothing of whose log. A running standby follows that
-    /// timeline or one that comes from it, and no other, until it is started without that history.
+    /// A later timeline of which the standby has the history file but no WAL. Until it is restarted without that file, the standby can
+    /// follow only that timeline or its descendants.
     #[serde(default)]
     pub expects: Option<Timeline>,
-    /// The incarnations that may stream from here, in the epoch of `upstream`; also those that it has stopped to admit and whose
-    /// WAL senders were not seen gone yet.
+    /// The incarnations that may stream from this standby in the epoch of `upstream`. It includes revoked ones whose WAL senders may still
+    /// run.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub relays_to: BTreeSet<Incarnation>,
-    /// Physical slots that still keep log, by the incarnation that each is named after.
+    /// The incarnations whose physical replication slots still retain WAL on this standby.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub slots: BTreeSet<Incarnation>,
     pub access: ClientAccess,
 }
 
-/// A change that was cut short: the daemon died in it, or it failed half way.
+/// A change of a standby's replication that was interrupted, because it failed or the daemon died.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unfinished {
-    /// It was to stream from nobody.
+    /// The standby was being disconnected from its upstream.
     Cut,
-    /// It was to stream from `upstream`.
+    /// The standby was being pointed at `upstream`.
     Follow,
-    /// It streams from `upstream`, and was to admit others than before.
+    /// The standby streams from `upstream`, and the list of standbys that may stream from it was being changed.
     Relay,
 }
 
-/// The leader of an epoch as an upstream.
+/// The source of a standby's WAL: the leader of an epoch, possibly through a relay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Upstream {
     pub leader: MemberId,
     pub epoch: Epoch,
-    /// The standby of that leader which passes its log on. Whoever streams from that one says nothing of the leader itself.
+    /// The standby that relays the leader's WAL. A standby that streams through a relay cannot tell whether the leader is reachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<MemberId>,
 }
@@ -317,40 +317,40 @@ impl Upstream {
     pub fn of(leader: MemberId, epoch: Epoch) -> Self {
         Self { leader, epoch, relay: None }
     }
-    /// Whose Postgres is connected to.
+    /// The member whose Postgres the standby connects to: the relay, or else the leader.
     pub fn source(&self) -> MemberId {
         self.relay.unwrap_or(self.leader)
     }
-    /// By whomever it comes, it is the log of this leader in this epoch.
+    /// Whether the WAL comes from this leader in this epoch, directly or through a relay.
     pub fn is_of(&self, leader: MemberId, epoch: Epoch) -> bool {
         self.leader == leader && self.epoch == epoch
     }
 }
 
-/// A WAL receiver.
+/// The state of a standby's WAL receiver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReceiverSeen {
     pub streaming: bool,
-    /// Time since it last heard from its sender, in milliseconds, when this report was made.
+    /// Milliseconds between the last message from the WAL sender and this report.
     pub silent_ms: u64,
 }
 
-/// A step and how it goes.
+/// The step that the node is running for a member, with its progress.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Working {
     pub step: Step,
     /// How long the present attempt has taken, in milliseconds.
     pub elapsed_ms: u64,
-    /// 1 for the first attempt.
+    /// The number of the current attempt, starting at 1.
     pub attempt: u32,
-    /// 0 to 100, where the step can tell.
+    /// The progress from 0 to 100, if the step can measure it.
     pub percent: Option<u8>,
     /// Why the last attempt failed; set while the next one waits.
     pub error: Option<String>,
 }
 
 impl ClusterRecord {
-    /// Whether there is data on the member's volume that was given up: the only copy, maybe, of what was acknowledged.
+    /// Whether the member's volume holds data that was declared lost. That may be the only copy of some acknowledged commits.
     pub fn holds_abandoned_data(&self, seen: &MemberReport) -> bool {
         !seen.kept.is_empty() || seen.incarnation().is_some_and(|life| self.is_abandoned(life))
     }
@@ -368,7 +368,7 @@ impl MemberReport {
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.identity().map(|identity| identity.incarnation)
     }
-    /// Pages with wrong checksums were found in its data.
+    /// Whether pages with wrong checksums were found in the member's data.
     pub fn is_corrupted(&self) -> bool {
         self.troubles.iter().any(|trouble| matches!(trouble, Trouble::Corrupted { .. }))
     }

@@ -1,32 +1,32 @@
-//! What clients are at in a primary that is to be stopped; asked for when somebody wants to know, never reported.
+//! The client activity on a primary that is about to be stopped. It is read on request, and is not part of the regular reports.
 
 use serde::{Deserialize, Serialize};
 
-/// A transaction open for so long would be missed by whoever waits for it. In milliseconds.
+/// A transaction that is open for longer than this counts as long, because its client would notice the loss of its work.
 pub const LONG_TRANSACTION_MS: u64 = 30_000;
-/// Identifiers of prepared transactions that are told by name; the rest is counted.
+/// The most prepared transactions that are listed by name. The others are only counted.
 pub const PREPARED_NAMED_MAX: usize = 10;
 
-/// Transactions of clients.
+/// The sessions, transactions and unlogged data that stopping a primary would affect.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SessionsSeen {
     /// Client sessions, busy or not.
     pub sessions: u64,
-    /// Open for longer than [`LONG_TRANSACTION_MS`].
+    /// The number of transactions that have been open for longer than [`LONG_TRANSACTION_MS`].
     pub long_transactions: u64,
     /// Age of the oldest open transaction.
     pub oldest_ms: u64,
-    /// Prepared transactions: they hold locks until somebody ends them by name.
+    /// The number of prepared transactions. They hold their locks until `COMMIT PREPARED` or `ROLLBACK PREPARED`.
     pub prepared: u64,
-    /// The first few of their names.
+    /// The names of the first few prepared transactions.
     pub prepared_names: Vec<String>,
-    /// Logical slots that are to be there after a change of leader, as they are at this moment.
+    /// The current logical slots that must survive a change of leader.
     #[serde(default)]
     pub logical_slots: Vec<String>,
-    /// Unlogged tables that are not empty. They are when this Postgres, or any other member, is started again.
+    /// The number of unlogged tables with rows. They will be empty after a restart or a change of leader.
     #[serde(default)]
     pub unlogged_tables: u64,
-    /// About how many rows they have.
+    /// The estimated number of rows in unlogged tables.
     #[serde(default)]
     pub unlogged_rows: u64,
     /// Databases whose unlogged tables could not be counted.

@@ -1,5 +1,5 @@
-//! What Postgres needs beside itself: extensions, libraries and locales. A host has some, and what a cluster uses its members' hosts
-//! must have: a standby copies the databases, and none of these.
+//! The extensions, libraries and locales that a host has and that a cluster uses.
+//! Every member's host needs them installed, because replication copies only the databases.
 
 use crate::ids::ClusterId;
 use crate::position::{Bytes, Epoch};
@@ -11,43 +11,43 @@ use std::sync::Arc;
 
 pub use crate::spec::locale::locale_key;
 
-/// So many names of a kind are told. A host with more does not say that it lacks any.
+/// The most names of each kind in a report. If a host has more, its list is incomplete, and nothing counts as missing.
 pub const NAMES_MAX: usize = 2000;
 
-/// Settings that name libraries which Postgres, or each session, loads as it starts.
+/// The settings that name libraries which Postgres loads at the start of the server or of a session.
 pub const PRELOADING: [&str; 3] = ["shared_preload_libraries", "session_preload_libraries", "local_preload_libraries"];
 
-/// What a host has for Postgres, and what the clusters use that are led from there. Told when it has changed.
+/// The software on a host, and the software used by the clusters that it leads. A node reports it when it changes.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SoftwareSeen {
-    /// By major version.
+    /// The Postgres installations, by major version.
     #[serde(default)]
     pub postgres: BTreeMap<u16, Installation>,
-    /// As [`locale_key`] writes them. Empty: they could not be listed.
+    /// The host's locales, normalised by [`locale_key`]. Empty if they could not be listed.
     #[serde(default)]
     pub locales: BTreeSet<String>,
     #[serde(default)]
     pub used: BTreeMap<ClusterId, SoftwareUsed>,
-    /// All of the host's; `None` where it does not say.
+    /// The host's total memory, if the node reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<Bytes>,
 }
 
-/// One installation of Postgres. What is empty could not be listed.
+/// The extensions and libraries of one Postgres installation. An empty list means that it could not be read.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Installation {
     /// Extensions, each with the version that `CREATE EXTENSION` takes.
     #[serde(default)]
     pub extensions: BTreeMap<String, String>,
-    /// Libraries, as [`library_key`] writes them.
+    /// The library names, normalised by [`library_key`].
     #[serde(default)]
     pub libraries: BTreeSet<String>,
 }
 
-/// What a cluster uses, in any of its databases.
+/// The extensions, libraries and locales that any database of a cluster uses.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SoftwareUsed {
-    /// In which its leader's node has looked last.
+    /// The epoch in which the leader's node last collected these lists.
     #[serde(default)]
     pub epoch: Epoch,
     #[serde(default)]
@@ -58,7 +58,7 @@ pub struct SoftwareUsed {
     pub locales: BTreeSet<String>,
 }
 
-/// Named of what a host lacks; the rest is counted.
+/// The most missing packages that a message names. The others are only counted.
 const LACKING_NAMED_MAX: usize = 5;
 
 /// Something that a cluster uses and a host does not have.
@@ -84,21 +84,21 @@ impl fmt::Display for Lacking {
 }
 
 impl SoftwareUsed {
-    /// What a new cluster needs before anybody has made anything in it.
+    /// The software that a new cluster needs according to its spec alone.
     pub fn of_new(spec: &ClusterSpec) -> Self {
         let named = PRELOADING.iter().filter_map(|name| spec.setting(name)).flat_map(library_names);
         let asked = spec.databases.values().flat_map(|database| &database.extensions);
         let locales = spec.databases.values().filter_map(|database| database.locale.as_deref());
         Self {
             epoch: Epoch::default(),
-            // Of whatever version the host has.
+            // An empty version accepts any version that the host has.
             extensions: asked.map(|name| (name.clone(), String::new())).collect(),
             libraries: named.collect(),
             locales: locales.chain([spec.locale_choice().locale()]).map(locale_key).collect(),
         }
     }
 
-    /// What is used by this or by the other.
+    /// The union of both lists.
     pub fn and(mut self, other: &Self) -> Self {
         self.extensions.extend(other.extensions.iter().map(|(name, version)| (name.clone(), version.clone())));
         self.libraries.extend(other.libraries.iter().cloned());
@@ -108,7 +108,7 @@ impl SoftwareUsed {
 }
 
 impl SoftwareSeen {
-    /// What a member with this Postgres would lack here. Nothing is said of what could not be listed.
+    /// The software that a member of this major version would lack on this host. Incomplete lists are not compared.
     pub fn lacks(&self, major: u16, used: &SoftwareUsed) -> Vec<Lacking> {
         let installed = self.postgres.get(&major).cloned().unwrap_or_default();
         let is_whole = |listed: usize| (1..NAMES_MAX).contains(&listed);
@@ -136,7 +136,7 @@ impl SoftwareSeen {
     }
 }
 
-/// What a host lacks, in words; `None` where that is nothing.
+/// Lists the missing software for a message. `None` if nothing is missing.
 pub fn named(lacking: &[Lacking]) -> Option<String> {
     let names: Vec<String> = lacking.iter().take(LACKING_NAMED_MAX).map(ToString::to_string).collect();
     let more = match lacking.len().saturating_sub(LACKING_NAMED_MAX) {
@@ -146,7 +146,7 @@ pub fn named(lacking: &[Lacking]) -> Option<String> {
     (!names.is_empty()).then(|| format!("{}{more}", names.join(", ")))
 }
 
-/// Of versions such as `3.10.2`. Others have no order.
+/// Compares numeric versions such as `3.10.2`. A non-numeric version is never newer or older.
 fn is_newer(one: &str, than: &str) -> bool {
     let numbers = |version: &str| version.split('.').map(|part| part.parse::<u64>().ok()).collect::<Option<Vec<_>>>();
     numbers(one).zip(numbers(than)).is_some_and(|(one, than)| one > than)
@@ -156,7 +156,7 @@ fn is_built_in(locale: &str) -> bool {
     locale == "C" || locale == "POSIX"
 }
 
-/// Of a library by whatever path: `$libdir/postgis-3` and `postgis-3.so` are the same.
+/// Normalises a library path, so that `$libdir/postgis-3` and `postgis-3.so` compare equal.
 pub fn library_key(path: &str) -> String {
     let name = path.rsplit('/').next().unwrap_or(path);
     name.strip_suffix(".so").unwrap_or(name).to_string()
@@ -168,7 +168,7 @@ pub fn library_names(value: &str) -> impl Iterator<Item = String> + '_ {
     names.filter(|name| !name.is_empty()).map(library_key)
 }
 
-/// For serde: shared in memory, and written as itself.
+/// Lets serde read and write an `Arc<SoftwareSeen>` as the plain value.
 pub(crate) mod shared {
     use super::{Arc, Deserialize, Serialize, SoftwareSeen};
     use serde::{Deserializer, Serializer};
@@ -221,7 +221,7 @@ mod tests {
             ..SoftwareUsed::default()
         };
         assert_eq!(lacks(&used), ["library pgaudit", "locale fr_FR.utf8"]);
-        // Nothing is concluded from what could not be listed.
+        // A list that could not be read makes nothing count as missing.
         assert_eq!(SoftwareSeen::default().lacks(15, &used), []);
         assert_eq!(host().lacks(16, &used).len(), 1, "only the locale");
     }

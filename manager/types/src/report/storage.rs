@@ -1,4 +1,4 @@
-//! What a node says of its storage: how full it is, and what lies there that the record knows nothing of.
+//! A node's report on its storage: the usage of its pools, its snapshots, and volumes that belong to no member.
 
 use crate::ids::{ClusterId, DeploymentId, MemberId, SnapshotId, VolumeId};
 use crate::position::Bytes;
@@ -7,27 +7,27 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// So many orphans are told of; a node with more has them told as those go.
+/// The most orphaned volumes in one report. Further ones appear when these are removed.
 pub const ORPHANS_MAX: usize = 100;
 
-/// So many snapshots are told of, the newest.
+/// The most snapshots in one report. The newest are reported.
 pub const SNAPSHOTS_REPORTED_MAX: usize = 1000;
 
-/// The class of pools that are configured with none.
+/// The storage class of a pool that has none configured.
 pub const CLASS_DEFAULT: &str = "default";
 
-/// A node's pools at one look each, some seconds ago.
+/// The state of a node's storage pools, as checked some seconds ago.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StorageSeen {
-    /// The one that is configured first: its class is for clusters that ask for none.
+    /// The first configured pool. Its class is used for clusters that name no storage class.
     pub pool: PoolSeen,
-    /// The other ones, in the order in which they are configured.
+    /// The other pools, in the order of the node's configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<PoolSeen>,
-    /// In the order of their ids, at most [`ORPHANS_MAX`].
+    /// Volumes that belong to no member, sorted by id; at most [`ORPHANS_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub orphans: Vec<Orphan>,
-    /// In the order in which they were taken, at most [`SNAPSHOTS_REPORTED_MAX`].
+    /// The node's snapshots, oldest first; at most [`SNAPSHOTS_REPORTED_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<SnapshotSeen>,
 }
@@ -37,14 +37,14 @@ impl StorageSeen {
         std::iter::once(&self.pool).chain(&self.others)
     }
 
-    /// The pools, without what is in them.
+    /// A copy with only the pools, without orphans and snapshots.
     pub fn alone(&self) -> Self {
         let (pool, others) = (self.pool.clone(), self.others.clone());
         Self { pool, others, orphans: Vec::new(), snapshots: Vec::new() }
     }
 
-    /// Where a new volume of that class goes: of the pools that take one the one with the most room, and of those alike the first.
-    /// Where none takes one, the first of the class, whose state says why. `None`: there is none of the class.
+    /// Chooses the pool for a new volume: of the class's pools that accept volumes, the first with the most free space.
+    /// If none accepts volumes, returns the class's first pool, whose state gives the reason. `None` if the class has no pool.
     pub fn pool_for(&self, class: Option<&str>) -> Option<&PoolSeen> {
         let class = class.unwrap_or(&self.pool.class);
         let of_it = || self.pools().filter(|pool| pool.class == class);
@@ -52,7 +52,7 @@ impl StorageSeen {
         open.reduce(|most, pool| if pool.free > most.free { pool } else { most }).or_else(|| of_it().next())
     }
 
-    /// What several pools of one node have, the first of them first. `None` where there are none.
+    /// Merges the reports of a node's pools, keeping their order. `None` if there are none.
     pub fn of_all(all: impl IntoIterator<Item = Self>) -> Option<Self> {
         let mut all = all.into_iter();
         let mut whole = all.next()?;
@@ -82,26 +82,26 @@ pub struct SnapshotSeen {
     pub member: MemberId,
     pub why: SnapshotWhy,
     pub created: WallTime,
-    /// When it goes by itself; `None`: it is kept.
+    /// The time at which the snapshot is deleted automatically. `None` keeps it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<WallTime>,
-    /// How much the volume could hold then.
+    /// The volume's capacity when the snapshot was taken.
     pub size: Bytes,
 }
 
-/// What a snapshot was taken for.
+/// The reason why a snapshot was taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotWhy {
-    /// A person asked for it.
+    /// An operator requested the snapshot.
     Asked,
-    /// The cluster's spec did.
+    /// The spec's snapshot schedule took the snapshot.
     Scheduled,
-    /// A cluster is made from it.
+    /// The snapshot is the source of a fork.
     Fork,
-    /// Something was about to rewrite the member's data in place.
+    /// The snapshot is a safety copy from before a rewind changed the member's data in place.
     Rewind,
-    /// What a daemon of a later build says, and this one does not know.
+    /// A reason from a newer daemon that this build does not know.
     #[serde(other)]
     Other,
 }
@@ -131,70 +131,70 @@ impl FromStr for SnapshotWhy {
     }
 }
 
-/// How full a pool is.
+/// The size and usage of one storage pool.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PoolSeen {
     pub name: String,
     pub driver: String,
-    /// A label that several pools may have, such as `nvme`: clusters ask for one.
+    /// The storage class, such as `nvme`, by which a spec selects pools. Several pools may share it.
     #[serde(default = "class_default")]
     pub class: String,
     pub total: Bytes,
     pub used: Bytes,
-    /// Free for volumes; less than the difference where a file system reserves some for root.
+    /// The space available for volumes. It is less than `total - used` if the file system reserves space for root.
     pub free: Bytes,
-    /// How full its own bookkeeping is, in hundredths of a percent; `None` where it has none of a fixed size.
+    /// The usage of the thin pool's metadata, in hundredths of a percent. `None` if the pool has no metadata of fixed size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata_used: Option<u16>,
-    /// Set aside: a person gives it back when the pool is full.
+    /// Reserved space that an operator can release when the pool is full.
     #[serde(default)]
     pub ballast: Bytes,
-    /// A copy of a volume within it takes a moment and no room, whatever the size.
+    /// The pool can copy a volume instantly and without using space, whatever the volume's size.
     #[serde(default)]
     pub copies_at_once: bool,
     pub state: PoolState,
 }
 
-/// What a pool can still take. The texts say what was found and what was expected.
+/// Whether a pool still accepts volumes and writes. Each text gives the measured value and the limit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PoolState {
     Fine,
-    /// It takes no new volume: what is there needs the rest.
+    /// The pool accepts no new volumes, because the existing ones need the remaining space.
     NearlyFull {
         why: String,
     },
-    /// Soon nothing on it can be written: what is led from it takes no writes.
+    /// The pool will soon be out of space. Leaders on it accept no writes.
     Full {
         why: String,
     },
-    /// The next writes may fail: what is led from it takes no clients either.
+    /// The next writes to the pool may fail. Leaders on it accept no clients at all.
     Brimming {
         why: String,
     },
-    /// Its storage has a fault.
+    /// The pool's storage has a fault.
     Unwell {
         why: String,
     },
 }
 
-/// A volume on a node that no member in the record has. It is kept until a person removes it, or until a member has it again.
+/// A volume that belongs to no member in the record. It is kept until an operator removes it, or a member uses it again.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Orphan {
     pub id: VolumeId,
     pub state: OrphanState,
-    /// Where it lies, for a person on that host.
+    /// The volume's path on its host, for operators.
     pub path: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OrphanState {
-    /// Complete. By its tags it was this member's.
+    /// The volume is complete, and its tags name the member that owned it.
     Whole { deployment: DeploymentId, cluster: ClusterId, member: MemberId, created: WallTime, size: Option<Bytes> },
-    /// Removed, its data still there or partly so.
+    /// The volume was removed, but some or all of its data is still on disk.
     SetAside { member: Option<MemberId> },
-    /// It has the name of a volume, and what it is cannot be read.
+    /// The entry is named like a volume, but its tags cannot be read.
     Unreadable { why: String },
 }
 

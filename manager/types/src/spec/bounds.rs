@@ -1,12 +1,12 @@
-//! Bounds of the values that a spec writes as text. Reading one does not check them, since what was recorded once is read for ever; a spec
-//! that is asked for is checked, whether it came by an option, a file or the API.
+//! Checks the ranges of a new spec's sizes and schedules, whether they came from an option, a file or the API.
+//! Deserialising does not check them, because recorded values must stay readable.
 
 use crate::spec::{ClusterSpec, SpecError};
 use crate::spec_values::size::VolumeSize;
 use std::fmt::Display;
 use std::str::FromStr;
 
-/// Reads the value again, as if a person had typed it.
+/// Checks a value's range by printing it and parsing it again as user input.
 fn check<T>(key: &'static str, value: &T) -> Result<(), SpecError>
 where
     T: Display + FromStr,

@@ -1,18 +1,18 @@
-//! The options of a spec that are one of a few words.
+//! The spec's options with a fixed set of values: `durability`, `on_leader_crash` and `cascade`.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What happens to commits when too few standbys are there to have them on disk.
+/// The behaviour of commits when too few standbys are reachable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Durability {
-    /// They wait. Nothing acknowledged is ever lost while one of the `k + 1` copies is left.
+    /// Commits wait. No acknowledged commit is lost while one of its `k + 1` copies survives.
     #[default]
     Strict,
-    /// They wait as long as a standby could be back in a moment, and are then acknowledged with fewer, visibly.
+    /// Commits wait briefly for a standby to return. Then they continue with fewer standbys, and the cluster is reported as degraded.
     Available,
-    /// They never wait for a standby.
+    /// Commits never wait for a standby.
     Asynchronous,
 }
 
@@ -32,15 +32,14 @@ impl fmt::Display for Durability {
     }
 }
 
-/// Another member leads at once, or the same one after a restart.
+/// The reaction to a crash of the leader's Postgres.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnLeaderCrash {
-    /// Fastest: a standby is there already.
+    /// Promote a standby at once. This is the fastest choice.
     #[default]
     Failover,
-    /// The crashed leader is preferred where it is back within two seconds, twice in ten minutes at most. For clusters whose
-    /// leader has a place that others do not have.
+    /// Prefer the crashed leader if it is back within two seconds, at most twice in ten minutes. Use it if the leader's host is special.
     Restart,
 }
 
@@ -50,15 +49,15 @@ impl OnLeaderCrash {
     }
 }
 
-/// Who feeds standbys that are far from the leader.
+/// Whether standbys in other zones use cascading replication.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cascade {
-    /// The leader feeds every standby.
+    /// Every standby streams from the leader.
     #[default]
     None,
-    /// Outside the leader's zone one standby of a zone streams from the leader, and feeds those of its zone without which the
-    /// sync set has at least one standby more than a commit needs.
+    /// In each zone except the leader's, one standby streams from the leader and relays WAL to the zone's other standbys.
+    /// A standby is cascaded only if the sync set keeps at least one standby more than a commit needs.
     Zone,
 }
 

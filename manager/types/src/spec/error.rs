@@ -9,7 +9,7 @@ use crate::spec_values::maintenance_window::BadWindow;
 use crate::spec_values::placement_weights::REGIONS_MAX;
 use crate::spec_values::size::VolumeSize;
 
-/// A spec that cannot be. The text is for the person who wrote it.
+/// The reason why a spec is invalid. The message is meant for the spec's author.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
     #[error(

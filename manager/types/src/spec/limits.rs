@@ -1,9 +1,9 @@
-//! How much a spec may ask for.
+//! The limits on a spec's members, Postgres version, roles, databases and extensions.
 
-/// Of each kind in a spec.
+/// The most roles, databases and extensions in a spec, each counted separately.
 pub const OBJECTS_MAX: usize = 200;
-/// Placement decides whether a host has the version.
+/// The major versions that a spec may name. Placement checks whether a host has the version.
 pub const POSTGRES_MAJORS: std::ops::RangeInclusive<u16> = 15..=99;
 
-/// More members than this make elections slower and nothing safer.
+/// More members than this would slow elections down without adding safety.
 pub const MEMBERS_MAX: u8 = 7;

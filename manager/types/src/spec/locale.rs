@@ -23,7 +23,7 @@ fn encoding_named(text: &str) -> Option<&'static str> {
     ENCODINGS.split('|').find(|name| key(name) == key(text))
 }
 
-/// The C library takes `de_DE.UTF-8` and `de_DE.utf8` for the same.
+/// Normalises a locale name as the C library does, so that `de_DE.UTF-8` and `de_DE.utf8` compare equal.
 pub fn locale_key(name: &str) -> String {
     let (language, rest) = name.split_once('.').unwrap_or((name, ""));
     let (charset, modifier) = rest.split_once('@').map_or((rest, None), |(charset, of)| (charset, Some(of)));
@@ -42,13 +42,13 @@ impl<'a> LocaleChoice<'a> {
         self == Self::default()
     }
 
-    /// Without a choice it is `C.UTF-8`, or `C` for another encoding than UTF-8.
+    /// The locale. The default is `C.UTF-8`, or `C` if the encoding is not UTF-8.
     pub fn locale(self) -> &'a str {
         let is_utf8 = self.encoding.and_then(encoding_named).is_none_or(|encoding| encoding == UTF8);
         self.locale.unwrap_or(if is_utf8 { LOCALE_DEFAULT } else { "C" })
     }
 
-    /// `None`: the locale has another character set than UTF-8, or does not name one.
+    /// The encoding, as chosen or as the locale implies. `None` if the locale names no character set, or one other than UTF-8.
     pub fn encoding(self) -> Option<&'static str> {
         let implied =
             (fits_every_encoding(self.locale()) || locale_key(self.locale()).contains(".utf8")).then_some(UTF8);

@@ -1,4 +1,4 @@
-//! What a person asks for. Every field is checked here, before anything is recorded, with one sentence per mistake.
+//! A cluster's spec: the configuration that a user asks for. Every field is validated here before it is recorded.
 
 mod bounds;
 mod choices;
@@ -38,84 +38,85 @@ pub use names::check_name;
 /// `pgstead_` is reserved.
 pub const CONSUMER_ROLE: &str = "pgstead_consumer";
 
-/// Postgres' own.
+/// Postgres' default for `max_wal_size`.
 const MAX_WAL_SIZE: Bytes = Bytes(1 << 30);
 
-/// A cluster as asked for. Unknown keys are refused.
+/// The desired configuration of a cluster. Unknown keys are refused.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSpec {
-    /// A label, unique in the deployment.
+    /// The cluster's name, which is unique in the deployment.
     pub name: String,
-    /// Members in all, the leader counted: 1 to 7.
+    /// The number of members, including the leader: 1 to 7.
     #[serde(default = "three")]
     pub members: u8,
     /// `k`: standbys that must have a commit on disk before it is acknowledged. Default 1, and 0 for one member.
     #[serde(default)]
     pub sync_replicas: Option<u8>,
-    /// What happens when so many standbys are not there.
+    /// The behaviour of commits when fewer than `sync_replicas` standbys are reachable.
     #[serde(default)]
     pub durability: Durability,
-    /// `zone` or `region`: only standbys outside of the leader's count. The default, `host`, is not written.
+    /// With `zone` or `region`, only standbys outside the leader's zone or region acknowledge commits. The default, `host`, is not stored.
     #[serde(default, skip_serializing_if = "Survive::is_host")]
     pub survive: Survive,
     /// The database made for the application. Default `app`.
     #[serde(default = "app")]
     pub database: String,
-    /// The role that owns it and logs in with a password. Default `app`.
+    /// The role that owns the application's database and logs in with a password. Default `app`.
     #[serde(default = "app")]
     pub owner: String,
     /// The major version of Postgres. Without it, placement chooses the newest that enough nodes have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub postgres: Option<u16>,
-    /// For `initdb`, and so the default of all databases.
+    /// The locale for `initdb`, and therefore the default of all databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locale: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
-    /// What becomes of a leader whose Postgres ended while its node is well. The default is not written, so that voters of
-    /// the version before can read what does not ask for more.
+    /// The reaction when the leader's Postgres crashes on a healthy node. The default is not stored, so that older voters can read the
+    /// spec.
     #[serde(default, skip_serializing_if = "OnLeaderCrash::is_default")]
     pub on_leader_crash: OnLeaderCrash,
-    /// Whether standbys may stream from other standbys. The default is not written, for the same reason.
+    /// Whether standbys may stream from other standbys. The default is not stored, so that older voters can read the spec.
     #[serde(default, skip_serializing_if = "Cascade::is_none")]
     pub cascade: Cascade,
     /// Postgres settings, as in `postgresql.conf`, without those that the cluster's safety rests on.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
-    /// How much memory a member's Postgres is meant to use, such as `8GB`: settings follow from it, unless they are set by hand.
+    /// The memory for each member's Postgres, such as `8GB`. Settings such as `shared_buffers` are derived from it, unless they are set
+    /// explicitly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<MemorySize>,
-    /// The same where nobody has said how much: what pgstead has chosen for a new cluster, by its hosts. No limit.
+    /// The memory size that pgstead chose from the hosts' memory, used if `memory` is not set. It is not enforced as a limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_default: Option<MemorySize>,
     /// When planned work may disturb clients, in UTC, such as `Sun 02:00-04:00`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_window: Option<String>,
-    /// How much log a replication slot may keep: `auto`, or a size such as `8GB`.
+    /// The amount of WAL that a replication slot may retain: `auto`, or a size such as `8GB`.
     #[serde(default, skip_serializing_if = "WalBudget::is_default")]
     pub slot_wal_budget: WalBudget,
-    /// Whether there are consumers of logical slots: a role of their own, and a `wal_level` for it from the next restart on. From
-    /// Postgres 17 on slots that are made for it survive a failover.
+    /// Enables logical replication: a role for consumers, and `wal_level = logical` from the next restart on.
+    /// From Postgres 17 on, slots that are created for failover survive it.
     #[serde(default, skip_serializing_if = "is_not")]
     pub logical_replication: bool,
-    /// How large members' volumes are made, and grown to, such as `200GB`. Without it the pool decides. None gets smaller.
+    /// The size to which members' volumes are created or grown, such as `200GB`. Without it, the pool decides. Volumes never shrink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_size: Option<VolumeSize>,
-    /// Up to where a volume that has become nearly full grows by itself; without it none does.
+    /// The size up to which a nearly full volume grows automatically. Without it, volumes do not grow automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_limit: Option<VolumeSize>,
-    /// When it does that, and by how much: `below 20% add 25%`, or a size such as `50GB`.
+    /// When a volume grows automatically, and by how much: `below 20% add 25%`. The step may also be a size such as `50GB`.
     #[serde(default, skip_serializing_if = "VolumeGrowth::is_default")]
     pub volume_growth: VolumeGrowth,
-    /// How large a volume of its own the log of each member gets, such as `20GB`: neither it nor the data fills the other's. Without it
-    /// both are on one. It is for volumes that are made from then on; one that is there grows with it.
+    /// The size of a separate WAL volume for each member, such as `20GB`, so that WAL and data cannot fill each other's space.
+    /// Only members that are created afterwards get one. Existing WAL volumes grow to this size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_volume_size: Option<VolumeSize>,
-    /// When snapshots of the leader's volume are taken by themselves: `off`, or such as `every 6h keep 7d`.
+    /// The schedule of automatic snapshots of the leader's volume: `off`, or for example `every 6h keep 7d`.
     #[serde(default, skip_serializing_if = "SnapshotSchedule::is_off")]
     pub snapshots: SnapshotSchedule,
-    /// The repositories that get its WAL and its backups, by name. Without one it has no backups.
+    /// The names of the repositories that receive the cluster's WAL and base backups. Without one, the cluster has no backups.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub repositories: BTreeSet<String>,
     /// How often backups are taken and which are kept: `daily keep 14d`.
@@ -124,34 +125,34 @@ pub struct ClusterSpec {
     /// How far back every moment can be restored: `7d`.
     #[serde(default, skip_serializing_if = "RecoveryWindow::is_default")]
     pub recovery_window: RecoveryWindow,
-    /// How often a restore is tried: `off`, or such as `weekly`.
+    /// The interval of automatic restore drills: `off`, or for example `weekly`.
     #[serde(default, skip_serializing_if = "DrillSchedule::is_default")]
     pub drills: DrillSchedule,
     /// The repository that new standbys get their data from. Without one they copy the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build_from: Option<String>,
-    /// After how long a member whose node is lost is replaced by a new one on another node: `10m`, or `off`.
+    /// The time after which a member on an unreachable node is replaced by a new member on another node: `10m`, or `off`.
     #[serde(default, skip_serializing_if = "ReplaceAfter::is_default")]
     pub replace_after: ReplaceAfter,
-    /// Members are placed in these regions only; in any where there are none.
+    /// Members are placed only in these regions. An empty list allows all regions.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub regions: BTreeSet<String>,
-    /// Members are placed so that they are in so many zones at least.
+    /// The minimum number of zones over which the members are spread.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zones_min: Option<u8>,
-    /// Members' volumes are made in pools of this class; in those of the class of each node's first pool where none is named.
+    /// The storage class of the pools for members' volumes. The default is the class of each node's first pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_class: Option<String>,
-    /// How much each term of a node's score counts: some of `latency=10,free=30,health=20,idle=40`.
+    /// The weights of the terms in a node's placement score: any of `latency=10,free=30,health=20,idle=40`.
     #[serde(default, skip_serializing_if = "PlacementWeights::is_default")]
     pub placement_weights: PlacementWeights,
-    /// How much each member's Postgres may read and write; without limits as much as its device gives.
+    /// Limits on the disk I/O of each member's Postgres. By default there are none.
     #[serde(default, skip_serializing_if = "IoLimits::is_none")]
     pub io_limits: IoLimits,
-    /// Roles that are to be there, beside the owner. Others are left alone.
+    /// Roles that pgstead creates besides the owner. Other roles are not touched.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub roles: Roles,
-    /// Databases that are to be there, with their extensions. Others are left alone.
+    /// Databases that pgstead creates, with their extensions. Other databases are not touched.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub databases: Databases,
 }
@@ -209,7 +210,7 @@ impl ClusterSpec {
         }
     }
 
-    /// Whether it says anything of backups.
+    /// Whether any backup option differs from its default.
     pub fn names_backups(&self) -> bool {
         !(self.repositories.is_empty()
             && self.backups.is_default()
@@ -221,7 +222,7 @@ impl ClusterSpec {
         self.describe_backups(&self.backups.in_words(), &self.recovery_window.in_words())
     }
 
-    /// For the record's events, whose texts must be the same in every version.
+    /// Describes the backup options for the record's events, whose texts must be the same in every version.
     pub(crate) fn backups_as_stored(&self) -> String {
         self.describe_backups(&self.backups.to_string(), &self.recovery_window.to_string())
     }
@@ -240,7 +241,7 @@ impl ClusterSpec {
         self.maintenance_window.as_deref().map(str::parse).transpose()
     }
 
-    /// `k`, with the default filled in.
+    /// The number of standbys that must acknowledge a commit (`k`), with the default filled in.
     pub fn needed(&self) -> u8 {
         match self.durability {
             Durability::Asynchronous => 0,
@@ -256,21 +257,21 @@ impl ClusterSpec {
         let room = self.wal_volume_size.or(self.volume_size).map(|size| size.0);
         let mut derived = memory.settings(connections, room);
         if self.memory.is_none() {
-            // It takes room on a volume, of which nobody has said anything either.
+            // A larger `max_wal_size` would use disk space that the user has not planned for.
             derived.remove("max_wal_size");
         }
         let derived = derived.into_iter().filter(|(name, _)| self.setting(name).is_none());
         derived.chain(self.settings.clone()).collect()
     }
 
-    /// A Postgres setting, by its name in any case.
+    /// Looks up a Postgres setting in the spec, ignoring the case of its name.
     pub fn setting(&self, name: &str) -> Option<&str> {
         let named = self.settings.iter().find(|(held, _)| held.eq_ignore_ascii_case(name));
         named.map(|(_, value)| value.as_str())
     }
 
-    /// How much log may stay: some between two checkpoints, and beyond; more where it is kept for others. What Postgres refuses is as good
-    /// as its own default.
+    /// The most WAL that a member may retain: twice `max_wal_size`, plus `wal_keep_size`, plus a fixed slot budget.
+    /// An invalid value counts as Postgres' default.
     fn log_size_max(&self) -> Bytes {
         let bare = |text: &str| text.parse().ok().map(|mib: u64| Bytes(mib.saturating_mul(1 << 20)));
         let size = |name| {
@@ -288,13 +289,12 @@ impl ClusterSpec {
         Bytes(between.saturating_add(kept).saturating_add(of_slots))
     }
 
-    /// A leader of several members that acknowledges alone. A cluster of one acknowledges alone too, and has nobody to
-    /// fail over to.
+    /// True if the cluster has standbys but commits do not wait for them. A single member is not asynchronous, because it cannot fail over.
     pub fn is_asynchronous(&self) -> bool {
         self.durability == Durability::Asynchronous && self.members > 1
     }
 
-    /// Everything that can be said without knowing the nodes.
+    /// Runs every validation that needs no knowledge of the nodes.
     pub fn check(&self) -> Result<(), SpecError> {
         check_name("cluster name", &self.name)?;
         if self.members == 0 || self.members > MEMBERS_MAX {
@@ -432,7 +432,7 @@ mod tests {
         assert_eq!(serde_json::to_value(&spec).unwrap()["slot_wal_budget"], "8GB");
         spec.settings.insert("Max_Slot_Wal_Keep_Size".into(), "4GB".into());
         assert!(matches!(spec.check(), Err(SpecError::TwoWalBudgets { .. })));
-        // Voters of the version before read what does not ask for more.
+        // The default is not stored, so that older voters can read the spec.
         assert!(!serde_json::to_string(&ClusterSpec::named("app")).unwrap().contains("slot_wal_budget"));
         assert!(serde_json::from_str::<ClusterSpec>(r#"{"name":"app","slot_wal_budget":"8"}"#).is_err());
     }

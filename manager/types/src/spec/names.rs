@@ -1,9 +1,9 @@
-//! The rules for names.
+//! Validates the names of clusters, regions and repositories, and of a cluster's own database and owner.
 
 use super::error::SpecError;
 use super::objects::{Kind, check_object};
 
-/// A label: short, lower case, safe in a path, a URL and a DNS name.
+/// Accepts a short lower-case name that is safe in a path, a URL and a DNS name.
 pub fn check_name(what: &'static str, text: &str) -> Result<(), SpecError> {
     let letters = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let good = (1..=40).contains(&text.len())
@@ -18,7 +18,7 @@ pub(super) fn check_identifier(kind: Kind, text: &str) -> Result<(), SpecError> 
     if is_plain_identifier(text) { Ok(()) } else { check_object(kind, text) }
 }
 
-/// The only names that version 0.2.0 accepts for them.
+/// Whether version 0.2.0 accepts the text as the name of a cluster's database or owner.
 pub(super) fn is_plain_identifier(text: &str) -> bool {
     (1..=63).contains(&text.len())
         && text.starts_with(|c: char| c.is_ascii_lowercase())

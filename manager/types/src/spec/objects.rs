@@ -1,5 +1,5 @@
-//! Roles, databases and extensions of a cluster: what a spec asks for, what a person asks the leader for, and what there is. The leader makes
-//! what is missing; what a spec does not name is left alone.
+//! A cluster's roles, databases and extensions: their specs, the requests to change them, and their reported state.
+//! The leader creates missing objects. Objects that the spec does not name are not touched.
 
 use super::locale::LocaleChoice;
 use crate::secret::Secret;
@@ -8,13 +8,13 @@ use crate::spec::limits::OBJECTS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Names of Postgres are cut after so many bytes.
+/// Postgres truncates identifiers to this many bytes.
 const NAME_BYTES_MAX: usize = 63;
 
 /// Members of these roles run programs or use files as Postgres' OS user, and so reach every cluster on the host.
 pub const HOST_ACCESS_ROLES: [&str; 3] = ["pg_execute_server_program", "pg_read_server_files", "pg_write_server_files"];
 
-/// What a name is of.
+/// The kind of database object that a name refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     Role,
@@ -30,10 +30,10 @@ impl Kind {
             Kind::Extension => "extension",
         }
     }
-    /// Names that are not a person's to give, or to drop.
+    /// The names that a user may neither create nor drop.
     const fn reserved(self) -> &'static [&'static str] {
         match self {
-            // `initdb` makes the first one, and the others mean something else where a role is named.
+            // `initdb` creates `postgres`. The other names are keywords wherever SQL expects a role.
             Kind::Role => &["postgres", "public", "none", "current_user", "current_role", "session_user"],
             Kind::Database => &["postgres", "template0", "template1"],
             Kind::Extension => &[],
@@ -41,7 +41,7 @@ impl Kind {
     }
 }
 
-/// Refuses a name that Postgres would cut, refuse or read as another one, and those of Postgres' and pgstead's own.
+/// Refuses a name that Postgres would truncate or reject, or that is reserved for Postgres or pgstead.
 pub fn check_object(kind: Kind, name: &str) -> Result<(), SpecError> {
     let reserved = "that name is Postgres' own";
     let own = "this prefix is reserved for Postgres' and pgstead's own names";
@@ -54,7 +54,7 @@ pub fn check_object(kind: Kind, name: &str) -> Result<(), SpecError> {
     Err(SpecError::BadObject { what: kind.as_str(), text: name.to_string(), why })
 }
 
-/// Of one that may be there already, whosever it is.
+/// Checks only a name's length and characters. Use it for objects that may already exist, including reserved ones.
 pub fn check_form(kind: Kind, name: &str) -> Result<(), SpecError> {
     let why = if name.is_empty() {
         "it is empty"
@@ -69,26 +69,26 @@ pub fn check_form(kind: Kind, name: &str) -> Result<(), SpecError> {
     Err(SpecError::BadObject { what: kind.as_str(), text, why })
 }
 
-/// A role as asked for. What is not said stays as it is.
+/// The desired options of a role. An absent option keeps its current value.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RoleSpec {
-    /// Whether one can log in as it, with a password that pgstead makes. Yes for a new one.
+    /// Whether the role can log in, with a password that pgstead generates. The default for a new role is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<bool>,
-    /// Roles whose rights it has too, such as `pg_read_all_data`. None is taken away.
+    /// Roles that are granted to this role, such as `pg_read_all_data`. pgstead never revokes a membership.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub member_of: BTreeSet<String>,
-    /// So many sessions at a time.
+    /// The role's `CONNECTION LIMIT`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection_limit: Option<u16>,
-    /// Whether it may create databases.
+    /// Whether the role may create databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub createdb: Option<bool>,
 }
 
 impl RoleSpec {
-    /// Says so if a membership gives the role access to the host.
+    /// Returns a warning if a membership gives the role access to the host's files or programs.
     pub fn host_access_warning(&self, role: &str) -> Option<String> {
         let granted = HOST_ACCESS_ROLES.into_iter().find(|name| self.member_of.contains(*name))?;
         Some(format!(
@@ -102,17 +102,17 @@ impl RoleSpec {
     }
 }
 
-/// A database as asked for. What is not said stays as it is.
+/// The desired options of a database. An absent option keeps its current value.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DatabaseSpec {
-    /// The cluster's owner for a new one.
+    /// The database's owner. The default for a new database is the cluster's owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// None is taken away.
+    /// The extensions to create in the database. pgstead never drops an extension that is missing here.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub extensions: BTreeSet<String>,
-    /// For a new database. If both this and `encoding` are absent, it gets the cluster's.
+    /// The locale of a new database. If both this and `encoding` are absent, the database gets the cluster's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locale: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -128,7 +128,7 @@ impl DatabaseSpec {
 pub type Roles = BTreeMap<String, RoleSpec>;
 pub type Databases = BTreeMap<String, DatabaseSpec>;
 
-/// All that a spec says of them.
+/// Validates all roles, databases and extensions of a spec.
 pub fn check_objects(roles: &Roles, databases: &Databases) -> Result<(), SpecError> {
     let extensions = databases.values().map(|database| database.extensions.len()).sum();
     for (what, asked) in [("roles", roles.len()), ("databases", databases.len()), ("extensions", extensions)] {
@@ -149,20 +149,20 @@ pub fn check_objects(roles: &Roles, databases: &Databases) -> Result<(), SpecErr
     Ok(())
 }
 
-/// Postgres' own roles are there for this; pgstead's are not, and nobody becomes a superuser by being a member of one.
+/// Validates a role in `member_of`. Postgres' predefined `pg_` roles may be granted, but not `postgres` or pgstead's own roles.
 fn check_right(role: &str) -> Result<(), SpecError> {
     if role.starts_with("pg_") { check_form(Kind::Role, role) } else { check_object(Kind::Role, role) }
 }
 
-/// What the leader's node says of the roles and databases that the record names.
+/// The leader's report on the roles and databases that the record names.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ObjectsSeen {
-    /// The revision of the cluster's record that was carried out.
+    /// The cluster revision whose roles and databases the leader has applied.
     pub revision: u64,
-    /// What Postgres refuses to make, in its own words.
+    /// Postgres' error messages for objects that could not be created.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<String>,
-    /// Roles with another password than the record has: somebody has changed it by SQL.
+    /// Roles whose password differs from the recorded one, because a user has changed it by SQL.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub other_passwords: BTreeSet<String>,
     /// Roles that can log in over the network and are superusers or members of [`HOST_ACCESS_ROLES`].
@@ -173,13 +173,13 @@ pub struct ObjectsSeen {
     pub recreated: BTreeSet<String>,
 }
 
-/// What a person asks the leader for.
+/// An operator's request to list or change roles, databases or extensions on the leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ObjectsAsked {
     ListRoles,
     ListDatabases,
-    /// Of one database, or of all.
+    /// Lists the extensions of one database, or of all databases.
     ListExtensions {
         database: Option<String>,
     },
@@ -193,12 +193,12 @@ pub enum ObjectsAsked {
         name: String,
         role: RoleSpec,
     },
-    /// Version 0.2.0 does not know it.
+    /// Changes a database's owner. Version 0.2.0 does not know this request.
     SetDatabaseOwner {
         name: String,
         owner: String,
     },
-    /// To the default version on the leader's host. Version 0.2.0 does not know it.
+    /// Updates an extension to the default version on the leader's host. Version 0.2.0 does not know this request.
     UpdateExtension {
         name: String,
         database: String,
@@ -210,7 +210,7 @@ pub enum ObjectsAsked {
         name: String,
         database: DatabaseSpec,
     },
-    /// `force`: sessions in it are ended.
+    /// Drops a database. With `force`, its sessions are terminated first.
     DropDatabase {
         name: String,
         force: bool,
@@ -219,23 +219,23 @@ pub enum ObjectsAsked {
         name: String,
         database: String,
     },
-    /// `cascade`: with whatever uses it.
+    /// Drops an extension. With `cascade`, the objects that depend on it are dropped too.
     DropExtension {
         name: String,
         database: String,
         cascade: bool,
     },
-    /// Whether one can log in as it with that password.
+    /// Checks whether the role can log in with this password.
     CheckPassword {
         role: String,
         password: Secret,
     },
-    /// Whatever it has now.
+    /// Sets the role's password, replacing the current one.
     GivePassword {
         role: String,
         password: Secret,
     },
-    /// Of all roles: what Postgres keeps of their passwords.
+    /// Reads the stored password hashes of all roles.
     Verifiers,
 }
 
@@ -245,7 +245,7 @@ pub enum ObjectsAnswer {
     Roles(Vec<RoleSeen>),
     Databases(Vec<DatabaseSeen>),
     Extensions(Vec<ExtensionSeen>),
-    /// `changed`: it was not so before.
+    /// The request succeeded. `changed` is false if the object was already in the requested state.
     Done {
         changed: bool,
     },
@@ -268,10 +268,10 @@ pub struct RoleSeen {
     pub connection_limit: Option<u16>,
     #[serde(default)]
     pub createdb: bool,
-    /// Its password is stored as MD5, which `pg_hba.conf` does not accept.
+    /// The role's password is stored as MD5, which `pg_hba.conf` does not accept.
     #[serde(default)]
     pub password_md5: bool,
-    /// Its `VALID UNTIL` has passed.
+    /// The role's `VALID UNTIL` has passed.
     #[serde(default)]
     pub expired: bool,
 }
@@ -283,7 +283,7 @@ pub struct DatabaseSeen {
     pub bytes: u64,
     pub locale: String,
     pub sessions: u32,
-    /// `libc`, `icu` or `builtin`. `None` from version 0.2.0, as is the encoding.
+    /// The locale provider: `libc`, `icu` or `builtin`. Version 0.2.0 reports neither this nor the encoding.
     #[serde(default)]
     pub locale_provider: Option<String>,
     #[serde(default)]
@@ -295,7 +295,7 @@ pub struct ExtensionSeen {
     pub database: String,
     pub name: String,
     pub version: String,
-    /// What `ALTER EXTENSION ... UPDATE` would lead to, where that is another one.
+    /// The version that `ALTER EXTENSION ... UPDATE` would install, if it differs from the current one.
     #[serde(default)]
     pub newer: Option<String>,
 }

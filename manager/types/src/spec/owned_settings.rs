@@ -2,7 +2,7 @@
 
 use super::error::SpecError;
 
-/// Ours where there is logical replication. Else it is for people who read from standbys.
+/// pgstead owns this setting if logical replication is on. Otherwise users may set it for queries on standbys.
 pub(super) const FEEDBACK: &str = "hot_standby_feedback";
 
 /// Settings that pgstead derives itself, or whose change would lose acknowledged commits, each with why.

@@ -4,13 +4,13 @@ use super::{ClusterSpec, Durability, SpecError};
 use crate::survival::Place;
 
 impl ClusterSpec {
-    /// Zones or regions whose members cannot acknowledge: the leader's, and the lost one unless commits may do with fewer.
+    /// The number of zones or regions whose members cannot acknowledge commits: the leader's, and with `strict` also the lost one.
     fn places_not_counted(&self) -> usize {
         if self.durability == Durability::Strict { 2 } else { 1 }
     }
 
-    /// How many standbys a commit would lack in the worst case, with members at these places. Members that are missing are taken
-    /// to get places of their own, and those that are too many to leave the most crowded ones.
+    /// The number of standbys that a commit would lack in the worst case, with members in these locations.
+    /// Missing members are assumed to get a zone or region of their own, and surplus members to leave the most crowded ones.
     pub fn shortfall<'a>(&self, members: impl IntoIterator<Item = &'a Place>) -> usize {
         if self.survive.is_host() {
             return 0;
@@ -18,7 +18,7 @@ impl ClusterSpec {
         let mut sizes = self.survive.sizes(members);
         let (placed, wanted) = (sizes.iter().sum::<usize>(), usize::from(self.members));
         for _ in wanted..placed {
-            // The last of the largest, so that they stay in order.
+            // `max` returns the last of equal sizes, so the list stays sorted.
             if let Some(largest) = sizes.iter_mut().max() {
                 *largest -= 1;
             }
@@ -27,7 +27,7 @@ impl ClusterSpec {
         usize::from(self.needed()).saturating_sub(sizes.iter().skip(self.places_not_counted()).sum())
     }
 
-    /// The rule of [`Self::shortfall`], for people.
+    /// Describes for users how the members must be spread. [`Self::shortfall`] calculates the same rule.
     pub fn spread_in_words(&self) -> String {
         let survive = self.survive;
         match (self.needed(), self.places_not_counted()) {

@@ -1,11 +1,10 @@
-//! Reads a value of a spec that is written as text. To what else stands there, mostly a number without its unit, the answer is the form to
-//! write.
+//! Deserialises a spec value that must be a string. For another type, usually a number without its unit, the error shows the expected form.
 
 use serde::Deserializer;
 use serde::de::{Error, Visitor};
 use std::fmt;
 
-/// `form` follows the word "expected".
+/// Reads a string. In an error message, `form` follows the word "expected".
 pub(crate) fn read<'de, D: Deserializer<'de>>(deserializer: D, form: &'static str) -> Result<String, D::Error> {
     deserializer.deserialize_string(Text(form))
 }

@@ -1,4 +1,4 @@
-//! How much each member's Postgres may read and write: operations and bytes a second, each with a limit or without one.
+//! Optional limits on the disk I/O of each member's Postgres, in operations and bytes per second.
 
 use super::{from_text, size};
 use crate::position::Bytes;
@@ -6,13 +6,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// With less a checkpoint takes hours, and so does a failover.
+/// With fewer I/O operations per second, a checkpoint or a failover would take hours.
 pub const IOPS_MIN: u32 = 100;
 pub const RATE_MIN: Bytes = Bytes(1 << 20);
-/// No device is as fast, and a number that was meant to be another one is told as that.
+/// No device is this fast, so a higher rate is refused as a typing error.
 pub const RATE_MAX: Bytes = Bytes(1 << 40);
 
-/// Of each member, on the device of its volume. `None`: as much as the device gives.
+/// The I/O limits of each member on its volume's device. `None` means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct IoLimits {
@@ -26,16 +26,16 @@ pub struct IoLimits {
     pub write_rate: Option<IoRate>,
 }
 
-/// Operations a second.
+/// I/O operations per second.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Iops(pub u32);
 
-/// Bytes a second, written like a size: `200MB`.
+/// Bytes per second, written like a size: `200MB`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct IoRate(pub Bytes);
 
-/// A limit that cannot be. The text is for the person who wrote it.
+/// An invalid I/O limit. The message is meant for the spec's author.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadIoLimit {
     #[error("{text:?} is not a number of operations per second; expected {IOPS_MIN} or more, such as 4000")]
@@ -54,7 +54,7 @@ impl IoLimits {
         *self == Self::default()
     }
 
-    /// What was recorded once is read whatever it says; what is asked for now has bounds.
+    /// Checks the ranges of new input. Deserialising does not check them, because recorded values must stay readable.
     pub fn check(&self) -> Result<(), BadIoLimit> {
         for iops in [self.read_iops, self.write_iops].into_iter().flatten() {
             iops.check()?;

@@ -10,7 +10,7 @@ const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 const DAY_MINUTES: i64 = 24 * 60;
 const MINUTE_MS: i64 = 60_000;
 
-/// Not a window. The text is for the person who wrote it.
+/// An invalid maintenance window. The message is meant for the spec's author.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{text:?} is not a maintenance window ({why}); expected days and times in UTC, such as \"Sun 02:00-04:00\", \
@@ -21,14 +21,14 @@ pub struct BadWindow {
     why: &'static str,
 }
 
-/// The same time on some days of each week.
+/// A maintenance window: the same time of day on some days of each week.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Window {
-    /// Monday first.
+    /// The weekdays on which the window opens, Monday first.
     days: [bool; 7],
-    /// Minutes after midnight, below a day.
+    /// The start of the window, in minutes after midnight UTC.
     from: i64,
-    /// At most a day; an end at or before the beginning lies on the next day.
+    /// The window's length, at most a day. An end time before the start time means the next day.
     minutes: i64,
 }
 
@@ -60,7 +60,7 @@ impl FromStr for Window {
     }
 }
 
-/// `HH:MM` in minutes.
+/// Parses `HH:MM` into minutes after midnight.
 fn clock(text: &str) -> Option<i64> {
     let (hours, minutes) = text.split_once(':')?;
     let number = |text: &str| match text.as_bytes() {
@@ -72,10 +72,10 @@ fn clock(text: &str) -> Option<i64> {
 }
 
 impl Window {
-    /// The first time that is not over at `now`: it may have begun.
+    /// The start and end of the first window that has not ended at `now`. It may already be open.
     pub fn next(&self, now: WallTime) -> (WallTime, WallTime) {
         let today = now.0.div_euclid(DAY_MINUTES * MINUTE_MS);
-        // One that began yesterday may not be over; some day of the week is named, so eight days on there is one.
+        // Yesterday's window may still be open. At least one weekday is set, so the next eight days contain a window.
         let mut all = (today - 1..=today + 7).filter(|day| self.days[weekday(*day)]).map(|day| {
             let from = WallTime((day * DAY_MINUTES + self.from) * MINUTE_MS);
             (from, from.plus(Duration::from_secs(self.minutes.unsigned_abs() * 60)))
@@ -84,7 +84,7 @@ impl Window {
     }
 }
 
-/// Monday is 0. Day 0 of 1970 was a Thursday.
+/// The weekday of a day since 1970-01-01, which was a Thursday. Monday is 0.
 fn weekday(day: i64) -> usize {
     usize::try_from((day + 3).rem_euclid(7)).unwrap_or_default()
 }

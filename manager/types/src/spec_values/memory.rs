@@ -10,11 +10,11 @@ use std::str::FromStr;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
-/// Below this Postgres' own values are as good.
+/// Below this memory size, derived settings are no better than Postgres' defaults.
 pub const MEMORY_MIN: Bytes = Bytes(256 * MIB);
 pub const MEMORY_MAX: Bytes = Bytes(64 << 40);
 
-/// Such as `8GB`.
+/// The memory for one member's Postgres, such as `8GB`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MemorySize(pub Bytes);
 
@@ -28,24 +28,24 @@ pub enum BadMemory {
     Bounds { asked: Bytes },
 }
 
-/// What a new cluster is meant to use of what its hosts have left, where nobody says: more clusters may come.
+/// Without a memory size in its spec, a new cluster gets a quarter of its hosts' unassigned memory. That leaves room for more clusters.
 const SHARE_OF_HOST: u64 = 4;
 
 impl MemorySize {
-    /// For a cluster whose hosts have at least so much left. `None`: Postgres' own values are as good.
+    /// The default memory size for a cluster whose hosts have `left` unassigned. `None` if Postgres' defaults would do as well.
     pub fn of_hosts(left: Bytes) -> Option<Self> {
         let share = Bytes(left.0 / SHARE_OF_HOST / MIB * MIB);
         (share >= Bytes(512 * MIB)).then_some(Self(share.min(MEMORY_MAX)))
     }
 
-    /// Settings by the Postgres manual's advice for a dedicated server: a quarter for its own buffers, the rest for the system's cache and
-    /// for sessions. `connections` share what sorts and hashes may take; most have none under way, and few have several.
+    /// Derives settings as the Postgres manual advises for a dedicated server: a quarter for `shared_buffers`, and the rest for the page
+    /// cache and sessions. `work_mem` is divided among `connections`, of which most run no sort or hash and few run several.
     pub fn settings(self, connections: u64, wal_room: Option<Bytes>) -> Settings {
         let Self(Bytes(memory)) = self;
         let buffers = (memory / 4).max(128 * MIB);
         let per_session = (memory - buffers.min(memory)) / (connections.max(1) * 3);
         let maintenance = (memory / 16).clamp(64 * MIB, 2 * GIB);
-        // Twice as much may stay between two checkpoints.
+        // Postgres may keep up to twice `max_wal_size` on disk, so use at most a quarter of the volume.
         let wal =
             (memory / 4).clamp(GIB, 8 * GIB).min(wal_room.map_or(u64::MAX, |Bytes(room)| (room / 4).max(80 * MIB)));
         let mebibytes = |bytes: u64| format!("{}MB", bytes / MIB);
@@ -82,13 +82,13 @@ impl Serialize for MemorySize {
 }
 impl<'de> Deserialize<'de> for MemorySize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // What was recorded once is read for ever, whatever bounds a later version has for what is asked for then.
+        // Do not check the range: a recorded value must stay readable, even if a later version has other limits.
         let text = String::deserialize(deserializer)?;
         size::parse(&text).map(Self).ok_or_else(|| serde::de::Error::custom(BadMemory::Form { text }))
     }
 }
 
-/// What a cluster is to have from now on: such a size, or `none`.
+/// A requested change of a cluster's memory: a size, or `none` to remove the option.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemoryWanted(pub Option<MemorySize>);
 

@@ -1,30 +1,30 @@
-//! Where members go: what a spec may ask, and how much each term of a node's score counts. `judged` is what was found of each node.
+//! The weights with which a spec combines latency, free space, health and load into a node's placement score.
 
 use super::from_text;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// A weight beyond this says no more than one of this.
+/// The largest placement weight. Only the ratios between the weights matter.
 pub const WEIGHT_MAX: u16 = 100;
-/// More regions than this is a slip.
+/// A spec that names more regions than this is assumed to be a mistake.
 pub const REGIONS_MAX: usize = 20;
 
-/// How much each term of a node's score counts beside the others, 0 to [`WEIGHT_MAX`]. Not all are 0.
+/// The relative weight of each term in a node's score, from 0 to [`WEIGHT_MAX`]. At least one weight is not 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PlacementWeights {
-    /// How near the node is to the controller.
+    /// The weight of a short round trip between the node and the controller.
     pub latency: u16,
-    /// How much of its pool is free.
+    /// The weight of free space in the node's storage pool.
     pub free: u16,
-    /// Whether it is well, and its members are.
+    /// The weight of the health of the node and its members.
     pub health: u16,
-    /// How little it has to do.
+    /// The weight of having few members on the node.
     pub idle: u16,
 }
 
-/// Nodes of one region differ little in latency, and a pool that fills is the dearest mistake. Members count most, so that equal nodes
-/// fill evenly.
+/// Latency differs little within a region, and a full pool is the most costly mistake. The number of members weighs most, so that equal
+/// nodes fill evenly.
 impl Default for PlacementWeights {
     fn default() -> Self {
         Self { latency: 10, free: 30, health: 20, idle: 40 }
@@ -49,7 +49,7 @@ impl PlacementWeights {
     }
 }
 
-/// No such weights. The text is for the person who wrote them.
+/// Invalid placement weights. The message is meant for the spec's author.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{text:?} is not a list of placement weights; expected any of latency, free, health and idle, each at most \
@@ -61,7 +61,7 @@ pub struct BadWeights {
 
 impl FromStr for PlacementWeights {
     type Err = BadWeights;
-    /// What is not named counts as it does by default.
+    /// Parses a list such as `latency=50,idle=20`. Weights that are not named keep their defaults.
     fn from_str(text: &str) -> Result<Self, BadWeights> {
         let bad = || BadWeights { text: text.chars().take(80).collect() };
         let (mut weights, mut seen) = (Self::default(), Vec::new());
@@ -127,7 +127,7 @@ mod tests {
         let many: Vec<String> = (0..=REGIONS_MAX).map(|n| format!("r{n}")).collect();
         let spec = ClusterSpec { regions: many.into_iter().collect(), ..ClusterSpec::named("app") };
         assert!(matches!(spec.check(), Err(SpecError::TooManyRegions { .. })));
-        // Voters of the version before read what does not ask for more.
+        // Defaults are not stored, so that older voters can read the spec.
         let plain = serde_json::to_string(&ClusterSpec::named("app")).unwrap();
         assert!(
             !plain.contains("region")

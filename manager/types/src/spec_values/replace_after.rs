@@ -1,4 +1,4 @@
-//! After how long members of a node that is lost are replaced by themselves: `10m`, or `off`.
+//! The delay after which a member on an unreachable node is replaced automatically: `10m`, or `off`.
 
 use super::from_text;
 use super::snapshot_schedule::{time, written};
@@ -7,15 +7,15 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A host that begins anew takes minutes, and a copy of all data is dear.
+/// The default delay allows for a host's reboot, which takes minutes. Replacing a member costs a copy of all data.
 const DEFAULT: Duration = Duration::from_secs(600);
 const MIN: Duration = Duration::from_secs(10);
 
-/// Of a member whose node is not heard of. `None`: it is waited for as long as it takes.
+/// The delay before a member on an unreachable node is replaced. With `None`, it is never replaced automatically.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplaceAfter(pub Option<Duration>);
 
-/// Not such a time. The text is for the person who wrote it.
+/// An invalid value for `replace_after`. The message is meant for the spec's author.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{text:?} is not a valid delay for replacing a lost member; expected `off`, or at least 10s, in s, m, h or d, \

@@ -1,5 +1,5 @@
-//! Sizes as people write them: `200GB`, `1.5 TB`, `20GiB`, `128M`. All units are powers of 1024, as Postgres' are. Whoever reads a size
-//! reads it here, so that the same one is never taken in one place and refused in another.
+//! Parses and prints sizes such as `200GB`, `1.5 TB`, `20GiB` and `128M`. All units are powers of 1024, as in Postgres.
+//! Every option uses this parser, so all of them accept the same spellings.
 
 use super::from_text;
 use crate::position::Bytes;
@@ -7,18 +7,18 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// In which sizes are written. Earlier builds read no other unit, and no parts of one.
+/// The units in which sizes are stored. Older builds read no other units, and no fractions.
 const WRITTEN: [(&str, u64); 3] = [("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20)];
 const MB: u64 = 1 << 20;
 
-/// A volume's size as asked for. Postgres' own files and its log need some 128 MB.
+/// A requested volume size. An empty Postgres needs about 128 MB for its files and WAL.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct VolumeSize(pub Bytes);
 
 pub const VOLUME_SIZE_MIN: Bytes = Bytes(512 << 20);
 pub const VOLUME_SIZE_MAX: Bytes = Bytes(1 << 50);
 
-/// What a size is written like.
+/// An invalid volume size.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadSize {
     #[error("{text:?} is not a size; expected one in MB, GB or TB such as 200GB")]
@@ -27,19 +27,19 @@ pub enum BadSize {
     Bounds { asked: Bytes },
 }
 
-/// Of whatever size, in whole MB; `None` when it is not one. A number without a unit is none: MB are meant as often as GB.
+/// Parses a size and rounds it down to whole MB, without checking its range. A number without a unit is refused as ambiguous.
 pub(crate) fn parse(text: &str) -> Option<Bytes> {
     let text = text.trim();
     let (count, unit) = text.split_at(text.find(|letter: char| letter != '.' && !letter.is_ascii_digit())?);
     let unit = bytes_of(unit.trim_start())?;
     let (whole, part) = count.split_once('.').map_or((count, None), |(whole, part)| (whole, Some(part)));
     let whole: u64 = whole.parse().ok()?;
-    // Of a TB the tenth digit after the point is some hundred bytes.
+    // Nine decimal places are enough: the tenth place of a TB is about 100 bytes.
     let part = match part {
         None => 0,
         Some(part) if part.len() <= 9 => {
             let parts: u32 = part.parse().ok()?;
-            // In kB meanwhile, which 64 bits hold.
+            // Calculate in kB, so that the product fits into 64 bits.
             u64::from(parts) * (unit / 1024) / 10_u64.pow(part.len() as u32) * 1024
         }
         Some(_) => return None,
@@ -48,7 +48,7 @@ pub(crate) fn parse(text: &str) -> Option<Bytes> {
     Some(Bytes(bytes / MB * MB))
 }
 
-/// One of a unit, in whatever case: Postgres' own, and as other programs write them.
+/// The bytes in a unit. It accepts Postgres' spellings and those of other programs, in any case.
 fn bytes_of(unit: &str) -> Option<u64> {
     let unit = unit.to_ascii_lowercase();
     let letter = ["ib", "b", "i"].iter().find_map(|end| unit.strip_suffix(end)).unwrap_or(&unit);
@@ -90,7 +90,7 @@ impl Serialize for VolumeSize {
 }
 impl<'de> Deserialize<'de> for VolumeSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // What was recorded once is read for ever, whatever bounds a later version has for what is asked for then.
+        // Do not check the range: a recorded value must stay readable, even if a later version has other limits.
         let text = from_text::read(deserializer, "a size with its unit in quotes, such as \"200GB\"")?;
         parse(&text).map(Self).ok_or_else(|| serde::de::Error::custom(BadSize::Form { text }))
     }

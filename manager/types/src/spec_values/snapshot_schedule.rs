@@ -1,4 +1,4 @@
-//! When snapshots of a cluster are taken by themselves, and for how long they are kept: `every 6h keep 7d`, or `off`.
+//! The schedule and retention of a cluster's automatic snapshots: `every 6h keep 7d`, or `off`.
 
 use super::from_text;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -8,12 +8,12 @@ use std::time::Duration;
 
 const MINUTE: u64 = 60;
 const UNITS: [(&str, u64); 3] = [("d", 24 * 60 * MINUTE), ("h", 60 * MINUTE), ("m", MINUTE)];
-/// What is written between two snapshots is kept twice.
+/// The shortest interval between snapshots. Each snapshot keeps its own copy of the blocks that change after it.
 const EVERY_MIN: Duration = Duration::from_secs(5 * MINUTE);
-/// A volume has 100 at most, and people take some as well.
+/// The most scheduled snapshots that are kept. A volume can have 100, and some are left for manual snapshots.
 const KEPT_MAX: u64 = 90;
 
-/// Of the leader's volume, by its node.
+/// The schedule on which the leader's node takes snapshots of the leader's volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum SnapshotSchedule {
     #[default]
@@ -24,7 +24,7 @@ pub enum SnapshotSchedule {
     },
 }
 
-/// Not a schedule. The text is for the person who wrote it.
+/// An invalid snapshot schedule. The message is meant for the spec's author.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{text:?} is not a snapshot schedule ({why}); expected `off`, or durations in m, h or d such as \"every 6h keep \
@@ -102,7 +102,7 @@ impl Serialize for SnapshotSchedule {
 }
 impl<'de> Deserialize<'de> for SnapshotSchedule {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // What was recorded once is read for ever, whatever bounds a later version has for what is asked for then.
+        // Do not check the range: a recorded value must stay readable, even if a later version has other limits.
         let text = from_text::read(deserializer, "\"off\", or a schedule in quotes, such as \"every 6h keep 7d\"")?;
         Self::parse(&text).map_err(|why| serde::de::Error::custom(BadSchedule { text, why }))
     }

@@ -1,4 +1,4 @@
-//! When a volume grows by itself, and by how much: `below 20% add 25%`, or `below 10% add 50GB`. Up to where, `volume_limit` says.
+//! The rule for growing a volume automatically: `below 20% add 25%`, or `below 10% add 50GB`. `volume_limit` sets the maximum.
 
 use super::from_text;
 use super::size::{self, VolumeSize};
@@ -7,12 +7,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// Less than an extent or two is not worth a change of LVM's metadata.
+/// The smallest growth step. Less than an LVM extent or two is not worth a change of LVM's metadata.
 const STEP_MIN: Bytes = Bytes(64 << 20);
-/// With more free than that a volume would never be left alone.
+/// With a higher threshold of free space, a volume would grow all the time.
 const BELOW_MAX: u8 = 90;
 
-/// By what is free of a volume, in hundredths of its size.
+/// Grows a volume by `add` when less than `below_percent` of it is free.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VolumeGrowth {
     pub below_percent: u8,
@@ -21,12 +21,12 @@ pub struct VolumeGrowth {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GrowthStep {
-    /// Of what it holds.
+    /// A percentage of the volume's current size.
     Percent(u16),
     Size(Bytes),
 }
 
-/// Not such a rule. The text is for the person who wrote it.
+/// An invalid rule for volume growth. The message is meant for the spec's author.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{text:?} is not a volume growth rule ({why}); expected a threshold of 1 to {BELOW_MAX} % and a percentage or \
@@ -41,11 +41,11 @@ impl VolumeGrowth {
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
-    /// Whether so little is free that more is due.
+    /// Whether the free space is below the threshold, so that the volume should grow.
     pub fn is_low(&self, size: Bytes, free: Bytes) -> bool {
         free.0 < size.0 / 100 * u64::from(self.below_percent)
     }
-    /// What a volume of that size holds after one step.
+    /// The volume's size after one growth step.
     pub fn grown(&self, size: Bytes) -> Bytes {
         let step = match self.add {
             GrowthStep::Percent(percent) => (size.0 / 100).saturating_mul(percent.into()),
@@ -77,7 +77,7 @@ fn percent(text: &str) -> Option<u16> {
     count.parse().ok().filter(|_| count.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// A copy that comes at 1 GB/s takes longer to fill a fifth of a small volume than it takes to see it.
+/// The default threshold leaves time to react: even at 1 GB/s, a fifth of a small volume fills more slowly than the node notices it.
 impl Default for VolumeGrowth {
     fn default() -> Self {
         Self { below_percent: 20, add: GrowthStep::Percent(25) }
@@ -107,7 +107,7 @@ impl Serialize for VolumeGrowth {
 }
 impl<'de> Deserialize<'de> for VolumeGrowth {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // What was recorded once is read for ever, whatever bounds a later version has for what is asked for then.
+        // Do not check the range: a recorded value must stay readable, even if a later version has other limits.
         let text = from_text::read(deserializer, "a rule in quotes, such as \"below 20% add 25%\"")?;
         Self::parse(&text).map_err(|why| serde::de::Error::custom(BadGrowth { text, why }))
     }

@@ -1,17 +1,17 @@
-//! Where a node is, and which nodes are lost together.
+//! The region and zone of a node, which determine the nodes that fail together.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Where a node is. Zones of the same name in two regions are two zones.
+/// A node's region and zone. Zones with the same name in different regions are different zones.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Place {
     pub region: String,
     pub zone: String,
 }
 
-/// The largest thing that may be lost together with the leader. Only standbys outside of it acknowledge commits.
+/// The largest failure domain that may be lost together with the leader. Only standbys outside it acknowledge commits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Survive {
@@ -34,7 +34,7 @@ impl Survive {
         *self == Self::Host
     }
 
-    /// Whether two different hosts at these places are lost together.
+    /// Whether two different hosts in these locations are in the same failure domain.
     pub fn joins(self, one: &Place, other: &Place) -> bool {
         match self {
             Self::Host => false,

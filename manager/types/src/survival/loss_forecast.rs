@@ -1,17 +1,17 @@
-//! What the loss of some hosts would do to a cluster. A forecast for people and for the guards of drills; no election rests on it.
+//! Forecasts how the loss of some hosts would affect a cluster. Operators and the safety checks of drills use it. Elections never do.
 
 use super::failure_domain::{Place, Survive};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What a host does for one cluster.
+/// The role of a host in one cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
     NoMember,
     Leader,
-    /// A standby of the sync set.
+    /// The host runs a standby that is in the sync set.
     Counts,
-    /// Any other standby.
+    /// The host runs a standby that is not in the sync set.
     Follows,
 }
 
@@ -22,11 +22,11 @@ pub struct Host {
     pub votes: bool,
     pub part: Part,
     pub reachable: bool,
-    /// Its member leads or streams.
+    /// The host's member is a running leader or a streaming standby.
     pub serves: bool,
 }
 
-/// A cluster on the hosts of its deployment.
+/// The distribution of one cluster over the deployment's hosts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Spread {
     pub hosts: Vec<Host>,
@@ -34,11 +34,11 @@ pub struct Spread {
     pub needed: usize,
     pub survive: Survive,
     pub asynchronous: bool,
-    /// Commits may go on with fewer acknowledgements.
+    /// Commits may continue with fewer acknowledgements if standbys are lost.
     pub may_degrade: bool,
 }
 
-/// From harmless to worst.
+/// The effect of losing some hosts on a cluster, ordered from harmless to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LossEffect {
@@ -54,7 +54,7 @@ pub enum LossEffect {
 }
 
 impl LossEffect {
-    /// Whether clients write again while the hosts are away, without a person.
+    /// Whether clients can write again while the hosts are down, without an operator's help.
     pub fn is_survived(self) -> bool {
         self <= Self::FailoverWithLoss
     }
@@ -91,7 +91,7 @@ impl Spread {
             left.iter().filter(is_apart).count() >= self.needed
         };
         let too_few = if self.may_degrade { LossEffect::FewerCopies } else { LossEffect::WritesWait };
-        // Without a controller, a leader outlasts its lease by the word of `k` standbys; of all, if it commits alone.
+        // Without a controller, a leader runs past its lease if `k` standbys refuse elections. If `k` is 0, all standbys must refuse.
         let is_vouched_for = if self.needed == 0 { gone.is_empty() } else { counted(&left) >= self.needed };
         match left.iter().find(|host| host.part == Part::Leader) {
             Some(_) if !has_quorum && is_vouched_for => LossEffect::WritesGoOnWithoutQuorum,
@@ -110,7 +110,7 @@ mod tests {
     use super::LossEffect::*;
     use super::*;
 
-    /// A word for each host: its zone, then `L`eader, `C`ounts, `F`ollows or `-`. Every host votes.
+    /// Builds hosts from one word each: the zone, then `L` (leader), `C` (in the sync set), `F` (other standby) or `-`. All are voters.
     fn spread(hosts: &str) -> Spread {
         let host = |(number, word): (usize, &str)| Host {
             name: number.to_string(),

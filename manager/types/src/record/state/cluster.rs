@@ -1,4 +1,4 @@
-//! One cluster as recorded: its members, its epoch, who leads it, and what an election must hear.
+//! The record of one cluster: its members, epoch, leader and timeline history, and the sync sets that an election must satisfy.
 
 use super::leadership::{EpochConfig, EpochReason, ForcedEpoch, HistoryEntry, Leadership, LogFetch, Recovered};
 use super::member::{Departed, MemberRecord, Moving, is_false};
@@ -24,10 +24,10 @@ pub struct ClusterRecord {
     pub ports: ClusterPorts,
     pub postgres_major: u16,
     pub secrets: ClusterSecrets,
-    /// Known once the first member has been promoted; from then on nobody runs `initdb` for this cluster.
+    /// Postgres' system identifier, known from the first promotion on. Once it is set, no member runs `initdb` for this cluster.
     pub system_identifier: Option<String>,
     pub members: BTreeMap<MemberId, MemberRecord>,
-    /// Members no more, whose nodes have yet to say that the volume is gone.
+    /// Removed members whose nodes have not yet reported that the volume is deleted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub departed: BTreeMap<MemberId, Departed>,
     pub epoch: Epoch,
@@ -41,44 +41,45 @@ pub struct ClusterRecord {
     pub last_timeline: Timeline,
     pub switchover: Option<Switchover>,
     pub restart: Option<Restart>,
-    /// The operation that made the cluster, until it has ended.
+    /// The operation that creates the cluster, while it is running.
     pub creating: Option<OperationId>,
     #[serde(default)]
     pub planned: Planned,
-    /// Changes of leader that a person has forced, oldest first.
+    /// The cluster's forced failovers, oldest first.
     #[serde(default)]
     pub forced: Vec<ForcedEpoch>,
-    /// Set when the record went on from one survivor's copy, and kept from then on.
+    /// Set permanently when the record is recovered from one surviving node's copy.
     #[serde(default)]
     pub recovered: Option<Recovered>,
-    /// The operation that changed the spec, until the cluster is what it says.
+    /// The operation that changed the spec, until the cluster matches the new spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updating: Option<OperationId>,
-    /// A member that is being replaced by one on another node: the first of [`ClusterRecord::moves`].
+    /// The oldest running move of a member to another node. [`ClusterRecord::moves`] gives all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moving: Option<Moving>,
-    /// Further ones, in the order in which that began. None without a first.
+    /// Further running moves, oldest first. Empty if `moving` is `None`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also_moving: Vec<Moving>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fetch: Option<LogFetch>,
-    /// Who streams from another standby rather than from the leader, and from whom. See [`ClusterRecord::relay_of`].
+    /// Maps each cascaded standby to the standby that it streams from. See [`ClusterRecord::relay_of`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub upstreams: BTreeMap<Incarnation, Incarnation>,
-    /// Whose data the cluster began with, where it is a fork.
+    /// The source of the cluster's data, if the cluster is a fork.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forked: Option<Forked>,
-    /// The backup that the cluster began with.
+    /// The backup that the cluster was restored from, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<Restored>,
-    /// Who was sent back to the leader in this epoch, and by which revision. The leader's node has to know that one before it
-    /// lets them in: until then that they do not hear the leader says nothing of it.
+    /// Cascaded standbys that were told in this epoch to stream from the leader again, with the revision of that order.
+    /// The leader admits them only once its node has applied that revision. Until then, their failure to connect is no sign that the leader
+    /// is lost.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub returned: BTreeMap<Incarnation, u64>,
-    /// Whose place it takes as soon as it is what its spec says.
+    /// In a rollback, the cluster that this one will replace as soon as it matches its spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_place: Option<TakesPlace>,
-    /// It takes no clients.
+    /// Set if a rollback replaces or has replaced this cluster. It then rejects clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aside: Option<Aside>,
     /// The spec's Postgres settings have changed, and not every member was started with the new ones yet.
@@ -91,9 +92,9 @@ pub struct ClusterRecord {
 /// What the record knows of settings that were changed outside the spec.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct OverridesNoted {
-    /// The last number that was recorded for each member.
+    /// For each member, the sequence number of its last recorded report of overridden settings.
     pub numbers: BTreeMap<MemberId, u32>,
-    /// The epoch whose leader may hold acknowledged commits alone because of an override.
+    /// The epoch in which an overridden setting may have let the leader commit without a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_risk_in: Option<Epoch>,
 }
@@ -103,7 +104,7 @@ impl OverridesNoted {
         *self == Self::default()
     }
 
-    /// 0 if nothing was recorded for the member.
+    /// The sequence number of the member's last recorded report of overridden settings, or 0.
     pub fn number_of(&self, member: MemberId) -> u32 {
         self.numbers.get(&member).copied().unwrap_or(0)
     }
@@ -113,16 +114,16 @@ impl OverridesNoted {
 #[serde(rename_all = "snake_case", tag = "state")]
 pub enum Lifecycle {
     Active,
-    /// Members are stopped and keep their volumes, until the cluster is asked back or its time is over.
+    /// The members are stopped and keep their volumes, until the cluster is undeleted or its retention ends.
     Deleted(Deleted),
-    /// Members remove their volumes and leave; the record goes with the last of them.
+    /// The members delete their volumes. The cluster leaves the record with its last member.
     Deleting {
         operation: OperationId,
     },
 }
 
 impl Lifecycle {
-    /// Volumes go, and nothing of it comes back.
+    /// True if the cluster's volumes are being deleted, which cannot be undone.
     pub fn is_deleting(self) -> bool {
         matches!(self, Lifecycle::Deleting { .. })
     }
@@ -132,44 +133,44 @@ impl Lifecycle {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Forked {
     pub cluster: ClusterId,
-    /// That cluster's name then.
+    /// The source cluster's name at the time of the fork.
     pub name: String,
-    /// Whose volume the snapshot is of.
+    /// The source's member whose volume was snapshotted.
     pub member: MemberId,
     pub snapshot: SnapshotId,
-    /// When it was taken.
+    /// The time at which the snapshot was taken.
     pub taken: WallTime,
-    /// The member of the fork whose volume is made from it.
+    /// The fork's member whose volume is created from the snapshot.
     pub first: MemberId,
-    /// Passwords of roles that are not pgstead's own stay what they were; else they are removed before anyone is let in.
+    /// If false, the passwords of the users' roles are removed before the fork accepts clients.
     #[serde(default, skip_serializing_if = "is_false")]
     pub keeps_passwords: bool,
-    /// Its Postgres has another system identifier than its source's: [`ClusterRecord::own_identifier`].
+    /// The fork gets a Postgres system identifier that differs from its source's. See [`ClusterRecord::own_identifier`].
     #[serde(default, skip_serializing_if = "is_false")]
     pub renumbered: bool,
-    /// Further members whose volumes are made from snapshots on their own nodes, where all others are copied from the first.
+    /// Standbys of the fork that start from a snapshot on their own node. The other standbys are copied from the first member.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub seeds: BTreeMap<MemberId, Seed>,
-    /// The first timeline that is the fork's own, where there are seeds; noted when it is recorded.
+    /// The fork's first own timeline. It is set when the fork is recorded, and only if the fork has seeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begins_on: Option<Timeline>,
-    /// What the Postgres of the cluster whose place it takes keeps of passwords, by role: they hold, whatever the snapshot has.
+    /// In a rollback, the password hashes of the replaced cluster, by role. They override the passwords in the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verifiers: Option<BTreeMap<String, Secret>>,
 }
 
-/// A snapshot of a standby of the source, taken before that of [`Forked::snapshot`]: its log is a prefix of that one's.
+/// A snapshot of one of the source's standbys. It was taken before [`Forked::snapshot`], so its WAL is a prefix of that snapshot's WAL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Seed {
-    /// Whose volume it is of.
+    /// The source's standby whose volume was snapshotted.
     pub member: MemberId,
     pub snapshot: SnapshotId,
 }
 
-/// Ports, the same on every node, recorded at creation. Those of the gateways go with the name, where another cluster takes this one's place.
+/// A cluster's ports, which are the same on every node. In a rollback, the gateways' ports move to the new cluster together with the name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterPorts {
-    /// The members' own Postgres.
+    /// The port on which the members' Postgres listens.
     pub postgres: u16,
     /// The gateways' read-write port.
     pub read_write: u16,
@@ -185,38 +186,38 @@ impl ClusterRecord {
     pub fn config(&self) -> Option<&EpochConfig> {
         self.configs.last().filter(|config| config.epoch == self.epoch)
     }
-    /// The entry of the present epoch, once its leader was promoted.
+    /// The history entry of the current epoch, once its leader was promoted.
     pub fn promotion(&self) -> Option<&HistoryEntry> {
         self.history.last().filter(|entry| entry.epoch == self.epoch)
     }
-    /// The epoch whose promotion made the last noted leader one: later epochs that it led as well do not count. 0 before the
-    /// first promotion.
+    /// The epoch since which the last promoted member has led without interruption; 0 before the first promotion.
     pub fn leads_since(&self) -> Epoch {
         let last = self.history.last().map(|entry| entry.leader);
         let its_own = self.history.iter().rev().take_while(|entry| Some(entry.leader) == last);
         its_own.last().map_or(Epoch(0), |entry| entry.epoch)
     }
-    /// Nobody was ever promoted: there is no data yet, or that of a fork's source.
+    /// True until the cluster's first promotion. Until then it has no data, or only the data of its source.
     pub fn begins(&self) -> bool {
         self.system_identifier.is_none() && self.history.is_empty()
     }
-    /// A fork whose first member may still need the snapshot that it is made of.
+    /// True for a fork whose first member may still need the source's snapshot.
     pub fn is_being_forked(&self) -> bool {
         self.begins() && self.forked.is_some() && self.lifecycle == Lifecycle::Active
     }
-    /// What a further member of a fork begins with, in its first life; without that it is copied from the leader like any other.
+    /// The snapshot from which a fork's standby starts, in its first incarnation only. Without one, it is copied from the leader.
     pub fn seed_of(&self, member: &MemberRecord) -> Option<Seed> {
         self.forked.as_ref()?.seeds.get(&member.id).copied().filter(|_| member.incarnation == 1)
     }
-    /// Whether a member whose log ends there has a seed alone: an older state than the one that was forked, which may never lead.
+    /// True if a fork's standby at `position` has only the data of its seed snapshot. That data is older than the fork, so it must never
+    /// lead.
     pub fn precedes_fork(&self, life: Incarnation, position: Position) -> bool {
         let is_seeded = self.members.get(&life.member).is_some_and(|member| self.seed_of(member).is_some());
         let begins_on = self.forked.as_ref().and_then(|forked| forked.begins_on);
         is_seeded && begins_on.is_some_and(|first| position.timeline < first)
     }
-    /// What the Postgres of a fork is to be told by, where that is not its source's identifier: the same each time that it is asked.
+    /// The Postgres system identifier of a renumbered fork. Every call returns the same value.
     pub fn own_identifier(&self) -> Option<u64> {
-        // Half of the id, which is random; and without a sign, since Postgres shows it as a signed number here and there.
+        // Use the random half of the cluster's id. Clear the top bit, because Postgres sometimes shows the identifier as signed.
         let own = (self.id.as_uuid().as_u64_pair().1 << 1) >> 1;
         self.forked.as_ref().filter(|forked| forked.renumbered).map(|_| own)
     }
@@ -226,14 +227,14 @@ impl ClusterRecord {
     pub fn is_confirmed(&self) -> bool {
         matches!(self.leadership, Leadership::Confirmed { .. })
     }
-    /// It led, was stopped for a restart, and the election prefers it.
+    /// True if the member was the leader, was stopped for a restart, and is the election's preferred candidate.
     pub fn is_to_lead_again(&self, member: MemberId) -> bool {
         let led = self.configs.last().map(|config| config.leader.member);
         let wanted = Leadership::Electing { reason: EpochReason::Restart, preferred: Some(member) };
         self.leadership == wanted && led == Some(member)
     }
-    /// The timelines that lead to `timeline`, oldest first, each with the position up to which it is shared. A promotion
-    /// that was chosen and never noted counts with where its leader stood: its true fork lies there or later.
+    /// The ancestors of `timeline`, oldest first, each with the LSN at which the history leaves it.
+    /// For a promotion that was never recorded, that is the leader's position when it was chosen. The true branch point is there or later.
     pub fn ancestry(&self, timeline: Timeline) -> Vec<(Timeline, Lsn)> {
         let mut ancestry = Vec::new();
         let mut child = timeline;
@@ -244,7 +245,7 @@ impl ClusterRecord {
                 Some((config.start.timeline, config.start.lsn))
             };
             match noted.or_else(chosen) {
-                // Parents are always older numbers, so this ends.
+                // A parent timeline always has a lower number, so the loop ends.
                 Some((parent, fork)) if parent < child && parent > Timeline(0) => {
                     ancestry.push((parent, fork));
                     child = parent;
@@ -256,7 +257,7 @@ impl ClusterRecord {
         ancestry
     }
 
-    /// Whether a log that ends at `position` is a prefix of one that ends at `end`.
+    /// Whether the WAL that ends at `position` is a prefix of the WAL that ends at `end`.
     pub fn is_prefix(&self, position: Position, end: Position) -> bool {
         if position.timeline == end.timeline {
             return position.lsn <= end.lsn;
@@ -266,18 +267,17 @@ impl ClusterRecord {
             .any(|(timeline, shared)| *timeline == position.timeline && position.lsn <= *shared)
     }
 
-    /// Whether a member at `position` may stream from the present epoch's leader: its log is a prefix of the leader's.
-    /// Until the promotion is noted, where the leader stood when it was chosen is the bound. `None` while the epoch has
-    /// no leader.
+    /// Whether a member at `position` may stream from the current leader, because its WAL is a prefix of the leader's.
+    /// Until the promotion is recorded, the limit is the leader's position when it was chosen. `None` while the epoch has no leader.
     pub fn may_follow(&self, position: Position) -> Option<bool> {
         let config = self.config()?;
         if position.timeline == config.timeline {
-            // Already on the epoch's own timeline, which only its leader writes.
+            // The member is already on this epoch's timeline, which only the leader writes.
             return Some(true);
         }
         let end = match self.promotion() {
-            // The chosen one's log may have ended inside a record, which it dropped when it forked. Whoever ends at or
-            // before that place holds the same bytes and cannot have replayed that record either.
+            // The new leader's WAL may have ended inside a WAL record, which the promotion discarded. A member whose WAL ends at or before
+            // that point has the same bytes, and cannot have replayed that record either.
             Some(promotion) if promotion.parent == config.start.timeline => {
                 Position { timeline: promotion.parent, lsn: promotion.fork_lsn.max(config.start.lsn) }
             }

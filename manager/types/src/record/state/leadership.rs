@@ -1,4 +1,4 @@
-//! What is recorded of an epoch: why it began, who leads, and whose acknowledgements count.
+//! The recorded state of an epoch: why it began, which member leads, and which standbys acknowledge commits.
 
 use super::member::is_false;
 use crate::ids::{Incarnation, MemberId, NodeId, OperationId, RecoveryId};
@@ -7,21 +7,21 @@ use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Who leads, in the order in which it comes to be: record, fence, promote, confirm, publish.
+/// The phase of a change of leader. The phases follow the protocol's order: record, fence, promote, confirm, publish.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "phase")]
 pub enum Leadership {
-    /// The epoch is recorded and its leader is not. Members promise; nobody is obeyed.
+    /// The epoch is recorded but has no leader yet. Members promise to stop acknowledging the old leader's WAL.
     Electing {
         reason: EpochReason,
-        /// Taken over an equal one, as a switchover asks.
+        /// The member that wins if candidates have the same WAL position, such as the target of a switchover.
         preferred: Option<MemberId>,
     },
-    /// Written once per epoch. The leader promotes.
+    /// The leader is chosen, which happens once per epoch. It now promotes its Postgres.
     Chosen { leader: MemberId },
-    /// The leader runs on its timeline; its set must flush past the end of recovery.
+    /// The leader runs on its new timeline, and waits for its sync set to flush past the end of recovery.
     Promoted { leader: MemberId },
-    /// Clients are let in.
+    /// The leader accepts clients.
     Confirmed { leader: MemberId },
 }
 
@@ -44,35 +44,35 @@ pub enum EpochReason {
     Created,
     /// The leader's guard saw its Postgres end.
     PostgresEnded,
-    /// The leader's node closed its connections, and no standby hears from its Postgres.
+    /// The leader's node closed its connections, and no standby can reach the leader's Postgres.
     NodeLost,
-    /// The leader's node fell silent, and a standby says the same of its Postgres.
+    /// The leader's node stopped reporting, and a standby has also lost contact with the leader's Postgres.
     NodeSilent,
     /// The leader runs, and too few of its standbys can reach it.
     CutFromStandbys,
-    /// The leader's Postgres accepts connections and answers nobody.
+    /// The leader's Postgres accepts connections but does not answer.
     PostgresHung,
     /// The leader's storage takes no writes: full, read-only or failing.
     StorageFailed,
-    /// Pages of the leader have wrong checksums.
+    /// Data pages on the leader have wrong checksums.
     DataCorruption,
-    /// The sync set changes and cannot do so in place: a standby that must be made anew leaves it and nobody else could
-    /// acknowledge, or the leader is to acknowledge alone from now on, or no longer.
+    /// A change of the sync set needs an election. Either a standby that must be rebuilt leaves the set and no other standby could
+    /// acknowledge, or the leader starts or stops committing without a standby.
     SyncSetChange,
-    /// The chosen one could not be promoted.
+    /// The member that was chosen as leader could not be promoted.
     PromotionFailed,
     Switchover,
     Restart,
-    /// A person accepts the loss of what only absent members may have.
+    /// An operator forced a failover, and accepts the loss of commits that only unreachable members may have.
     Forced,
-    /// The record was recovered from one survivor's copy, and its members may know newer epochs than it does.
+    /// The record was recovered from one surviving node's copy, so members may know newer epochs than the record.
     RecordBehind,
-    /// The cluster was deleted and is given back: its members were stopped in good order.
+    /// A deleted cluster was undeleted. Its members had been stopped cleanly.
     Undeleted,
 }
 
 impl EpochReason {
-    /// Whether the old leader is well and can be stopped cleanly instead of being fenced.
+    /// Whether the old leader is still running and can be stopped cleanly instead of being fenced.
     pub fn is_planned(self) -> bool {
         matches!(
             self,
@@ -86,47 +86,46 @@ impl EpochReason {
 pub struct EpochConfig {
     pub epoch: Epoch,
     pub leader: Incarnation,
-    /// `T_e`: greater than every number given before.
+    /// The timeline of this epoch's promotion (`T_e` in the protocol). It is greater than every timeline assigned before.
     pub timeline: Timeline,
-    /// Where the leader stood when it was chosen; its promotion forks at or after this. Zero for the first epoch.
+    /// The leader's WAL position when it was chosen. Its new timeline branches at or after this position. Zero for the first epoch.
     pub start: Position,
-    /// What an election asks. While a change is under way it covers every set that Postgres may still go by.
+    /// The sync set that an election must satisfy. During a change, it covers every set that Postgres may still use.
     pub sync_set: SyncSet,
-    /// Its leader acknowledges alone, under a lease, though the cluster has other members. The sync set is empty.
+    /// The leader commits without a standby, under a lease, although the cluster has other members. The sync set is empty.
     #[serde(default, skip_serializing_if = "is_false")]
     pub asynchronous: bool,
-    /// The choice may have left acknowledged commits behind.
+    /// Acknowledged commits that the choice of this leader may have lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub possible_loss: Option<PossibleLoss>,
-    /// Fewer acknowledgements are asked for than the spec says, because durability `available` went on without those who were
-    /// away: not by a person's word, and not because more are still to be asked for.
+    /// Commits need fewer standbys than the spec says, because durability `available` dropped unreachable standbys.
+    /// It is false if an operator caused the lower number, or if the number is still being raised.
     #[serde(default, skip_serializing_if = "is_false")]
     pub degraded: bool,
-    /// What Postgres is to go by, while that is not the recorded set itself: the change is settled once it does.
+    /// The sync set that Postgres should load, while it differs from the recorded set. The change is settled once Postgres uses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<SetChange>,
 }
 
 impl EpochConfig {
-    /// What Postgres is to go by.
+    /// The sync set that belongs in `synchronous_standby_names`.
     pub fn loaded(&self) -> &SyncSet {
         self.target.as_ref().map_or(&self.sync_set, |change| &change.set)
     }
 }
 
 impl EpochConfig {
-    /// What its leader writes is acknowledged whether or not anybody else has it: an asynchronous leader, one to whom a person
-    /// has left too few copies, the only member.
+    /// True if commits wait for no standby: in an asynchronous cluster, after a forced failover with too few copies, or with one member.
     pub fn commits_without_standby(&self) -> bool {
         self.sync_set.needed == 0
     }
 }
 
-/// Commits that an asynchronous leader may have acknowledged and that no chosen member has.
+/// Commits that an asynchronous leader may have acknowledged and that the new leader lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PossibleLoss {
-    /// From where the new leader stood to where the old one was last known to have flushed; more may have been written after
-    /// that. `None` when its last position is not known.
+    /// The WAL between the new leader's position and the old leader's last known flush position. The old leader may have written more.
+    /// `None` if the old leader's position is unknown.
     pub bytes: Option<u64>,
 }
 
@@ -141,118 +140,118 @@ impl std::fmt::Display for PossibleLoss {
     }
 }
 
-/// One promotion that happened.
+/// One promotion in the cluster's timeline history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct HistoryEntry {
     pub epoch: Epoch,
     pub timeline: Timeline,
-    /// The timeline that it left.
+    /// The timeline from which the new timeline branched.
     pub parent: Timeline,
-    /// Where it left it.
+    /// The LSN at which the new timeline branched from its parent.
     pub fork_lsn: Lsn,
-    /// Flushed past this by `k` of the set, the epoch is confirmed.
+    /// The epoch is confirmed when `k` standbys of the sync set have flushed past this LSN.
     pub end_of_recovery: Lsn,
     pub leader: MemberId,
-    /// What this change of leader may have lost; nothing, where this is absent.
+    /// Acknowledged commits that this change of leader may have lost. `None` means that none were lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub possible_loss: Option<PossibleLoss>,
 }
 
-/// An order that stands while the election of `epoch` is open. One is given per epoch.
+/// An order to copy WAL from one member to another during the election of `epoch`. Each epoch has at most one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogFetch {
     pub epoch: Epoch,
-    /// Holds most of the log, and is not well.
+    /// The member that has the most WAL but is too unhealthy to lead.
     pub from: Incarnation,
     pub to: Incarnation,
-    /// Where the log of `from` ends, by its answer. `to` is on the same timeline.
+    /// The end of the WAL on `from`, according to its promise. `to` is on the same timeline.
     pub upto: Position,
 }
 
-/// A change of leader that a person has forced. Kept for as long as the cluster is.
+/// A forced failover. The entry is kept as long as the cluster exists.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ForcedEpoch {
     pub epoch: Epoch,
     pub at: WallTime,
     pub operation: OperationId,
-    /// Who asked, as they said.
+    /// The name that the requester gave.
     pub by: String,
-    /// Whom they asked for.
+    /// The member that the requester wanted as leader.
     pub to: MemberId,
     pub loss: ForcedLoss,
-    /// Lives of data that were declared lost by the choice; empty while it is not made, or when enough promised after all.
+    /// The incarnations that the failover declared lost. Empty until a leader is chosen, or if enough members promised after all.
     #[serde(default)]
     pub retired: BTreeSet<Incarnation>,
-    /// The epoch is confirmed, or another one took its place.
+    /// The forced epoch is confirmed, or another forced failover has superseded it.
     #[serde(default)]
     pub ended: bool,
 }
 
-/// What may be lost by a forced change, as far as it was known when it was asked for.
+/// The data that a forced failover may lose, as known at the time of the request.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ForcedLoss {
-    /// Members that do not answer, and whose disks may hold what was acknowledged.
+    /// Unreachable members, whose disks may hold acknowledged commits.
     pub missing: BTreeSet<MemberId>,
-    /// How far any log of the cluster was ever seen to reach.
+    /// The highest WAL position that any member of the cluster ever reported.
     pub known_end: Option<Position>,
-    /// How far the log of the member that was asked for reaches.
+    /// The WAL position of the member that is to become leader.
     pub best: Option<Position>,
-    /// Bytes of log between the two, where both are known and on one timeline.
+    /// The bytes of WAL between `best` and `known_end`, if both are known and on the same timeline.
     pub bytes: Option<Bytes>,
 }
 
-/// A cluster's record went on from one survivor's copy: configurations, promotions and lives of data that were recorded last
-/// may be unknown to it.
+/// Marks a cluster whose record was recovered from one surviving node's copy. That copy may lack the latest sync sets, promotions and
+/// incarnations.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Recovered {
     pub recovery: RecoveryId,
-    /// The epoch that it opened. Whoever is chosen in it or later was chosen with everything that is left.
+    /// The epoch that the recovery opened. A leader of this or a later epoch was chosen with regard to all surviving data.
     pub epoch: Epoch,
-    /// The nodes that a person has given up. Nobody waits for the members there.
+    /// The nodes that an operator declared lost. Elections do not wait for their members.
     pub lost: BTreeSet<NodeId>,
-    /// Lives of data on those nodes, as far as they were known. They are not the cluster's any more.
+    /// The known incarnations on the lost nodes. Their data no longer belongs to the cluster.
     pub retired: BTreeSet<Incarnation>,
-    /// An epoch was confirmed since, so every configuration that counts is known again.
+    /// An epoch was confirmed after the recovery, so the record again knows every sync set that matters.
     pub ended: bool,
 }
 
 /// Standbys whose acknowledgement counts, and how many of them are needed. The leader is not counted.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SyncSet {
-    /// `S`; `n` is its length. Empty only where nobody else is needed.
+    /// The standbys (`S` in the protocol, with `n` its size). It is empty only if commits need no standby.
     pub members: BTreeSet<Incarnation>,
-    /// `k`. With 0 the leader acknowledges alone, and only its own promise says what it acknowledged.
+    /// The acknowledgements that a commit needs (`k`). With 0, only the leader's own promise tells an election what was committed.
     pub needed: u8,
 }
 
 impl SyncSet {
-    /// `n - k + 1`: so many promises that no commit can be acknowledged without one of the promisers. More than `n`
-    /// (and so never reached) only for a set that could acknowledge with nobody.
+    /// `n - k + 1`. After this many promises, no commit can be acknowledged without a standby that has promised.
+    /// If `k` is 0, the result exceeds `n` and is never reached.
     pub fn promises_needed(&self) -> usize {
         (self.members.len() + 1).saturating_sub(usize::from(self.needed))
     }
 
-    /// Whether an election by this set finds every commit that is acknowledged by `loaded`.
+    /// Whether an election that satisfies this set finds every commit that the set `loaded` acknowledged.
     pub fn covers(&self, loaded: &SyncSet) -> bool {
         let union = self.members.union(&loaded.members).count();
-        // With 0 the election hears the leader itself, whose log has everything.
+        // With `k` = 0 the election needs the leader's own promise, and the leader has all WAL.
         self.needed == 0 || self.promises_needed() + usize::from(loaded.needed) > union
     }
 
-    /// What an election must go by from before Postgres hears of `next` until nobody goes by `self` any more. It covers
-    /// both, and whatever `self` covers of the same or fewer members: so a change may be replaced by another at any time.
+    /// The set that an election must satisfy while Postgres changes from `self` to `next`.
+    /// It covers both, and every set of the same or fewer members that `self` covers. So one change may replace another at any time.
     pub fn widened(&self, next: &SyncSet) -> SyncSet {
         let members = self.members.union(&next.members).copied().collect();
         SyncSet { members, needed: self.needed.min(next.needed) }
     }
 }
 
-/// A change of the set that is under way.
+/// A change of the sync set that is not settled yet.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SetChange {
-    /// What Postgres is to go by.
+    /// The sync set that Postgres should load.
     pub set: SyncSet,
-    /// The cluster's revision with which it was recorded. What was observed by an older record may be of an older change
-    /// to the same set, with another one in between.
+    /// The cluster revision that recorded the change. A report from an older revision may describe an earlier change to the same set, with
+    /// another change in between.
     pub revision: u64,
 }

@@ -1,4 +1,4 @@
-//! What is recorded of one member. `members` and `moves` change it.
+//! The recorded state of one member of a cluster, and of its move or removal.
 
 use crate::ids::{Incarnation, MemberId, NodeId, OperationId, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -6,16 +6,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MemberRecord {
     pub id: MemberId,
-    /// `<cluster>-<n>`, for people.
+    /// The display name, `<cluster>-<n>`.
     pub name: String,
     pub node: NodeId,
     pub volume: VolumeId,
-    /// The number that this member's data must have. When it is raised, the member rebuilds its data first.
+    /// The incarnation number that this member's data must have. When it is raised, the member rebuilds its data first.
     pub incarnation: u32,
     /// Grows when the member's Postgres has to be restarted.
     #[serde(default)]
     pub restarts: u32,
-    /// Whether it is to stay.
     #[serde(default, skip_serializing_if = "Standing::is_settled")]
     pub standing: Standing,
 }
@@ -31,15 +30,15 @@ pub(crate) fn is_false(value: &bool) -> bool {
     !*value
 }
 
-/// Whether a member is to stay.
+/// Whether a member is joining the cluster, leaving it, or neither.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
     #[default]
     Settled,
-    /// Added by the change of the spec that is under way. It is a member like any other; the operation waits for it.
+    /// The running spec change or move added this member, and waits for it to catch up. Otherwise it is a normal member.
     Joining,
-    /// To go: it leaves the sync set while enough others stream, and leads only where nobody else could.
+    /// The member will be removed. It leaves the sync set once enough other standbys stream, and leads only if no other member can.
     Leaving,
 }
 
@@ -49,22 +48,23 @@ impl Standing {
     }
 }
 
-/// A member that has left.
+/// A removed member whose volume may still exist.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Departed {
     pub member: MemberRecord,
-    /// The cluster's revision with which it left. What its node said by an older one may be of a time before its volume was made.
+    /// The cluster revision that removed the member. A report from an older revision may predate the creation of its volume.
     pub revision: u64,
-    /// Its data is of no use to anyone, said to this session of its node's daemon while a leader that is well was here: whoever
-    /// comes back much later does not take with it what may be the last copy by then.
+    /// The run of the node's daemon that may delete the volume, as granted while a healthy leader was reachable.
+    /// A daemon that starts much later must not delete the volume, which may be the last copy of the data by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub released: Option<u64>,
-    /// It left while its node was not here. What it has may be all that is left of something, and is for a person to remove.
+    /// The member was removed while its node was unreachable. Its volume may hold the only copy of some data, so only an operator deletes
+    /// it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub lost: bool,
 }
 
-/// A member and the one that takes its place. Both are members until the new one counts.
+/// A move: `member` is being replaced by `to` on another node. Both are members until the new one has caught up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Moving {
     pub operation: OperationId,

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 impl ClusterRecord {
     /// The standbys in the zone or region of `leader`, whichever the spec is to survive.
     ///
-    /// Empty where the other members are too few for any commit. No request leads there, only a host that is given another zone.
-    /// Members that are merely away are still members: commits wait for them.
+    /// The result is empty if the remaining members are too few for any commit. That happens only when a host's zone is changed.
+    /// Unreachable members still count as members, so commits wait for them.
     pub fn neighbours(&self, leader: MemberId, place: impl Fn(NodeId) -> Option<Place>) -> BTreeSet<MemberId> {
         let survive = self.spec.survive;
         let home = self.members.get(&leader).filter(|_| !survive.is_host()).and_then(|leader| place(leader.node));
@@ -21,7 +21,7 @@ impl ClusterRecord {
         near.into_iter().filter(|_| is_possible).map(|member| member.id).collect()
     }
 
-    /// Members that neither leave nor are being replaced.
+    /// The members that are neither leaving nor being replaced.
     pub fn lasting_members(&self) -> impl Iterator<Item = &MemberRecord> {
         let is_replaced = |id| self.moves().any(|moving| moving.member == id && !self.is_leaving(moving.to));
         self.members.values().filter(move |member| !self.is_leaving(member.id) && !is_replaced(member.id))

@@ -4,7 +4,7 @@ use crate::ids::{ClusterId, NodeId, OperationId};
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 
-/// A long piece of work as people see it.
+/// A long-running request, such as a switchover, with its state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OperationRecord {
     pub id: OperationId,
@@ -37,13 +37,13 @@ pub enum OperationState {
     Failed { at: WallTime, why: String },
 }
 
-/// Something that happened, for people and for programs that follow along.
+/// An entry in the deployment's event history, which operators and programs can follow.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct EventRecord {
-    /// Place in the sequence of all events; a reader resumes after the last one that it has seen.
+    /// The event's sequence number. A reader resumes after the last number that it has seen.
     pub sequence: u64,
     pub at: WallTime,
-    /// In snake case, such as `epoch_began` or `leader_confirmed`.
+    /// The type of event in snake case, such as `epoch_began` or `leader_confirmed`.
     pub kind: String,
     pub message: String,
     #[serde(default)]

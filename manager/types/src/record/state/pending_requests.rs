@@ -1,4 +1,4 @@
-//! What a cluster's record holds of operators' requests: switchovers, restarts, rollbacks, new settings and deletion.
+//! Operators' requests that are stored in a cluster's record: switchovers, restarts, rollbacks, new settings and deletion.
 
 use crate::ids::{ClusterId, MemberId, OperationId};
 use crate::position::Epoch;
@@ -16,15 +16,15 @@ pub struct Switchover {
     pub operation: OperationId,
     pub from: MemberId,
     pub to: MemberId,
-    /// The epoch in which it was asked for. In any later one it is over, whoever leads.
+    /// The epoch in which the switchover was requested. It ends in any later epoch, whichever member leads then.
     pub epoch: Epoch,
-    /// False while the leader is still asked to checkpoint; true once it is to let go of clients and stop cleanly.
+    /// False while the leader runs its checkpoint. True once it must disconnect its clients and stop cleanly.
     pub draining: bool,
     /// Set when this switchover is the leader's part of a restart. Then `to` may be the leader itself.
     pub for_restart: bool,
 }
 
-/// Every member is restarted, standbys first, one at a time.
+/// A rolling restart: all members are restarted one at a time, standbys first.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Restart {
     pub operation: OperationId,
@@ -32,76 +32,76 @@ pub struct Restart {
     pub remaining: BTreeSet<MemberId>,
     /// The standby that is being restarted now.
     pub current: Option<MemberId>,
-    /// The epoch that this restart has begun for a leader with nobody to hand over to.
+    /// The epoch that this restart opened to restart a leader that had no standby to hand over to.
     #[serde(default)]
     pub leader_restarted_in: Option<Epoch>,
 }
 
-/// Planned changes of leader that are not under way.
+/// Scheduled switchovers and restarts that have not begun, and the last completed switchover.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Planned {
     #[serde(default)]
     pub scheduled: Option<ScheduledSwitchover>,
-    /// The last planned change that went as asked; what undoing goes back on.
+    /// The last successful switchover. Undoing a switchover reverses this one.
     #[serde(default)]
     pub last: Option<PastSwitchover>,
-    /// Every member is restarted in the next maintenance window, by this operation.
+    /// The operation that restarts all members in the next maintenance window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<OperationId>,
 }
 
-/// A switchover that begins by itself at some time of day. The time decides when, and never whether it is safe.
+/// A switchover that begins automatically at a given time. The clock decides only when it begins, never whether it is safe.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ScheduledSwitchover {
     pub operation: OperationId,
-    /// The closest standby at that time if absent.
+    /// The new leader. If absent, the standby with the least lag at that time is chosen.
     pub to: Option<MemberId>,
     pub not_before: WallTime,
-    /// From here on it is too late, and said to be missed.
+    /// A switchover that has not begun by this time is recorded as missed.
     pub not_after: WallTime,
 }
 
-/// A switchover that was done.
+/// A completed switchover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PastSwitchover {
     pub from: MemberId,
     pub to: MemberId,
-    /// The epoch that it made.
+    /// The epoch that the switchover opened.
     pub epoch: Epoch,
 }
 
-/// Whose place a cluster is to take.
+/// A pending rollback: the cluster that holds this value will replace the cluster `of`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TakesPlace {
     pub operation: OperationId,
     pub of: ClusterId,
-    /// What the other one is called from then on.
+    /// The name under which the replaced cluster is kept.
     pub kept_as: String,
 }
 
-/// A cluster that takes no clients.
+/// Marks a cluster that a rollback replaces. Such a cluster rejects clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Aside {
-    /// Who takes its place, or has taken it.
+    /// The cluster that replaces, or has replaced, this cluster.
     pub to: ClusterId,
-    /// The cluster's revision with which that began.
+    /// The cluster revision that set this cluster aside.
     pub revision: u64,
 }
 
-/// Settings that not every member has been started with yet.
+/// A change of Postgres settings that not every member has been started with yet.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Unproven {
-    /// What they were when all members last ran with the same.
+    /// The last settings that all members ran with.
     pub before: Settings,
-    /// The same of the spec's memory.
+    /// The spec's memory size that belongs to the settings in `before`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<MemorySize>,
-    /// The revision of the cluster that has the present ones. An older report says nothing of them.
+    /// The cluster revision that recorded the new settings. A report from an older revision says nothing about them.
     pub revision: u64,
 }
 
 impl Unproven {
-    /// What members ran with before.
+    /// The effective Postgres settings before the change.
     pub fn effective(&self, spec: &ClusterSpec) -> Settings {
         ClusterSpec { settings: self.before.clone(), memory: self.memory, ..spec.clone() }.effective_settings()
     }
@@ -109,14 +109,14 @@ impl Unproven {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Deleted {
-    /// The operation that deleted it, until every member is seen stopped.
+    /// The deletion's operation, until every member has been seen stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationId>,
-    /// The operation that removes it when its time is over.
+    /// The operation that will delete the volumes when the retention ends.
     pub removal: OperationId,
-    /// By the clock of the node that was asked.
+    /// The end of the retention, by the clock of the node that received the request.
     pub until: WallTime,
-    /// A controller counts it itself as well, so that a clock that is put forward removes nothing.
+    /// The length of the retention. The controller also measures it itself, so that a clock set forward deletes nothing early.
     pub keep_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What is recorded of repositories, restores and drills. `backups` changes it.
+//! The recorded state of backup repositories, restores and restore drills.
 
 use crate::backups::{Location, Moment};
 use crate::{BackupId, Bytes, ClusterId, Position, RepositoryId, Secret, Timeline, WallTime};
@@ -10,9 +10,9 @@ pub struct RepositoryRecord {
     pub id: RepositoryId,
     pub name: String,
     pub location: Location,
-    /// The key of its objects, in Base64.
+    /// The key of the repository's objects, in Base64.
     pub key: Secret,
-    /// The repository holds that key only wrapped by a recovery key.
+    /// The repository stores its key only wrapped by a recovery key.
     pub encrypted: bool,
     /// The wrapped key as the object `FORMAT` must hold it, in Base64. The recovery key has opened exactly these bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -20,7 +20,7 @@ pub struct RepositoryRecord {
 }
 
 impl RepositoryRecord {
-    /// True if version 0.2.0 would drop a part of it.
+    /// True if version 0.2.0 would drop a field of this repository's record.
     pub fn has_safeguards(&self) -> bool {
         self.wrapped_key.is_some() || self.location.has_safeguards()
     }
@@ -36,17 +36,17 @@ pub struct Restored {
     pub backup: BackupId,
     /// Replay must end exactly here.
     pub stop: Position,
-    /// The time of that position, for people.
+    /// The time of the stop position, for display.
     pub moment: Moment,
-    /// The greatest timeline that the source is known to have been given.
+    /// The highest timeline that is known to have been assigned in the source cluster.
     pub last_timeline: Timeline,
-    /// Of the backup's files, and of the WAL that is replayed.
+    /// The size of the backup's files. `wal` is the amount of WAL to replay.
     pub size: Bytes,
     pub wal: Bytes,
-    /// As for a fork.
+    /// If false, the passwords of the users' roles are removed before the restored cluster accepts clients.
     pub keeps_passwords: bool,
     pub verifiers: Option<BTreeMap<String, Secret>>,
-    /// The data is checked and deleted; it never serves.
+    /// The restore is a drill: the data is checked and deleted, and never serves clients.
     pub drill: bool,
     /// A user's query that the drill runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -64,7 +64,7 @@ impl Restored {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Drilled {
     pub last_at: WallTime,
-    /// Of the last drill.
+    /// The reason why the last drill failed, if it did.
     pub failure: Option<String>,
     /// The last drill that succeeded.
     pub proven: Option<Proven>,

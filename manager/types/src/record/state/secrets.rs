@@ -4,34 +4,33 @@ use crate::secret::Secret;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Keys and passwords of one cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterSecrets {
     /// The cluster's own CA: clients and members trust it, and it signs replication certificates.
     pub ca_cert_pem: String,
     pub ca_key_pem: Secret,
-    /// The one server certificate that members and gateways present alike, so that SCRAM's channel binding passes through.
+    /// Members and gateways present this same server certificate, so that SCRAM channel binding works through a gateway.
     pub server_cert_pem: String,
     pub server_key_pem: Secret,
     /// Hosts that the server certificate names.
     pub server_hosts: BTreeSet<String>,
     /// Password of the spec's owner.
     pub owner_password: Secret,
-    /// Password of the role that consumers of logical slots log in as. `None` where the spec asks for none.
+    /// The password of `pgstead_consumer`, the role for logical slots. `None` if the spec has no logical replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer_password: Option<Secret>,
-    /// Of further roles, and which are to get theirs.
+    /// The passwords of other roles, and the password changes that are pending.
     #[serde(default, skip_serializing_if = "RolePasswords::are_none")]
     pub roles: RolePasswords,
 }
 
-/// Passwords beyond the owner's and the consumers'.
+/// The recorded passwords of roles other than the owner and `pgstead_consumer`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RolePasswords {
-    /// Of roles that were made by pgstead, or whose password it was told.
+    /// The passwords of roles that pgstead created, or whose password an operator has given to pgstead.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub known: BTreeMap<String, Secret>,
-    /// Roles, the owner too, that are to get theirs, whatever they have now.
+    /// The roles, possibly including the owner, whose recorded password the leader must still set in Postgres.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub waiting: BTreeSet<String>,
 }

@@ -1,4 +1,4 @@
-//! A record that was recovered from members: it believes nobody, and takes only what it can prove.
+//! Tests a record that was recovered from one node's copy: it trusts no earlier leader, and never reuses a number.
 
 use super::*;
 

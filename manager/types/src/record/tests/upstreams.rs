@@ -1,8 +1,8 @@
-//! Who streams from whom: only what ends in the leader, and only while it lasts.
+//! Tests the orders for cascading replication: which are accepted, and when they end.
 
 use super::*;
 
-/// Member 1 leads alone of four, so that nobody counts; standbys may feed each other.
+/// A cluster of four with cascading allowed. Member 1 leads with an empty sync set, so any standby may be cascaded.
 fn cascading() -> Record {
     let mut record = confirmed();
     if let Some(cluster) = record.clusters.get_mut(&APP) {
@@ -47,7 +47,7 @@ fn who_is_sent_back_is_recorded_with_the_revision_until_the_epoch_or_its_life_en
     change(&mut record, upstreams(&[(4, 2)])).unwrap();
     let first = record.clusters[&APP].revision;
     assert_eq!(record.clusters[&APP].returned, [(first_life(3), first)].into());
-    // Also where the order falls with something else; and one that is fed again is not back.
+    // A standby also counts as returned when another change voids its order. A standby that is cascaded again does not.
     change(&mut record, upstreams(&[(3, 2), (4, 2)])).unwrap();
     assert!(record.clusters[&APP].returned.is_empty());
     change(&mut record, ClusterChange::Rebuild { member: member(2), incarnation: 2, why: "it diverged".into() })
@@ -61,7 +61,7 @@ fn who_is_sent_back_is_recorded_with_the_revision_until_the_epoch_or_its_life_en
     assert!(record.clusters[&APP].returned.is_empty());
 }
 
-/// Nodes of another version read these.
+/// Nodes of other versions read these stored forms.
 #[test]
 fn the_stored_forms_of_who_is_fed_by_whom_stay_as_they_are() {
     let mut record = cascading();
@@ -79,7 +79,7 @@ fn the_stored_forms_of_who_is_fed_by_whom_stay_as_they_are() {
     assert_eq!(stored["returned"], serde_json::json!({ life(4): cluster.revision }));
     assert_eq!(stored["spec"]["cascade"], "zone");
     assert_eq!(&serde_json::from_value::<ClusterRecord>(stored).unwrap(), cluster);
-    // Without them it is what it was before there were any.
+    // Without cascaded standbys, the stored form is the same as in older versions.
     let plain = serde_json::to_value(&confirmed().clusters[&APP]).unwrap();
     assert!(plain.get("upstreams").is_none() && plain.get("returned").is_none(), "{plain}");
     let mut told = crate::report::Upstream::of(member(1), Epoch(2));
@@ -131,7 +131,7 @@ fn who_joins_or_leaves_neither_feeds_nor_is_fed() {
         let refused = change(&mut record, upstreams(&[(3, 2)])).unwrap_err().to_string();
         assert!(refused.contains("joining or leaving"), "{who} {standing:?}: {refused}");
     }
-    // There is one more than the spec asks for.
+    // The cluster has one member more than its spec asks for.
     let mut record = cascading();
     record.clusters.get_mut(&APP).unwrap().spec.members = 3;
     change(&mut record, upstreams(&[(3, 2), (4, 2)])).unwrap();

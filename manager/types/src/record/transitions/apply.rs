@@ -1,5 +1,5 @@
-//! The only way in which a record changes. Every command either applies whole or is refused with the record as it was;
-//! the result depends on nothing but the record and the command, so all nodes agree.
+//! Applies a command to the record. A command either applies completely, or is refused and changes nothing.
+//! The result depends only on the record and the command, so all nodes reach the same state.
 //!
 //! The texts of events are part of that result. Do not reword them: a stored log must replay to the same record in every build.
 
@@ -16,10 +16,10 @@ use crate::record::{
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 
-/// A command took effect (or had done so before and changed nothing now).
+/// The command took effect, or it was a repetition and changed nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Applied {
-    /// The record's revision after it.
+    /// The record's revision after the command.
     pub revision: u64,
 }
 
@@ -47,7 +47,7 @@ impl Record {
                     return Ok(Applied { revision: self.revision });
                 }
                 self.check_node_name(node)?;
-                // What a person has said of it holds, whatever the node knows of that.
+                // A node's own update must not undo an operator's cordon or drain.
                 let service = known.service;
                 self.nodes.insert(node.id, NodeRecord { service, ..node.clone() });
                 self.note(*at, "node_updated", format!("node {} updated", node.name), None, Some(node.id));
@@ -57,7 +57,7 @@ impl Record {
                 let expired = |end: WallTime| *at >= end;
                 let held = self.join_tokens.get_mut(token).ok_or(Refusal::BadToken { why: "unknown".into() })?;
                 match held.used_by {
-                    // The same node asking again (its answer was lost) gets the same answer.
+                    // The same node repeats its request because the answer was lost, and gets the same answer.
                     Some(by) if by == node.id => return Ok(Applied { revision: self.revision }),
                     Some(_) => return Err(Refusal::BadToken { why: "used already".into() }),
                     None if expired(held.expires_at) => return Err(Refusal::BadToken { why: "expired".into() }),
@@ -82,7 +82,7 @@ impl Record {
             }
             Command::RemoveNode { at, node } => {
                 let known = self.nodes.get(node).ok_or_else(|| not_found("node", node))?;
-                // What is left of a cluster that is being deleted goes with the node.
+                // Members of a cluster that is being deleted do not block the node's removal. They are forgotten with the node.
                 if let Some((cluster, _)) =
                     self.clusters_on(*node).find(|(cluster, _)| !cluster.lifecycle.is_deleting())
                 {
@@ -98,7 +98,7 @@ impl Record {
                 self.note(*at, "node_removed", message, None, Some(*node));
             }
             Command::AddJoinToken { at, token } => {
-                // Spent and expired tokens go here, so that the list is bounded by what is still of use.
+                // Drop used and expired tokens here, so that the list does not grow without bound.
                 self.join_tokens.retain(|_, held| held.used_by.is_none() && held.expires_at > *at);
                 self.join_tokens.insert(token.id, token.clone());
                 let message = format!("join token {} made, expires {}", token.id, token.expires_at);
@@ -179,7 +179,7 @@ impl Record {
             )));
         }
         self.check_places(held, change)?;
-        // On a copy: a refusal half way leaves the record as it was.
+        // Change a copy, so that a refusal halfway leaves the record unchanged.
         let before = held.clone();
         let mut cluster = before.clone();
         let mut outcome = Outcome::default();
@@ -216,7 +216,7 @@ impl Record {
         name: &str,
     ) {
         if self.operations.len() >= OPERATIONS_MAX {
-            // Ids are UUIDs v7, so the first ended one is the oldest.
+            // Ids are v7 UUIDs, which sort by time, so the first ended operation is the oldest.
             let oldest = self.operations.iter().find(|(_, held)| held.state != OperationState::Running);
             if let Some(oldest) = oldest.map(|(id, _)| *id) {
                 self.operations.remove(&oldest);
@@ -227,7 +227,7 @@ impl Record {
         self.operations.insert(id, OperationRecord { id, kind, cluster, cluster_name, started_at: at, state });
     }
 
-    /// False when there was nothing to end.
+    /// Ends a running operation. Returns false if no such operation is running.
     pub(crate) fn end_operation(&mut self, at: WallTime, id: OperationId, failure: Option<String>) -> bool {
         match self.operations.get_mut(&id) {
             Some(held) if held.state == OperationState::Running => {

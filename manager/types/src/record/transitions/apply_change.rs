@@ -1,4 +1,4 @@
-//! Applies one change to one cluster, or refuses it whole.
+//! Applies one `ClusterChange` to a cluster's record, or refuses it.
 
 use super::outcome::Outcome;
 use super::settings::SettingsAsked;
@@ -134,7 +134,7 @@ impl ClusterRecord {
                     self.note_switchover_done(ended.from, ended.to);
                 }
                 if ended.for_restart {
-                    // It went first and leads again: the standbys are next.
+                    // The leader was restarted first and leads again. The standbys are restarted next.
                     if let (None, Some(restart), true) = (failure, &mut self.restart, ended.from == ended.to) {
                         restart.remaining.remove(&ended.from);
                         return Ok(());
@@ -297,7 +297,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// Refused of a cluster that is deleted.
+    /// Refuses if the cluster is deleted or being deleted.
     pub fn check_active(&self) -> Result<(), Refusal> {
         match self.lifecycle {
             Lifecycle::Active => Ok(()),

@@ -1,4 +1,4 @@
-//! Repositories, and clusters that begin with a backup. What a repository holds is not recorded: the repository says it.
+//! Records backup repositories and restores. The list of backups is not recorded: it is read from the repository.
 
 use crate::backups::{BackupNote, RestoreEnd};
 use crate::record::refusal::{conflict, not_found};
@@ -7,16 +7,16 @@ use crate::record::{ClusterChange, ClusterRecord, Record, Refusal};
 use crate::spec::{ClusterSpec, check_name};
 use crate::{ClusterId, OperationId, WallTime};
 
-/// Repositories of a deployment; one answer of the API lists all of them.
+/// The most repositories in a deployment. The API lists all of them in one answer.
 const RECORDED_MAX: usize = 100;
 
 impl ClusterRecord {
-    /// Its data began as another cluster's, with that one's passwords and subscriptions.
+    /// True for a fork or a restored cluster, whose data contains the source's passwords and subscriptions.
     pub fn has_source(&self) -> bool {
         self.forked.is_some() || self.restored.is_some()
     }
 
-    /// What its first member may still need from a repository.
+    /// The restore's source, while the first member may still need it from the repository.
     pub fn restoring(&self) -> Option<&Restored> {
         self.restored.as_ref().filter(|_| self.begins() && !self.lifecycle.is_deleting())
     }
@@ -27,13 +27,13 @@ impl ClusterRecord {
 }
 
 impl Record {
-    /// An older build would forget some of it.
+    /// True if the record has backup state that a build without backups would drop.
     pub fn has_backups(&self) -> bool {
         !self.repositories.is_empty()
             || self.clusters.values().any(|cluster| cluster.restored.is_some() || cluster.spec.names_backups())
     }
 
-    /// Version 0.2.0 would drop a part of a repository.
+    /// True if version 0.2.0 would drop a field of some repository.
     pub(crate) fn has_newer_repositories(&self) -> bool {
         self.repositories.values().any(RepositoryRecord::has_safeguards)
     }
@@ -46,12 +46,12 @@ impl Record {
         self.drills.get(repository)?.get(&cluster)
     }
 
-    /// Every repository that the spec names is recorded.
+    /// Refuses a spec that names an unknown repository.
     pub fn check_repositories(&self, spec: &ClusterSpec) -> Result<(), Refusal> {
         spec.repositories.iter().try_for_each(|name| self.repository(name).map(drop))
     }
 
-    /// The same repository again under its name gets the new location and credentials.
+    /// Adds a repository. Adding the same repository again under its name updates its location and credentials.
     pub(crate) fn add_repository(&mut self, at: WallTime, new: &RepositoryRecord) -> Result<(), Refusal> {
         check_name("repository name", &new.name).map_err(|error| conflict(error.to_string()))?;
         if let Some(same) = self.repositories.values().find(|held| held.id == new.id && held.name != new.name) {
@@ -110,7 +110,7 @@ impl Record {
         Ok(())
     }
 
-    /// Deletes the cluster of a drill or of a failed restore. One that was ever promoted may hold commits, and stays.
+    /// Deletes the cluster of a drill or of a failed restore. A cluster that was ever promoted may hold commits, so it is refused.
     pub(crate) fn end_restore(
         &mut self,
         at: WallTime,
@@ -123,7 +123,7 @@ impl Record {
         if self.pending_rollback_of(id).is_some() {
             return Err(conflict("another cluster is about to take its place"));
         }
-        // Before the deletion, which would end them with a reason of its own.
+        // End the operations before the deletion, which would end them with its own reason.
         for operation in cluster.creating.into_iter().chain(cluster.takes_place.as_ref().map(|place| place.operation)) {
             self.end_operation(at, operation, end.failure.clone());
         }

@@ -1,9 +1,8 @@
-//! Who streams from another standby rather than from the leader: a relay feeds the members of its zone.
+//! Records cascading replication: which standbys stream from a relay (another standby in their zone) instead of the leader.
 //!
-//! The chain is one link long, and nobody in it may matter to an election or a commit but the relay: whoever counts in a
-//! sync set streams from the leader. An order lives as long as its epoch is confirmed and nothing planned is under way. It
-//! names lives of data, so that a member that is made anew begins at the leader; one that is new, or is to leave the cluster,
-//! streams from there too, and feeds nobody.
+//! A relay itself streams from the leader, and so does every standby in a sync set. An order to cascade holds only while its epoch is
+//! confirmed and no switchover or restart runs. Orders name incarnations, so a rebuilt member starts at the leader. Joining and leaving
+//! members also stream from the leader, and are never relays.
 
 use super::outcome::Outcome;
 use crate::ids::{Incarnation, MemberId};
@@ -23,7 +22,7 @@ impl ClusterRecord {
         self.upstreams.get(&current).filter(|_| self.is_confirmed()).map(|relay| relay.member)
     }
 
-    /// Whom `relay` is to feed.
+    /// The standbys that are ordered to stream from `relay`.
     pub fn relayed_by(&self, relay: MemberId) -> BTreeSet<Incarnation> {
         let fed = |(member, by): (&Incarnation, &Incarnation)| {
             (by.member == relay && self.relay_of(member.member).is_some()).then_some(*member)
@@ -31,7 +30,7 @@ impl ClusterRecord {
         self.upstreams.iter().filter_map(fed).collect()
     }
 
-    /// Why `member` cannot stream from `relay` where `upstreams` are the other orders; `None` if it can.
+    /// The reason why `member` cannot stream from `relay`, given the other orders in `upstreams`. `None` if it can.
     fn why_not_from(
         &self,
         upstreams: &BTreeMap<Incarnation, Incarnation>,
@@ -57,7 +56,7 @@ impl ClusterRecord {
             let name = self.member_name(moving.member);
             return Some(format!("{name} is joining or leaving: it streams from the leader and feeds nobody"));
         }
-        // One link, and by that no circle either.
+        // A relay must stream from the leader. This also rules out cycles.
         if upstreams.keys().any(|fed| fed.member == relay.member) {
             return Some(format!("{from} does not stream from the leader itself, so nobody streams from it"));
         }
@@ -68,7 +67,7 @@ impl ClusterRecord {
         counts.then(|| format!("{name} counts in the sync set and streams from the leader"))
     }
 
-    /// Whether anybody may stream from another than the leader now.
+    /// Whether the cluster's spec and state allow cascading replication now.
     pub fn may_cascade(&self) -> bool {
         self.spec.cascade != Cascade::None
             && self.lifecycle == Lifecycle::Active
@@ -107,7 +106,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// After a change of `before`, under its own revision.
+    /// Records which standbys stopped cascading since `before`. Call it after the change has raised the revision.
     pub(crate) fn note_returned(&mut self, before: &ClusterRecord) {
         if self.epoch != before.epoch {
             self.returned.clear();
@@ -120,7 +119,7 @@ impl ClusterRecord {
         self.returned.retain(|life, _| !upstreams.contains_key(life) && is_current(life));
     }
 
-    /// After every change: an order that could not be given now does not stand any more.
+    /// Drops the orders to cascade that are no longer valid. It runs after every change of the cluster.
     pub(crate) fn drop_void_upstreams(&mut self) {
         if self.upstreams.is_empty() {
             return;

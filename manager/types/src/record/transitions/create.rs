@@ -1,4 +1,4 @@
-//! Clusters that begin: from nothing, or with the data of others, as forks or from backups.
+//! Records a new cluster: an empty one, a fork, or one that is restored from a backup.
 
 use crate::ids::{MemberId, NodeId, SnapshotId};
 use crate::position::{Epoch, Position, Timeline};
@@ -10,7 +10,7 @@ use crate::record::{OperationKind, Record, Restored, SyncSet};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
 
-/// Whose data a cluster begins with.
+/// The source of a new cluster's data.
 #[derive(Clone, Copy)]
 pub(crate) enum Origin<'a> {
     Fork(&'a Forked),
@@ -51,15 +51,15 @@ impl Record {
         let counted = new.members.iter().skip(1).filter(|_| !asynchronous);
         let standbys = counted.map(crate::record::MemberRecord::current).collect();
         let epoch = Epoch(1);
-        // Timeline 1 is initdb's own; the first promotion makes timeline 2. That of a fork is above all that its source was given
-        // until now: above all that its data can hold.
+        // `initdb` creates timeline 1, so the first promotion creates timeline 2. A fork starts above every timeline assigned to its source
+        // so far, and so above every timeline in its data.
         let (timeline, forked, restored) = match origin {
             Some(Origin::Fork(forked)) => {
                 (self.check_forked(new, forked, first)?.last_timeline.next(), Some(forked), None)
             }
             Some(Origin::Backup(restored)) => {
                 self.repository(&restored.repository)?;
-                // The end of the recovery takes a number too.
+                // Ending the archive recovery uses up one timeline too.
                 (restored.last_timeline.next().next(), None, Some(restored.clone()))
             }
             None => (Timeline(2), None, None),
@@ -131,13 +131,13 @@ impl Record {
         Ok(())
     }
 
-    /// Clusters that are being made of that snapshot, which is kept for them, and so is the volume that it is of.
+    /// The forks that are still being created from this snapshot. The snapshot and its volume must be kept for them.
     pub fn forks_of(&self, snapshot: SnapshotId) -> impl Iterator<Item = &ClusterRecord> {
         let of_it = move |fork: &&ClusterRecord| fork.forked.as_ref().is_some_and(|forked| forked.snapshot == snapshot);
         self.clusters.values().filter(|fork| fork.is_being_forked()).filter(of_it)
     }
 
-    /// The cluster that a fork is of.
+    /// Validates a fork against its source, and returns the source cluster.
     fn check_forked(
         &self,
         new: &NewCluster,

@@ -1,4 +1,4 @@
-//! How one epoch comes to be: begun, its leader chosen once, promoted, confirmed.
+//! Records the steps of a change of leader: the epoch begins, a leader is chosen, it is promoted, and the epoch is confirmed.
 
 use super::outcome::Outcome;
 use crate::ids::{Incarnation, MemberId};
@@ -17,7 +17,7 @@ impl ClusterRecord {
         preferred: Option<MemberId>,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
-        // Only a record that lacks what its members have seen skips numbers.
+        // Epoch numbers may be skipped only if members may know epochs that the record lacks.
         let may_skip = matches!(reason, EpochReason::Forced | EpochReason::RecordBehind);
         if epoch != self.epoch.next() && !(may_skip && epoch > self.epoch) {
             return Err(Refusal::StaleEpoch { asked: epoch, found: self.epoch });
@@ -68,8 +68,8 @@ impl ClusterRecord {
                 held.incarnation = next;
             }
         }
-        // Alone only by a person's word: a forced failover, and from then on until enough standbys have come back; or a spec of
-        // one member, while the others are leaving.
+        // Committing without a standby needs an operator's decision: a forced failover (until enough standbys return), or a spec of one
+        // member while the other members are leaving.
         let may_be_alone =
             forced || self.spec.needed() == 0 || self.configs.last().is_some_and(|config| config.sync_set.needed == 0);
         let known: BTreeSet<Incarnation> = self.members.values().map(crate::record::MemberRecord::current).collect();
@@ -84,7 +84,7 @@ impl ClusterRecord {
         }
         self.note_unnoted_promotion(config.start.timeline);
         self.last_timeline = config.timeline;
-        // Only it could lead: another one leaves.
+        // A leaving member that had to be chosen as leader stays. Another member will leave instead.
         if let Some(held) = self.members.get_mut(&leader.member).filter(|held| held.standing == Standing::Leaving) {
             held.standing = Standing::Settled;
         }
@@ -108,8 +108,8 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// The chosen one's log ends on the timeline of a promotion that happened and was never noted, because its leader
-    /// ended first. It is part of the history from now on; its configuration will be forgotten.
+    /// Adds a promotion to the history that was never recorded, because its leader failed first.
+    /// The new leader's WAL ends on that timeline, and the configuration that describes it is dropped at the next confirmation.
     fn note_unnoted_promotion(&mut self, timeline: Timeline) {
         if self.history.iter().any(|entry| entry.timeline == timeline) {
             return;
@@ -126,7 +126,7 @@ impl ClusterRecord {
         });
     }
 
-    /// The chosen one runs on its timeline, by its node's word.
+    /// Records the promotion that the chosen leader's node has reported.
     pub(crate) fn note_promotion(
         &mut self,
         entry: HistoryEntry,
@@ -162,7 +162,7 @@ impl ClusterRecord {
             return Err(conflict("only a promoted and unconfirmed epoch can be confirmed"));
         }
         self.leadership = Leadership::Confirmed { leader };
-        // What came before is contained in this one: an election need not ask it any more.
+        // This epoch contains all earlier acknowledged commits, so elections no longer need the older sync sets.
         let keep = self.configs.len() - 1;
         self.configs.drain(..keep);
         self.end_forced(leader, outcome);
@@ -172,7 +172,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// The leader of `epoch`, if that is the present one and it has a leader.
+    /// The leader of `epoch`. Refuses if `epoch` is not the current epoch, or has no leader yet.
     pub(crate) fn in_epoch(&self, epoch: Epoch) -> Result<MemberId, Refusal> {
         match self.leadership.leader() {
             Some(leader) if epoch == self.epoch => Ok(leader),

@@ -1,6 +1,6 @@
-//! The number of members of a running cluster changes. New ones are recorded together with the spec that asks for them; of
-//! those that are too many each is marked first, leaves the sync set like any other, is a member no more once it counts
-//! nowhere, and is remembered until its node says that the volume is gone.
+//! Records members that are added to or removed from a running cluster. New members are recorded together with the new spec.
+//! A surplus member is marked as leaving, taken out of the sync set, and then removed.
+//! The record remembers it until its node reports that the volume is deleted.
 
 use super::outcome::Outcome;
 use crate::ids::{MemberId, NodeId, SnapshotId};
@@ -11,11 +11,11 @@ use crate::record::{OperationKind, OperationState, Record, Refusal};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
 
-/// Departed members whose volume is still somewhere. A cluster that has so many waits for their nodes, or for them to be removed.
+/// The most removed members whose volumes still exist. At this limit, a cluster waits until their nodes return or are removed.
 pub const DEPARTED_MAX: usize = 16;
 
 impl ClusterRecord {
-    /// A member, or one that has left and whose volume is still there.
+    /// Finds a member, including a removed member whose volume still exists.
     pub fn held(&self, member: MemberId) -> Option<&MemberRecord> {
         self.members.get(&member).or_else(|| self.departed.get(&member).map(|departed| &departed.member))
     }
@@ -29,7 +29,7 @@ impl ClusterRecord {
         self.members.len().saturating_sub(usize::from(self.spec.members))
     }
 
-    /// Deleted, and nothing of it is left on any node.
+    /// True if the cluster is deleted and no node has a volume of it.
     pub(crate) fn is_gone(&self) -> bool {
         self.members.is_empty() && self.departed.is_empty()
     }
@@ -40,7 +40,7 @@ impl ClusterRecord {
         }
     }
 
-    /// So many members are asked for from now on. Before the spec says so.
+    /// Prepares the cluster for `asked` members. Call it before the new spec is stored.
     pub(crate) fn change_members(
         &mut self,
         asked: u8,
@@ -71,7 +71,7 @@ impl ClusterRecord {
             )));
         }
         self.check_added(added)?;
-        // Those that were to go and need not any more stay.
+        // Leaving members stay if the new spec needs them again.
         let surplus = self.members.len().saturating_sub(usize::from(asked));
         let marked: Vec<MemberId> = self.members.keys().copied().filter(|id| self.is_leaving(*id)).collect();
         for id in marked.into_iter().skip(surplus) {
@@ -87,7 +87,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// One member per node, and nothing that was there before: neither a name nor a volume nor a life.
+    /// Checks that each new member has its own node, a unique name, id and volume, and incarnation 1.
     pub(crate) fn check_added(&self, added: &[MemberRecord]) -> Result<(), Refusal> {
         if added.is_empty() {
             return Ok(());
@@ -143,7 +143,8 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// What was seen of a leader and its standbys says nothing of the next one's.
+    /// Withdraws the permissions to delete removed members' volumes. They relied on the old leader's health, and the next leader may have
+    /// less data.
     pub(crate) fn withdraw_releases(&mut self) {
         self.departed.values_mut().for_each(|left| left.released = None);
     }
@@ -170,7 +171,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// No election asks for it any more, no WAL sender counts it, and it does not lead.
+    /// Removes a leaving member. It must not lead, and neither an election nor a WAL sender may still count on it.
     pub(crate) fn remove_member(&mut self, member: MemberId, lost: bool, outcome: &mut Outcome) -> Result<(), Refusal> {
         self.check_idle()?;
         if !self.is_leaving(member) {
@@ -200,7 +201,7 @@ impl ClusterRecord {
         outcome.event("member_removed", format!("{} is a member no more", held.name));
         self.departed.insert(member, Departed { member: held, revision, released: None, lost });
         if self.members.len() == 1 {
-            // The only member acknowledges alone without a lease: nobody is there whom a lease that is over would excuse.
+            // A single member commits without a lease. No other member could be elected when a lease expires.
             for config in &mut self.configs {
                 config.asynchronous = false;
             }
@@ -222,7 +223,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// A volume is gone, of a deleted cluster or of a member that has left.
+    /// Records that the volume of a removed member, or of a deleted cluster's member, is gone.
     pub(crate) fn note_removed(&mut self, member: MemberId, outcome: &mut Outcome) -> Result<(), Refusal> {
         if let Some(departed) = self.departed.remove(&member) {
             outcome.event(
@@ -243,30 +244,30 @@ impl ClusterRecord {
 }
 
 impl Record {
-    /// Some cluster has members that are coming or going, or remembers ones that have left.
+    /// True if some cluster has joining, leaving or departed members.
     pub fn has_members_moving(&self) -> bool {
         self.clusters.values().any(|cluster| {
             !cluster.departed.is_empty() || cluster.members.values().any(|member| !member.standing.is_settled())
         })
     }
 
-    /// Some cluster is a fork or has a member that is being replaced, or some node takes no members.
+    /// True if some cluster is a fork or is moving a member, or if some node is cordoned or draining.
     pub fn has_moves_or_forks(&self) -> bool {
         self.clusters.values().any(|cluster| cluster.moving.is_some() || cluster.forked.is_some())
             || self.nodes.values().any(|node| !node.service.is_open())
     }
 
-    /// Some cluster has more than one member that is being replaced.
+    /// True if some cluster is moving more than one member.
     pub fn has_several_moves(&self) -> bool {
         self.clusters.values().any(|cluster| !cluster.also_moving.is_empty())
     }
 
-    /// Some member began, or is to begin, with a snapshot.
+    /// True if some fork has standbys that start from their own snapshots.
     pub fn has_seeds(&self) -> bool {
         self.clusters.values().any(|cluster| cluster.forked.as_ref().is_some_and(|forked| !forked.seeds.is_empty()))
     }
 
-    /// A node goes, and with it what members that have left, or whose cluster is being deleted, have there.
+    /// When a node is removed, forgets its departed members and its members of clusters that are being deleted.
     pub(crate) fn forget_left_on(&mut self, at: WallTime, node: NodeId) {
         let mut ended = Vec::new();
         let mut events = Vec::new();

@@ -1,6 +1,6 @@
-//! A member is replaced by a new one on another node, which is a member beside it until it counts. Several are at once only where
-//! more than one host is lost: a set that needs two acknowledgements, and has lost two of its standbys, lets neither of them go before
-//! both of their successors acknowledge.
+//! Records the move of a member: a new member on another node joins, and the old one leaves when the new one has caught up.
+//! Several moves run at once only if several hosts are lost. A sync set that needs two acknowledgements and has lost two standbys can drop
+//! neither of them until both replacements acknowledge.
 
 use super::members::DEPARTED_MAX;
 use super::outcome::Outcome;
@@ -11,18 +11,18 @@ use crate::record::state::member::{MemberRecord, Moving, Standing};
 use crate::record::{ClusterChange, OperationKind, Refusal};
 
 impl ClusterRecord {
-    /// Members that are being replaced, in the order in which that began.
+    /// The running moves, oldest first.
     pub fn moves(&self) -> impl Iterator<Item = &Moving> {
         self.moving.iter().chain(&self.also_moving)
     }
 
-    /// There are as many members as the spec asks for, and besides them only old ones that are being replaced.
+    /// True if the only members beyond the spec's number are old members that are being replaced.
     pub fn only_moves(&self) -> bool {
         let beside = self.moves().filter(|moving| self.members.contains_key(&moving.member)).count();
         self.members.len() == usize::from(self.spec.members) + beside
     }
 
-    /// Takes out those that are over.
+    /// Removes and returns the moves for which `is_over` is true.
     pub(crate) fn take_moves(&mut self, is_over: impl Fn(&Moving) -> bool) -> Vec<Moving> {
         let all = self.moving.take().into_iter().chain(std::mem::take(&mut self.also_moving));
         let (over, mut left): (Vec<Moving>, Vec<Moving>) = all.partition(is_over);
@@ -198,11 +198,11 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// The mark is on another one than the one that was to move, or on the new one: the move is over.
+    /// Ends a move whose old member now stays, or whose new member now leaves, because a member was lost.
     pub(crate) fn end_moot_moves(&mut self, stays: Option<MemberId>, goes: MemberId, outcome: &mut Outcome) {
         let why = format!("{} has been lost and leaves instead", self.member_name(goes));
         for moving in self.take_moves(|moving| goes == moving.to || stays == Some(moving.member)) {
-            // A member like any other from now on.
+            // The move's new member becomes a normal member, unless it is leaving.
             if let Some(held) = self.members.get_mut(&moving.to).filter(|held| held.standing == Standing::Joining) {
                 held.standing = Standing::Settled;
             }

@@ -1,5 +1,4 @@
-//! What people have asked of a cluster beyond its spec: a switchover for later, the last one that was done, and changes of
-//! leader that they have forced.
+//! Records operators' requests to change the leader: scheduled switchovers, the last completed switchover, and forced failovers.
 
 use super::outcome::Outcome;
 use crate::ids::{Incarnation, MemberId, OperationId};
@@ -12,7 +11,7 @@ use crate::record::{OperationKind, Refusal};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
 
-/// More than anyone needs to say who they are.
+/// The longest name, in bytes, that the requester of a forced failover may give.
 pub const ASKED_BY_MAX: usize = 100;
 
 impl ClusterRecord {
@@ -45,7 +44,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// Takes a scheduled switchover out unbegun.
+    /// Drops a scheduled switchover that has not begun, and fails its operation.
     pub(crate) fn drop_scheduled(
         &mut self,
         operation: OperationId,
@@ -126,7 +125,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// The election of a forced epoch has chosen: which lives of data are lost with it.
+    /// Records the incarnations that a forced failover declares lost, when its leader is chosen.
     pub(crate) fn note_retired(&mut self, epoch: Epoch, retired: BTreeSet<Incarnation>, outcome: &mut Outcome) {
         let names: Vec<String> = retired.iter().map(|life| self.member_name(life.member)).collect();
         if let Some(forced) = self.forced.last_mut().filter(|forced| forced.epoch == epoch) {
@@ -139,7 +138,7 @@ impl ClusterRecord {
         }
     }
 
-    /// A confirmed epoch ends what was forced.
+    /// Ends the operation of a forced failover when an epoch is confirmed.
     pub(crate) fn end_forced(&mut self, leader: MemberId, outcome: &mut Outcome) {
         let name = self.member_name(leader);
         if let Some(forced) = self.forced.last_mut().filter(|forced| !forced.ended) {
@@ -149,7 +148,7 @@ impl ClusterRecord {
         }
     }
 
-    /// The cluster goes, and with it whatever was asked of it.
+    /// Fails all pending requests for the cluster, because it is being deleted.
     pub(crate) fn end_asked(&mut self, why: &str, outcome: &mut Outcome) {
         if let Some(scheduled) = self.planned.scheduled.take() {
             outcome.also_end.push((scheduled.operation, Some(why.to_string())));

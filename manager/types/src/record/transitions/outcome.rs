@@ -1,14 +1,14 @@
-//! What a change of one cluster means for the record's events and operations.
+//! Collects the events that a change of one cluster causes, and the operations that it starts or ends.
 
 use crate::ids::OperationId;
 use crate::record::OperationKind;
 
-/// What a change does outside its cluster.
+/// The effects of a cluster change on the rest of the record.
 #[derive(Default)]
 pub(crate) struct Outcome {
     pub start: Option<(OperationId, OperationKind)>,
     pub end: Option<(OperationId, Option<String>)>,
-    /// Further operations that end with it.
+    /// Further operations that the change ends, each with its failure, if any.
     pub also_end: Vec<(OperationId, Option<String>)>,
     pub(crate) events: Vec<(&'static str, String)>,
 }

@@ -1,5 +1,5 @@
-//! Passwords of a cluster's roles. One that has changed here waits for the leader, which gives it to the role. Where a role has another one and
-//! none waits, somebody has changed it by SQL, and it stays.
+//! Records the passwords of a cluster's roles. A changed password is pending until the leader has set it in Postgres.
+//! If Postgres has a different password and no change is pending, a user has changed it by SQL, and pgstead leaves it.
 
 use super::outcome::Outcome;
 use crate::record::refusal::{Refusal, conflict};
@@ -9,19 +9,19 @@ use crate::spec::CONSUMER_ROLE;
 use crate::spec::objects::{Kind, check_object};
 use std::collections::BTreeMap;
 
-/// Roles whose passwords are kept.
+/// The most roles per cluster whose passwords are recorded.
 const KNOWN_MAX: usize = 1000;
 
-/// One role's, as recorded.
+/// The recorded password of one role.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PasswordHeld {
     pub password: Secret,
-    /// The role is to get it. Else it has it, or somebody has changed it.
+    /// The leader must still set this password in Postgres. If false, the role has it already, or a user has changed it by SQL.
     pub waits: bool,
 }
 
 impl ClusterRecord {
-    /// The recorded password of a role, if one is.
+    /// The recorded password of a role, if any.
     pub fn password(&self, role: &str) -> Option<&Secret> {
         match role {
             CONSUMER_ROLE => self.secrets.consumer_password.as_ref(),
@@ -30,7 +30,7 @@ impl ClusterRecord {
         }
     }
 
-    /// Those that the leader sees to. That of consumers goes another way.
+    /// The passwords that the leader maintains in Postgres. The password of `pgstead_consumer` is handled separately.
     pub fn passwords(&self) -> BTreeMap<String, PasswordHeld> {
         let owner = std::iter::once((&self.spec.owner, &self.secrets.owner_password));
         let all = self.secrets.roles.known.iter().chain(owner);
@@ -41,7 +41,7 @@ impl ClusterRecord {
         all.map(|(role, password)| (role.clone(), held(role, password))).collect()
     }
 
-    /// `None`: nobody needs to know it any more. `has_it`: the role has it already.
+    /// Records a role's password, or forgets it if `password` is `None`. With `has_it`, the role has that password in Postgres already.
     pub(crate) fn change_password(
         &mut self,
         role: &str,
@@ -91,7 +91,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// The leader has given every role its own.
+    /// Records that the leader has set all pending passwords in Postgres.
     pub(crate) fn settle_passwords(&mut self) -> Result<(), Refusal> {
         match self.secrets.roles.waiting.is_empty() {
             true => Err(conflict("no password change is waiting for the leader")),
@@ -102,7 +102,7 @@ impl ClusterRecord {
         }
     }
 
-    /// Of the cluster whose place it takes: clients go on with what they have.
+    /// Copies the passwords of the cluster that this one replaces in a rollback, so that clients can keep their credentials.
     pub(crate) fn take_passwords_of(&mut self, other: &Self) -> Result<(), Refusal> {
         for (role, held) in other.passwords() {
             if self.password(&role) != Some(&held.password) {

@@ -1,4 +1,4 @@
-//! What changes in the record when it goes on from one survivor's copy.
+//! Changes the record when it is recovered from one surviving node's copy, after most Raft voters were lost.
 
 use super::outcome::Outcome;
 use crate::ids::{Incarnation, MemberId, NodeId, RecoveryId};
@@ -11,8 +11,8 @@ use crate::record::{Record, Refusal};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
 
-/// The entries that are lost may have opened epochs, given timelines, and given members new incarnations. So many numbers of
-/// each are skipped, more of them than anyone loses, that none is ever given twice.
+/// The lost Raft entries may have assigned epochs, timelines and incarnations. A recovery skips this many numbers of each, far more than
+/// can have been lost, so that no number is assigned twice.
 const NUMBERS_SKIPPED: u32 = 1000;
 
 /// Readers may have seen events of the lost entries. Their cursors must stay below the events that follow a recovery.
@@ -23,8 +23,7 @@ impl Record {
         self.next_event += EVENTS_SKIPPED;
     }
 
-    /// Whatever comes back from a lost node is not the cluster's any more, and nobody is believed to lead: an election among
-    /// those who are left says who does.
+    /// Declares the data on the lost nodes abandoned, and opens an election among the remaining members of every cluster.
     pub(crate) fn recover_quorum(
         &mut self,
         at: WallTime,
@@ -68,7 +67,7 @@ impl ClusterRecord {
             let message = format!("the data of {} was on a lost node and is not the cluster's any more", member.name);
             outcome.event("data_retired", message);
         }
-        // Its leaving may be an entry that was never agreed on, and its data the newest that is left.
+        // A member's removal may be an entry that was never committed, so its volume may hold the newest remaining data.
         retired.extend(self.departed.values().map(|departed| departed.member.current()));
         let mut recovered = Recovered { recovery, epoch: self.epoch, lost: lost.clone(), retired, ended: false };
         if let Some(former) = self.recovered.take() {
@@ -78,7 +77,7 @@ impl ClusterRecord {
             }
         }
         if let Lifecycle::Deleted(deleted) = self.lifecycle {
-            // This copy may not know that it was asked back, or that it was never deleted.
+            // This copy of the record may not know that the cluster was undeleted, or that the deletion was never committed.
             self.lifecycle = Lifecycle::Active;
             outcome.end = deleted.operation.map(|stops| (stops, Some("the record was recovered".to_string())));
             let name = &self.spec.name;
@@ -100,19 +99,19 @@ impl ClusterRecord {
         self.recovered = Some(recovered);
     }
 
-    /// Since its record was recovered no epoch has been confirmed.
+    /// The recovery of the record, as long as no epoch has been confirmed after it.
     pub fn recovering(&self) -> Option<&Recovered> {
         self.recovered.as_ref().filter(|recovered| !recovered.ended)
     }
 
-    /// The number of a member's next life of data. Where lives may exist that the record does not know, beyond all of them.
+    /// The member's next incarnation number. After a recovery it skips the numbers that lost entries may have assigned.
     pub fn next_incarnation(&self, member: &MemberRecord) -> u32 {
         member.incarnation + if self.recovered.is_some() { NUMBERS_SKIPPED } else { 1 }
     }
 
-    /// Whether data of this life was declared lost, by a forced failover or with its node. What it holds nobody else may have.
+    /// Whether a forced failover or a recovery declared this incarnation lost. It may hold commits that no other member has.
     pub fn is_abandoned(&self, life: Incarnation) -> bool {
-        // A life that the record never knew is given up with the last one that it did know.
+        // Incarnations that the recovered record never knew are abandoned together with the last one that it did know.
         let unknown = if self.recovered.is_some() { NUMBERS_SKIPPED } else { 1 };
         let covers = |given_up: &Incarnation| {
             given_up.member == life.member && (given_up.number..given_up.number + unknown).contains(&life.number)
@@ -121,13 +120,13 @@ impl ClusterRecord {
         self.forced.iter().flat_map(|forced| &forced.retired).chain(of_recovery).any(covers)
     }
 
-    /// Whether any life of data of this member was given up.
+    /// Whether any incarnation of this member was declared lost.
     pub fn has_abandoned_data_of(&self, member: MemberId) -> bool {
         let of_recovery = self.recovered.iter().flat_map(|recovered| &recovered.retired);
         self.forced.iter().flat_map(|forced| &forced.retired).chain(of_recovery).any(|life| life.member == member)
     }
 
-    /// Takes over the number of a life of data that was given in entries which are lost.
+    /// Accepts a member's incarnation number that was assigned in lost Raft entries.
     pub(crate) fn adopt(&mut self, member: MemberId, incarnation: u32, outcome: &mut Outcome) -> Result<(), Refusal> {
         let open = matches!(self.leadership, Leadership::Electing { .. });
         let Some(lost) = self.recovering().filter(|_| open).map(|recovered| recovered.lost.clone()) else {
@@ -148,7 +147,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// A confirmed epoch has everything that is left.
+    /// Ends the recovery when an epoch is confirmed, because that epoch has all surviving data.
     pub(crate) fn end_recovery(&mut self) {
         if let Some(recovered) = &mut self.recovered {
             recovered.ended = true;

@@ -1,9 +1,8 @@
-//! A cluster takes another one's place: the name, the gateways' ports, the schedule of snapshots. That is how a cluster goes back to a
-//! snapshot: a fork of it takes its place, and what it was is kept aside, whole, and takes no clients.
+//! Records a rollback: a fork or a restore replaces a cluster, and takes over its name, gateway ports and snapshot schedule.
+//! The replaced cluster is kept aside with all its data, and rejects clients.
 //!
-//! Three changes, in this order. The fork is recorded with whose place it takes; once it is what its spec says, the other one is set
-//! aside, so that its leader lets no client in; only when that leader is seen to do so, the two exchange what clients know them by.
-//! The name by which the other one is to be kept is nobody else's from the beginning.
+//! There are three steps. The new cluster is recorded, and the name for the old one is reserved. When the new cluster matches its spec, the
+//! old one is set aside. Only when the old leader is seen to reject clients do the name and the ports change hands.
 
 use super::create::Origin;
 use super::outcome::Outcome;
@@ -17,32 +16,32 @@ use crate::spec_values::snapshot_schedule::SnapshotSchedule;
 use crate::time::WallTime;
 
 impl Record {
-    /// Some cluster is to take another one's place, or is kept aside by one that has.
+    /// True if the record has a pending rollback, a cluster that is kept aside, or the operation of a rollback.
     pub fn has_rollback_state(&self) -> bool {
         self.clusters.values().any(|cluster| cluster.takes_place.is_some() || cluster.aside.is_some())
             || self.operations.values().any(|operation| operation.kind == OperationKind::RollBackCluster)
     }
 
-    /// Some cluster is to take another one's place.
+    /// True if some cluster is about to replace another in a rollback.
     pub fn has_pending_rollbacks(&self) -> bool {
         self.clusters.values().any(|cluster| cluster.takes_place.is_some())
     }
 
-    /// The cluster that is to take this one's place.
+    /// The cluster that is about to replace `cluster` in a rollback.
     pub fn pending_rollback_of(&self, cluster: ClusterId) -> Option<(&ClusterRecord, &TakesPlace)> {
         let takes = |held: &TakesPlace| held.of == cluster;
         self.clusters.values().find_map(|held| Some((held, held.takes_place.as_ref().filter(|place| takes(place))?)))
     }
 
-    /// Some cluster has that name, or is to be kept aside by it.
+    /// True if a cluster has this name, or a pending rollback has reserved it.
     pub fn has_name(&self, name: &str) -> bool {
         let is_kept_as = |held: &ClusterRecord| held.takes_place.as_ref().is_some_and(|place| place.kept_as == name);
         self.clusters.values().any(|held| held.spec.name == name || is_kept_as(held))
     }
 
-    /// What is kept aside of this cluster, the newest of it.
+    /// The newest cluster that `cluster` has replaced in a rollback, and that is still kept.
     pub fn kept_aside_by(&self, cluster: ClusterId) -> Option<&ClusterRecord> {
-        // Ids are UUIDs v7, so the last is the newest.
+        // Ids are v7 UUIDs, which sort by time, so the last one is the newest.
         let kept = |held: &&ClusterRecord| held.aside.is_some_and(|aside| aside.to == cluster);
         self.clusters.values().rev().filter(|held| held.lifecycle == Lifecycle::Active).find(kept)
     }
@@ -87,7 +86,7 @@ impl Record {
         Ok(())
     }
 
-    /// What of a change hangs on another cluster.
+    /// Checks a change of one cluster against rollbacks that involve other clusters.
     pub(crate) fn check_places(&self, cluster: &ClusterRecord, change: &ClusterChange) -> Result<(), Refusal> {
         let name = &cluster.spec.name;
         match change {
@@ -104,7 +103,7 @@ impl Record {
                 self.check_place_is_free(to)?;
                 self.check_kept_as(kept_as)
             }
-            // Whatever takes its place was made by its spec as it was.
+            // A pending replacement was created from the current spec and passwords, so they must not change.
             ClusterChange::UpdateSpec { .. }
             | ClusterChange::ChangeMembers { .. }
             | ClusterChange::ChangeSettings { .. }
@@ -145,7 +144,7 @@ impl Record {
         }
     }
 
-    /// The one that is aside gives all that clients know it by.
+    /// Completes a rollback: the cluster that was set aside hands its name, gateway ports and passwords to its replacement.
     pub(crate) fn take_place(
         &mut self,
         at: WallTime,
@@ -187,7 +186,8 @@ impl Record {
         Ok(())
     }
 
-    /// After a change of a cluster: what was aside for it and is not any longer takes clients again, under the name that it has.
+    /// When a replacement is deleted or its rollback is cancelled, lets the clusters that it set aside accept clients again, under their
+    /// current names.
     pub(crate) fn reopen_those_aside(&mut self, at: WallTime, change: &ClusterChange, before: &ClusterRecord) {
         let only = match change {
             ClusterChange::RequestDelete { .. } => None,
@@ -199,7 +199,7 @@ impl Record {
             let meant = only.is_none_or(|only| only == Some(held.id));
             let Some(aside) = held.aside.filter(|aside| meant && aside.to == before.id) else { continue };
             held.revision += 1;
-            // What is kept aside itself has no place to leave: whoever has it has taken this one's as well.
+            // The deleted cluster was itself kept aside. The cluster that replaced it now counts as this one's replacement too.
             match (&before.aside, only) {
                 (Some(next), None) => held.aside = Some(Aside { to: next.to, ..aside }),
                 _ => {

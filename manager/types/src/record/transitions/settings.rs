@@ -1,5 +1,5 @@
-//! Postgres settings change while a cluster runs. What they were before is kept until every member has been started with the new ones:
-//! where one of them does not start, the record goes back to that.
+//! Records changes of Postgres settings, and restarts. The previous settings are kept until every member has started with the new ones, so
+//! that the record can revert to them if a member fails to start.
 
 use super::outcome::Outcome;
 use crate::ids::{MemberId, NodeId, OperationId};
@@ -14,12 +14,12 @@ use crate::spec::ClusterSpec;
 use crate::spec_values::memory::MemorySize;
 use std::collections::BTreeMap;
 
-/// Of a value in an event.
+/// The most characters of a setting's value that an event shows.
 const VALUE_SHOWN_MAX: usize = 60;
-/// Of the settings in an event.
+/// The most settings that one event lists.
 const SETTINGS_SHOWN_MAX: usize = 20;
 
-/// What is asked for together with other settings.
+/// The parts of a request to change Postgres settings.
 pub(crate) struct SettingsAsked<'a> {
     pub spec: &'a ClusterSpec,
     pub added: Option<&'a [MemberRecord]>,
@@ -98,7 +98,8 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// Passwords for roles that have none recorded. One that Postgres has already stays as it is, and is told.
+    /// Records passwords for the spec's roles that have none yet. A role that already exists in Postgres keeps its password, and the
+    /// difference is reported.
     fn note_objects(&mut self, passwords: &BTreeMap<String, Secret>, outcome: &mut Outcome) {
         for (role, asked) in &self.spec.roles {
             let known = *role == self.spec.owner || self.secrets.roles.known.contains_key(role);
@@ -114,7 +115,7 @@ impl ClusterRecord {
         outcome.event("objects_changed", format!("the spec asks for roles: {roles}; databases: {databases}"));
     }
 
-    /// A member does not start with the new settings and runs with the ones before: so does every other one from now on.
+    /// Restores the previous settings for all members, because one member failed to start with the new ones.
     pub(crate) fn revert_settings(
         &mut self,
         member: MemberId,
@@ -138,12 +139,12 @@ impl ClusterRecord {
         if let Some(updating) = self.updating.take() {
             outcome.also_end.push((updating, Some(why.clone())));
         }
-        // Its leader may have gone down for it, and leads again or has handed over: nothing of that is left to do.
+        // The leader may have been stopped for the restart, and has since returned or handed over. Its switchover has nothing left to do.
         self.switchover.take_if(|switchover| switchover.for_restart);
         if self.restart.is_some() { self.end_restart(Some(why), outcome) } else { Ok(()) }
     }
 
-    /// Every member runs with them.
+    /// Forgets the previous settings, because every member runs with those of `revision`.
     pub(crate) fn settle_settings(&mut self, revision: u64) -> Result<(), Refusal> {
         match self.unproven.take() {
             Some(unproven) if unproven.revision == revision => Ok(()),
@@ -166,7 +167,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// The same in the next maintenance window.
+    /// Schedules a restart of all members for the next maintenance window.
     pub(crate) fn plan_restart(&mut self, operation: OperationId) -> Result<(), Refusal> {
         self.check_active()?;
         if self.spec.maintenance_window.is_none() {
@@ -188,7 +189,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// Its window is open.
+    /// Begins the planned restart, because the maintenance window is open.
     pub(crate) fn begin_planned_restart(
         &mut self,
         operation: OperationId,
@@ -205,7 +206,7 @@ impl ClusterRecord {
 }
 
 impl ClusterRecord {
-    /// No member is to be held to less than it runs with: all have the present settings only once they are proven.
+    /// The memory limit for members. During a change it is the larger of the old and new sizes, because a member may still run with either.
     pub fn memory_limit(&self) -> Option<MemorySize> {
         let before = self.unproven.as_ref().map_or(self.spec.memory, |unproven| unproven.memory);
         self.spec.memory.zip(before).map(|(asked, before)| asked.max(before))
@@ -213,7 +214,7 @@ impl ClusterRecord {
 }
 
 impl Record {
-    /// What the clusters that have a member there are meant to use of it.
+    /// The sum of the memory sizes of all clusters that have a member on `node`.
     pub fn memory_assigned_on(&self, node: NodeId) -> Bytes {
         let there = |cluster: &&ClusterRecord| cluster.members.values().any(|member| member.node == node);
         let meant = |cluster: &ClusterRecord| cluster.spec.memory.or(cluster.spec.memory_default);
@@ -221,7 +222,7 @@ impl Record {
         Bytes(all.fold(0, |sum, MemorySize(Bytes(memory))| sum.saturating_add(memory)))
     }
 
-    /// What an older build would forget of it decides what becomes of a cluster's settings, or opens it for people.
+    /// True if the record has unproven settings, a planned restart or role passwords, which an older build would drop.
     pub fn has_settings_changing(&self) -> bool {
         self.clusters.values().any(|cluster| {
             let taken = cluster.forked.as_ref().is_some_and(|forked| forked.verifiers.is_some());

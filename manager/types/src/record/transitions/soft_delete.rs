@@ -1,4 +1,4 @@
-//! A cluster is deleted and kept for a while: its members are stopped, and all of it can be asked back.
+//! Records a reversible deletion: the cluster's members stop, and their volumes are kept so that it can be undeleted.
 
 use super::outcome::Outcome;
 use crate::ids::OperationId;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// How long `pgstead cluster delete` keeps a cluster without `--keep`.
 pub const KEEP_DEFAULT: &str = "24h";
-/// Longer than that nobody means to have it back, and its room is not free all that time.
+/// The longest time for which a deleted cluster can be kept. Its volumes use storage for all of that time.
 pub const KEEP_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
 
 impl ClusterRecord {
@@ -48,8 +48,8 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// Whoever led has been stopped, so somebody is elected anew: with all that was acknowledged, whatever became of the members
-    /// meanwhile. Always in a newer epoch: by that a node tells an older record, in which the cluster is deleted still, from this one.
+    /// Reactivates a deleted cluster with an election, which finds every acknowledged commit even if members were lost meanwhile.
+    /// The higher epoch also lets a node tell this record from an older one in which the cluster is still deleted.
     pub(crate) fn undelete(&mut self, operation: OperationId, outcome: &mut Outcome) -> Result<(), Refusal> {
         let Lifecycle::Deleted(deleted) = self.lifecycle else {
             return Err(conflict(match self.lifecycle {
@@ -59,7 +59,7 @@ impl ClusterRecord {
         };
         self.lifecycle = Lifecycle::Active;
         self.begin_epoch(self.epoch.next(), EpochReason::Undeleted, self.leadership.leader(), outcome)?;
-        // Until it serves. What else it lacks, such as a member whose node was lost meanwhile, is then seen to as ever.
+        // The operation ends when the cluster serves clients. Other problems, such as a member lost meanwhile, are repaired as usual.
         self.creating = Some(operation);
         outcome.start = Some((operation, OperationKind::UndeleteCluster));
         outcome.end = deleted.operation.map(|stops| (stops, Some("the cluster was asked back".to_string())));
@@ -69,7 +69,7 @@ impl ClusterRecord {
 }
 
 impl Record {
-    /// Some cluster is deleted and kept, or was lately asked back.
+    /// True if some cluster is deleted but kept, or was recently undeleted.
     pub fn has_deleted_kept(&self) -> bool {
         let undeletes = |operation: &OperationRecord| operation.kind == OperationKind::UndeleteCluster;
         self.clusters.values().any(|cluster| cluster.deleted().is_some()) || self.operations.values().any(undeletes)

@@ -1,9 +1,8 @@
-//! Whose acknowledgement counts, and the arithmetic by which that may change under a leader that goes on working.
+//! Records changes of the sync set (the standbys that acknowledge commits) while the leader keeps running.
 //!
-//! Two things go by a sync set: an election, by the recorded one, and Postgres' WAL senders, each by the one that it has
-//! loaded. Between a change of the record and the last sender's reload they differ. All is well as long as everyone who
-//! can elect meets everyone who can acknowledge: with `q` promises of the recorded set `S_r` and `k_p` acknowledgements
-//! of a loaded set `S_p`, as long as `q + k_p > |S_r ∪ S_p|`.
+//! An election uses the recorded set, and each WAL sender uses the set that it has loaded. The two differ until the last sender has
+//! reloaded. That is safe while every election quorum overlaps every commit quorum: `q + k_p > |S_r ∪ S_p|`, for `q` promises from the
+//! recorded set `S_r` and `k_p` acknowledgements from a loaded set `S_p`.
 
 use super::outcome::Outcome;
 use crate::ids::Incarnation;
@@ -16,14 +15,14 @@ use crate::spec::Durability;
 use std::collections::BTreeSet;
 
 impl ClusterRecord {
-    /// Whether the set can change under the leader that there is. A leader that acknowledges alone under a lease, now or by
-    /// the spec, has nobody to count: between the two kinds there is an epoch.
+    /// Whether the sync set can change without an election. An asynchronous leader has no sync set, and a change between synchronous and
+    /// asynchronous needs a new epoch.
     pub fn changes_in_place(&self) -> bool {
         !self.spec.is_asynchronous() && self.config().is_some_and(|config| !config.asynchronous)
     }
 
-    /// The first half of a change: the record is such that both the old and the new set are safe. Where it is the new set
-    /// already (a member is added, or fewer are needed), that is all of it.
+    /// Begins a change by recording a set that is safe for both the old and the new sync set. If that is the new set itself (a standby is
+    /// added, or fewer acknowledgements are needed), the change is complete.
     pub(crate) fn set_sync_set(&mut self, epoch: Epoch, set: &SyncSet, outcome: &mut Outcome) -> Result<(), Refusal> {
         let leader = self.in_epoch(epoch)?;
         if matches!(self.leadership, Leadership::Chosen { .. }) {
@@ -48,7 +47,7 @@ impl ClusterRecord {
         if config.loaded() == set {
             return Err(conflict("the sync set already matches the request"));
         }
-        // The one that this change makes.
+        // The cluster revision that this change will create.
         let revision = self.revision + 1;
         let before = config.sync_set.clone();
         let recorded = before.widened(set);
@@ -73,8 +72,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// The second half: every WAL sender goes by the new set, and so many of it as it asks for have on disk whatever was
-    /// acknowledged before.
+    /// Completes a change: every WAL sender uses the new set, and `k` of its standbys have flushed all WAL acknowledged before.
     pub(crate) fn settle_sync_set(
         &mut self,
         epoch: Epoch,
@@ -101,21 +99,21 @@ impl ClusterRecord {
         }
         if set.needed > before.needed {
             let text = format!("a commit needs {} of {}", set.needed, self.names_of(set));
-            // Not where more were asked for than before.
+            // A number that rises because the spec changed does not count as restored durability.
             let restored = set.needed >= self.spec.needed() && self.updating.is_none();
             outcome.event(if restored { "durability_restored" } else { "sync_set_changed" }, text);
         }
         Ok(())
     }
 
-    /// Of a leader that is chosen with this set: whether it goes on with fewer for the same reason as the one before.
+    /// Whether a leader chosen with `set` inherits its predecessor's degraded state, with fewer acknowledgements than the spec asks for.
     pub(crate) fn stays_degraded(&self, set: &SyncSet) -> bool {
         let forced = matches!(self.leadership, Leadership::Electing { reason: EpochReason::Forced, .. });
         let before = self.configs.last().is_some_and(|config| config.degraded);
         before && !forced && set.needed < self.spec.needed()
     }
 
-    /// The spec asks for another number: what is enough now is not degraded any more.
+    /// After a spec change, clears the degraded mark if the sync set now needs as many acknowledgements as the spec.
     pub(crate) fn judge_degraded(&mut self) {
         let wanted = self.spec.needed();
         for config in &mut self.configs {
@@ -145,7 +143,7 @@ mod tests {
     use super::*;
     use crate::ids::MemberId;
 
-    /// Members 0 to 3 by bits.
+    /// All subsets of the members 0 to 3.
     fn subsets() -> impl Iterator<Item = BTreeSet<Incarnation>> {
         (0u32..16).map(|bits| {
             let named = (0..4).filter(|n| bits & (1 << n) != 0);
@@ -158,7 +156,7 @@ mod tests {
         });
         all.collect()
     }
-    /// Whether some election by `recorded` without its leader misses some acknowledgement by `loaded`.
+    /// Whether an election by the set `recorded`, without the leader, can miss a commit that the set `loaded` acknowledged.
     fn misses(recorded: &SyncSet, loaded: &SyncSet) -> bool {
         if recorded.needed == 0 {
             return false; // Nobody elects but the leader itself.

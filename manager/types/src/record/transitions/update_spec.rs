@@ -1,5 +1,4 @@
-//! A cluster's spec changes while it runs. What can change is recorded at once; the controller then brings the cluster
-//! to it, and the operation ends when it has.
+//! Records a change of a running cluster's spec. The controller then applies the change, and the operation ends when the cluster matches.
 
 use super::outcome::Outcome;
 use crate::ids::OperationId;
@@ -11,7 +10,7 @@ use crate::spec::{Cascade, ClusterSpec};
 use crate::spec_values::size::VolumeSize;
 
 impl ClusterRecord {
-    /// `added`: the number of members may be another, and these are the new ones.
+    /// Stores the new spec. With `added`, the number of members may change, and `added` lists the new members.
     pub(crate) fn update_spec(
         &mut self,
         operation: OperationId,
@@ -73,7 +72,7 @@ impl ClusterRecord {
                 Cascade::None => String::new(),
                 Cascade::Zone => ", cascade = zone".to_string(),
             };
-            // A voter of the version before says the same of a cluster that has none.
+            // Mention logical replication only if it is used, so that older voters produce the same event text.
             let logical = match consumers {
                 true => format!(", logical_replication = {}", spec.logical_replication),
                 false => String::new(),
@@ -109,7 +108,7 @@ impl ClusterRecord {
         };
         outcome.event("spec_changed", format!("asked for: {}; before: {}", text(spec), text(&self.spec)));
         if spec.logical_replication != self.spec.logical_replication {
-            // Whoever had the old one is out for good.
+            // The old consumer password is discarded and never becomes valid again.
             self.secrets.consumer_password = consumer_password.filter(|_| spec.logical_replication).cloned();
         }
         self.spec = spec.clone();
@@ -117,7 +116,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// The operation that ends when the cluster is what its spec says, in the place of an older one.
+    /// Starts the operation that waits for the cluster to match its spec, and fails an earlier such operation.
     pub(crate) fn supersede_update(&mut self, operation: OperationId, outcome: &mut Outcome) {
         if let Some(older) = self.updating.replace(operation) {
             outcome.end = Some((older, Some("another change of the spec has taken its place".to_string())));
@@ -126,7 +125,7 @@ impl ClusterRecord {
     }
 }
 
-/// What it asks of the nodes for new members. A voter of the version before says the same of a cluster that asks for nothing.
+/// The placement options for an event's text. Defaults are left out, so that older voters produce the same text.
 fn placed(spec: &ClusterSpec) -> String {
     let regions: Vec<&str> = spec.regions.iter().map(String::as_str).collect();
     let regions = if regions.is_empty() { String::new() } else { format!(", regions = {}", regions.join(" ")) };

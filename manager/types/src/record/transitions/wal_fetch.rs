@@ -1,4 +1,4 @@
-//! Log that one promiser fetches from another before a leader is chosen: the one that holds most of it should not lead.
+//! Records an order to copy WAL between two members during an election, when the member with the most WAL is too unhealthy to lead.
 
 use super::outcome::Outcome;
 use crate::ids::Incarnation;
@@ -8,7 +8,7 @@ use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::leadership::{Leadership, LogFetch};
 
 impl ClusterRecord {
-    /// The fetch that is ordered in the open election.
+    /// The order to copy WAL in the open election, if any.
     pub fn fetch(&self) -> Option<&LogFetch> {
         let electing = matches!(self.leadership, Leadership::Electing { .. });
         self.fetch.as_ref().filter(|fetch| electing && fetch.epoch == self.epoch)

@@ -40,7 +40,7 @@ fn mark(record: &mut Record, n: u128) -> Result<Applied, Refusal> {
 fn remove(record: &mut Record, n: u128) -> Result<Applied, Refusal> {
     change(record, ClusterChange::RemoveMember { member: member(n), lost: false })
 }
-/// Member 1 leads, and nobody else counts but these.
+/// Sets the sync set of the leader, member 1, to exactly these members.
 fn counted(record: &mut Record, counted: &[u128]) {
     let cluster = record.clusters.get_mut(&APP).unwrap();
     let set = SyncSet { members: counted.iter().map(|n| first_life(*n)).collect(), needed: 1.min(counted.len() as u8) };
@@ -136,7 +136,7 @@ fn a_member_leaves_marked_uncounted_and_never_as_the_leader() {
     assert!(change(&mut record, release(5)).is_err(), "once is enough");
     change(&mut record, release(6)).unwrap();
     assert_eq!(record.clusters[&APP].departed[&member(3)].released, Some(6));
-    // Another leader may have less.
+    // A new epoch withdraws the permission to delete the volume, because the next leader may have less data.
     let mut later = record.clone();
     let begin = ClusterChange::BeginEpoch { epoch: Epoch(2), reason: EpochReason::NodeLost, preferred: None };
     change(&mut later, begin).unwrap();
@@ -290,7 +290,7 @@ fn a_recovered_record_keeps_what_departed_members_have() {
     remove(&mut record, 3).unwrap();
     change(&mut record, ClusterChange::ReleaseData { member: member(3), session: 5, snapshots: Vec::new() }).unwrap();
     assert!(!record.clusters[&APP].is_abandoned(first_life(3)));
-    // The others may never have agreed on any of this, and have gone on with it, also in its next life.
+    // The lost voters may never have agreed on the removal, and may have kept the member, even in a later incarnation.
     let (at, recovery, by) = (WallTime(0), crate::ids::RecoveryId::from_u128(1), "ann".to_string());
     let lost = [1, 2].map(NodeId::from_u128).into();
     record
@@ -338,7 +338,7 @@ fn a_member_moves_while_both_are_members_and_the_old_one_leaves_like_any_other()
     assert_eq!((cluster.moving, cluster.members[&member(4)].standing), (None, Standing::Settled));
 }
 
-/// Another one beside those that are under way.
+/// Begins a further move while other moves are running.
 fn also_move_to(record: &mut Record, from: u128, to: u128) -> Result<Applied, Refusal> {
     let operation = OperationId::from_u128(71);
     change(record, ClusterChange::AlsoMoveMember { operation, member: member(from), added: new(to) })
@@ -356,7 +356,7 @@ fn members_are_replaced_beside_each_other_and_each_move_ends_by_itself() {
     assert_eq!(names(&record).len(), 5);
     counted(&mut record, &[4, 5]);
     mark(&mut record, 3).unwrap();
-    // The first is taken back, and the other goes on.
+    // The first move is cancelled, and the second continues.
     let mut back = record.clone();
     let cancel = ClusterChange::CancelMove { operation: OperationId::from_u128(70), why: "no".into() };
     change(&mut back, cancel).unwrap();
@@ -384,7 +384,7 @@ fn a_move_is_over_when_it_is_taken_back_or_when_somebody_else_leaves_in_its_plac
     let cluster = &record.clusters[&APP];
     assert!(cluster.is_leaving(member(4)) && !cluster.is_leaving(member(3)) && cluster.moving.is_none());
     assert!(matches!(state(&record), OperationState::Failed { why, .. } if why == "no"));
-    // The one that moves is needed after all.
+    // The member that was being replaced stays, because another member is lost.
     let mut record = five_nodes();
     move_to(&mut record, 3, 4).unwrap();
     mark(&mut record, 3).unwrap();
@@ -393,7 +393,7 @@ fn a_move_is_over_when_it_is_taken_back_or_when_somebody_else_leaves_in_its_plac
     assert!(matches!(state(&record), OperationState::Failed { why, .. } if why.contains("app-2")));
     let cluster = &record.clusters[&APP];
     assert_eq!((cluster.moving, cluster.members[&member(4)].standing), (None, Standing::Settled));
-    // And with the cluster it ends.
+    // Deleting the cluster ends the move too.
     let mut record = five_nodes();
     move_to(&mut record, 3, 4).unwrap();
     change(&mut record, ClusterChange::RequestDelete { operation: OperationId::from_u128(80) }).unwrap();

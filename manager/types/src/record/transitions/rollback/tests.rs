@@ -1,4 +1,4 @@
-//! Clusters that take others' places: what applies, what is refused, and who takes clients.
+//! Tests the record's rules for rollbacks: which steps are accepted, and which cluster accepts clients.
 
 use super::*;
 use crate::ids::MemberId;
@@ -17,7 +17,7 @@ fn roll_back(record: &mut Record, takes_place: TakesPlace) -> Result<Applied, Re
     like(record, APP, &mut cluster);
     record.apply(&Command::RollBackCluster { at: WallTime(9), cluster: Box::new(cluster), forked, takes_place })
 }
-/// What a cluster asks for, under the name of what is to take its place, with the member that it has already first.
+/// Gives the new cluster the spec of the cluster `of`, but keeps its own name and first member.
 fn like(record: &Record, of: ClusterId, new: &mut NewCluster) {
     let held = &record.clusters[&of];
     new.spec = ClusterSpec { name: "app-rollback".into(), snapshots: SnapshotSchedule::Off, ..held.spec.clone() };
@@ -179,8 +179,8 @@ fn a_second_rollback_goes_back_to_a_snapshot_of_what_is_kept_aside() {
     change_of(&mut record, NEW, ClusterChange::SetAside { to: third }).unwrap();
     take(&mut record, third, NEW).unwrap();
     assert_eq!(known_by(&record.clusters[&third]).0, "app");
-    // What is given up by the newest is the one before, and no other.
-    // The first of the three has nobody whose place it could take.
+    // Undoing the newest rollback brings back only the cluster before it. The oldest of the three clusters cannot take its name back,
+    // because its replacement is kept aside too.
     let back = ClusterChange::TakeBackPlace { operation: OPERATION, kept_as: "app-undone".into() };
     assert!(change(&mut record, back.clone()).unwrap_err().to_string().contains("is kept aside"));
     let mut middle = record.clone();
@@ -188,7 +188,7 @@ fn a_second_rollback_goes_back_to_a_snapshot_of_what_is_kept_aside() {
     let operation = OPERATION;
     change_of(&mut record, NEW, ClusterChange::CancelPlace { operation, why: "why".into() }).unwrap();
     assert!(record.clusters[&NEW].aside.is_some() && record.clusters[&APP].aside.is_some());
-    // Without the one between them it is the last one that has taken the first one's place.
+    // When the middle cluster is deleted, the newest counts as the replacement of the oldest.
     let operation = OperationId::from_u128(72);
     change_of(&mut middle, NEW, ClusterChange::RequestDelete { operation }).unwrap();
     assert_eq!(middle.clusters[&APP].aside.map(|aside| aside.to), Some(third));

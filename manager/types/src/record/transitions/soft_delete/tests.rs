@@ -1,4 +1,4 @@
-//! Clusters that are deleted for a while: what comes back, what is refused meanwhile, and for how long.
+//! Tests reversible deletion: undeleting, the changes that a deleted cluster refuses, and the limits of its retention.
 
 use super::*;
 use crate::ids::NodeId;
@@ -83,7 +83,7 @@ fn the_stop_ends_once() {
     assert_eq!(serde_json::from_str::<Record>(&text).unwrap(), record);
 }
 
-/// The copy may be older than the word that gave the cluster back.
+/// The recovered copy of the record may be older than the command that undeleted the cluster.
 #[test]
 fn a_recovered_record_deletes_nothing_by_itself() {
     let mut record = deleted();
