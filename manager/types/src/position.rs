@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_timeline_outranks_a_longer_log() {
+    fn a_newer_timeline_outranks_a_higher_lsn() {
         let older = Position { timeline: Timeline(1), lsn: Lsn(900) };
         let newer = Position { timeline: Timeline(2), lsn: Lsn(100) };
         assert!(newer > older);

@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn only_a_physical_slot_with_the_name_of_an_incarnation_is_a_members() {
-        let life = Incarnation { member: crate::MemberId::from_u128(7), number: 2 };
+        let incarnation = Incarnation { member: crate::MemberId::from_u128(7), number: 2 };
         let slot = |kind, name: &str| SlotSeen {
             name: name.to_string(),
             kind,
@@ -240,8 +240,8 @@ mod tests {
             rows_age: None,
             ahead: false,
         };
-        assert_eq!(slot(SlotKind::Physical, &life.to_string()).member_incarnation(), Some(life));
-        assert_eq!(slot(SlotKind::Logical, &life.to_string()).member_incarnation(), None);
+        assert_eq!(slot(SlotKind::Physical, &incarnation.to_string()).member_incarnation(), Some(incarnation));
+        assert_eq!(slot(SlotKind::Logical, &incarnation.to_string()).member_incarnation(), None);
         assert_eq!(slot(SlotKind::Physical, "barman").member_incarnation(), None);
     }
 }

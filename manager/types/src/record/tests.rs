@@ -14,7 +14,7 @@ pub(super) const APP: ClusterId = ClusterId::from_u128(100);
 pub(super) fn member(n: u128) -> MemberId {
     MemberId::from_u128(n)
 }
-pub(super) fn first_life(n: u128) -> Incarnation {
+pub(super) fn first_incarnation(n: u128) -> Incarnation {
     Incarnation { member: member(n), number: 1 }
 }
 pub(super) fn node(n: u128) -> NodeRecord {
@@ -120,7 +120,7 @@ fn a_fork_begins_above_every_timeline_that_its_source_was_given() {
 }
 
 #[test]
-fn a_fork_of_what_is_not_there_or_is_another_kind_is_refused() {
+fn a_fork_of_a_missing_or_incompatible_source_is_refused() {
     let whole = confirmed();
     let refused = |alter: &dyn Fn(&mut Record, &mut NewCluster, &mut Forked)| {
         let mut record = whole.clone();
@@ -158,10 +158,10 @@ fn promotion(epoch: u64, timeline: u32, parent: u32, fork: u64) -> ClusterChange
 pub(super) fn choice(epoch: u64, leader: u128, standbys: &[u128], timeline: u32) -> ClusterChange {
     ClusterChange::Choose {
         epoch: Epoch(epoch),
-        leader: first_life(leader),
+        leader: first_incarnation(leader),
         timeline: Timeline(timeline),
         start: Position { timeline: Timeline(timeline - 1), lsn: Lsn(500) },
-        sync_set: SyncSet { members: standbys.iter().map(|n| first_life(*n)).collect(), needed: 1 },
+        sync_set: SyncSet { members: standbys.iter().map(|n| first_incarnation(*n)).collect(), needed: 1 },
         rebuild: vec![],
         possible_loss: None,
     }
@@ -223,7 +223,7 @@ fn only_a_confirmation_forgets_older_configurations() {
 }
 
 #[test]
-fn a_log_that_ends_inside_the_record_where_the_chosen_ones_ended_has_not_diverged() {
+fn wal_that_ends_inside_the_new_leaders_last_partial_record_has_not_diverged() {
     let mut record = world();
     change(&mut record, promotion(1, 2, 1, 300)).unwrap();
     change(&mut record, ClusterChange::Confirm { epoch: Epoch(1) }).unwrap();
@@ -238,7 +238,7 @@ fn a_log_that_ends_inside_the_record_where_the_chosen_ones_ended_has_not_diverge
 }
 
 #[test]
-fn a_member_of_the_sync_set_may_not_forget() {
+fn a_member_of_the_sync_set_may_not_be_rebuilt() {
     let mut record = world();
     change(&mut record, promotion(1, 2, 1, 300)).unwrap();
     change(&mut record, ClusterChange::Confirm { epoch: Epoch(1) }).unwrap();
@@ -322,7 +322,7 @@ fn a_forced_epoch_is_kept_with_who_asked_and_what_was_declared_lost() {
     change(&mut record, force(5)).unwrap();
     let alone = |rebuild: Vec<MemberId>| ClusterChange::Choose {
         epoch: Epoch(5),
-        leader: first_life(2),
+        leader: first_incarnation(2),
         timeline: Timeline(9),
         start: Position { timeline: Timeline(2), lsn: Lsn(900) },
         sync_set: SyncSet::default(),
@@ -331,7 +331,7 @@ fn a_forced_epoch_is_kept_with_who_asked_and_what_was_declared_lost() {
     };
     change(&mut record, alone(vec![member(1), member(3)])).unwrap();
     let cluster = &record.clusters[&APP];
-    assert_eq!(cluster.forced[0].retired, [first_life(1), first_life(3)].into());
+    assert_eq!(cluster.forced[0].retired, [first_incarnation(1), first_incarnation(3)].into());
     assert_eq!((cluster.members[&member(1)].incarnation, cluster.members[&member(2)].incarnation), (2, 1));
     change(&mut record, promotion(5, 9, 2, 900)).unwrap();
     change(&mut record, ClusterChange::Confirm { epoch: Epoch(5) }).unwrap();
@@ -341,13 +341,13 @@ fn a_forced_epoch_is_kept_with_who_asked_and_what_was_declared_lost() {
 }
 
 #[test]
-fn nobody_is_chosen_to_acknowledge_alone_without_a_persons_word() {
+fn a_leader_without_standbys_is_chosen_only_by_a_forced_failover() {
     let mut record = confirmed();
     let reason = EpochReason::NodeLost;
     change(&mut record, ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None }).unwrap();
     let alone = ClusterChange::Choose {
         epoch: Epoch(2),
-        leader: first_life(2),
+        leader: first_incarnation(2),
         timeline: Timeline(9),
         start: Position { timeline: Timeline(2), lsn: Lsn(900) },
         sync_set: SyncSet::default(),

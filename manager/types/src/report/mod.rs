@@ -352,7 +352,7 @@ pub struct Working {
 impl ClusterRecord {
     /// Whether the member's volume holds data that was declared lost. That may be the only copy of some acknowledged commits.
     pub fn holds_abandoned_data(&self, seen: &MemberReport) -> bool {
-        !seen.kept.is_empty() || seen.incarnation().is_some_and(|life| self.is_abandoned(life))
+        !seen.kept.is_empty() || seen.incarnation().is_some_and(|incarnation| self.is_abandoned(incarnation))
     }
 }
 

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_lacks_what_is_used_and_not_there() {
+    fn a_host_lacks_software_that_is_used_and_not_installed() {
         let extension = |name: &str, version: &str| SoftwareUsed {
             extensions: [(name.to_string(), version.to_string())].into(),
             ..SoftwareUsed::default()

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_option_refuses_is_refused_in_a_body_too() {
+    fn a_value_out_of_range_is_refused_in_a_request_body_too() {
         for (key, value) in [
             ("volume_size", "1MB"),
             ("volume_limit", "2000TB"),

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_of_the_two_implies_a_matching_other() {
+    fn locale_and_encoding_imply_each_other() {
         for (locale, encoding, expected) in [
             (None, None, ("C.UTF-8", Some("UTF8"))),
             (None, Some("utf-8"), ("C.UTF-8", Some("UTF8"))),

@@ -272,7 +272,7 @@ impl ClusterSpec {
 
     /// The most WAL that a member may retain: twice `max_wal_size`, plus `wal_keep_size`, plus a fixed slot budget.
     /// An invalid value counts as Postgres' default.
-    fn log_size_max(&self) -> Bytes {
+    fn wal_size_max(&self) -> Bytes {
         let bare = |text: &str| text.parse().ok().map(|mib: u64| Bytes(mib.saturating_mul(1 << 20)));
         let size = |name| {
             let asked = self.setting(name).map(str::trim);
@@ -339,7 +339,7 @@ impl ClusterSpec {
             return Err(SpecError::LimitBelowSize { size, limit });
         }
         if let Some(size) = self.wal_volume_size {
-            let needed = self.log_size_max();
+            let needed = self.wal_size_max();
             if size.0 < needed {
                 return Err(SpecError::WalVolumeTooSmall { size, needed });
             }
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_for_the_log_has_room_for_two_checkpoints() {
+    fn a_wal_volume_has_room_for_two_checkpoints() {
         let of = |size: &str, settings: &[(&str, &str)]| {
             let mut spec = ClusterSpec { wal_volume_size: size.parse().ok(), ..ClusterSpec::named("app") };
             spec.settings.extend(settings.iter().map(|(name, value)| (name.to_string(), value.to_string())));

@@ -138,7 +138,7 @@ pub fn check_objects(roles: &Roles, databases: &Databases) -> Result<(), SpecErr
     }
     for (name, role) in roles {
         check_object(Kind::Role, name)?;
-        role.member_of.iter().try_for_each(|of| check_right(of))?;
+        role.member_of.iter().try_for_each(|of| check_granted_role(of))?;
     }
     for (name, database) in databases {
         check_object(Kind::Database, name)?;
@@ -150,7 +150,7 @@ pub fn check_objects(roles: &Roles, databases: &Databases) -> Result<(), SpecErr
 }
 
 /// Validates a role in `member_of`. Postgres' predefined `pg_` roles may be granted, but not `postgres` or pgstead's own roles.
-fn check_right(role: &str) -> Result<(), SpecError> {
+fn check_granted_role(role: &str) -> Result<(), SpecError> {
     if role.starts_with("pg_") { check_form(Kind::Role, role) } else { check_object(Kind::Role, role) }
 }
 
@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_postgres_reads_as_others_are_refused_and_odd_ones_taken() {
+    fn reserved_or_truncated_names_are_refused_and_unusual_ones_accepted() {
         for good in ["reporter", "My App", "shop-eu", "größe", "o'neil\"s"] {
             check_object(Kind::Role, good).unwrap();
             check_object(Kind::Database, good).unwrap();

@@ -5,7 +5,7 @@ use crate::survival::Place;
 
 impl ClusterSpec {
     /// The number of zones or regions whose members cannot acknowledge commits: the leader's, and with `strict` also the lost one.
-    fn places_not_counted(&self) -> usize {
+    fn domains_not_counted(&self) -> usize {
         if self.durability == Durability::Strict { 2 } else { 1 }
     }
 
@@ -24,13 +24,13 @@ impl ClusterSpec {
             }
         }
         sizes.extend((placed..wanted).map(|_| 1));
-        usize::from(self.needed()).saturating_sub(sizes.iter().skip(self.places_not_counted()).sum())
+        usize::from(self.needed()).saturating_sub(sizes.iter().skip(self.domains_not_counted()).sum())
     }
 
     /// Describes for users how the members must be spread. [`Self::shortfall`] calculates the same rule.
     pub fn spread_in_words(&self) -> String {
         let survive = self.survive;
-        match (self.needed(), self.places_not_counted()) {
+        match (self.needed(), self.domains_not_counted()) {
             (0 | 1, others) => format!("survive = {survive} needs members in {} {survive}s", others + 1),
             (needed, 1) => format!("survive = {survive} needs {needed} members outside of any one {survive}"),
             (needed, _) => format!("survive = {survive} needs {needed} members outside of any two {survive}s"),
@@ -38,7 +38,7 @@ impl ClusterSpec {
     }
 
     pub(super) fn check_survive(&self) -> Result<(), SpecError> {
-        let least = usize::from(self.needed().max(1)) + self.places_not_counted();
+        let least = usize::from(self.needed().max(1)) + self.domains_not_counted();
         let why = if self.survive.is_host() {
             return Ok(());
         } else if self.durability == Durability::Asynchronous {

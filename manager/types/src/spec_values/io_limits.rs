@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_postgres_could_live_with_is_refused() {
+    fn limits_that_are_too_low_for_postgres_are_refused() {
         for bad in ["", "-1", "+5000", "99", "4k", "5000000000"] {
             assert!(bad.parse::<Iops>().is_err(), "{bad}");
         }

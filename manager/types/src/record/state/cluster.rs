@@ -210,8 +210,8 @@ impl ClusterRecord {
     }
     /// True if a fork's standby at `position` has only the data of its seed snapshot. That data is older than the fork, so it must never
     /// lead.
-    pub fn precedes_fork(&self, life: Incarnation, position: Position) -> bool {
-        let is_seeded = self.members.get(&life.member).is_some_and(|member| self.seed_of(member).is_some());
+    pub fn precedes_fork(&self, incarnation: Incarnation, position: Position) -> bool {
+        let is_seeded = self.members.get(&incarnation.member).is_some_and(|member| self.seed_of(member).is_some());
         let begins_on = self.forked.as_ref().and_then(|forked| forked.begins_on);
         is_seeded && begins_on.is_some_and(|first| position.timeline < first)
     }

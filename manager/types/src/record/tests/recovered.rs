@@ -13,13 +13,13 @@ fn recovered(lost: &[u128]) -> Record {
 }
 
 #[test]
-fn a_recovered_record_believes_nobody_to_lead_and_gives_no_number_twice() {
+fn a_recovered_record_has_no_leader_and_reuses_no_number() {
     let record = recovered(&[1]);
     let cluster = &record.clusters[&APP];
     assert_eq!((cluster.epoch, cluster.last_timeline), (Epoch(1001), Timeline(1002)));
     let elects = Leadership::Electing { reason: EpochReason::RecordBehind, preferred: None };
     assert_eq!((cluster.leadership.clone(), cluster.members[&member(1)].incarnation), (elects, 1001));
-    assert!(cluster.is_abandoned(first_life(1)) && !cluster.is_abandoned(first_life(2)));
+    assert!(cluster.is_abandoned(first_incarnation(1)) && !cluster.is_abandoned(first_incarnation(2)));
     assert_eq!(cluster.next_incarnation(&cluster.members[&member(2)]), 1001);
     let preferred = Some(member(1));
     let elects = Leadership::Electing { reason: EpochReason::RecordBehind, preferred };
@@ -27,7 +27,7 @@ fn a_recovered_record_believes_nobody_to_lead_and_gives_no_number_twice() {
 }
 
 #[test]
-fn a_newer_life_is_adopted_only_in_the_election_of_a_recovered_record() {
+fn a_newer_incarnation_is_adopted_only_in_the_election_of_a_recovered_record() {
     let adopt = |n, incarnation| ClusterChange::AdoptIncarnation { member: member(n), incarnation };
     assert!(change(&mut confirmed(), adopt(2, 3)).is_err(), "nothing was recovered");
     let mut record = recovered(&[1]);
@@ -38,7 +38,7 @@ fn a_newer_life_is_adopted_only_in_the_election_of_a_recovered_record() {
     change(&mut record, choice(1001, 3, &[], 1003)).expect_err("a set of nobody");
     let set = ClusterChange::Choose {
         epoch: Epoch(1001),
-        leader: first_life(3),
+        leader: first_incarnation(3),
         timeline: Timeline(1003),
         start: Position { timeline: Timeline(2), lsn: Lsn(500) },
         sync_set: SyncSet { members: [Incarnation { member: member(2), number: 3 }].into(), needed: 1 },
@@ -54,27 +54,30 @@ fn a_newer_life_is_adopted_only_in_the_election_of_a_recovered_record() {
 }
 
 #[test]
-fn log_is_fetched_once_in_an_open_election_between_two_that_are_there() {
+fn wal_is_fetched_once_in_an_open_election_between_two_current_members() {
     let order = |epoch, from, to| {
         let upto = Position { timeline: Timeline(2), lsn: Lsn(900) };
         ClusterChange::FetchLog { fetch: LogFetch { epoch: Epoch(epoch), from, to, upto } }
     };
     let mut record = confirmed();
-    assert!(change(&mut record, order(1, first_life(2), first_life(3))).is_err(), "nobody is being elected");
+    assert!(
+        change(&mut record, order(1, first_incarnation(2), first_incarnation(3))).is_err(),
+        "nobody is being elected"
+    );
     let begin =
         |epoch| ClusterChange::BeginEpoch { epoch: Epoch(epoch), reason: EpochReason::NodeLost, preferred: None };
     change(&mut record, begin(2)).unwrap();
-    assert!(change(&mut record, order(1, first_life(2), first_life(3))).is_err(), "an older election");
-    assert!(change(&mut record, order(2, first_life(2), first_life(2))).is_err(), "itself");
-    let second = Incarnation { number: 2, ..first_life(3) };
-    assert!(change(&mut record, order(2, first_life(2), second)).is_err(), "a life that is not there");
-    change(&mut record, order(2, first_life(2), first_life(3))).unwrap();
-    assert!(change(&mut record, order(2, first_life(1), first_life(3))).is_err(), "once");
-    assert_eq!(record.clusters[&APP].fetch().map(|fetch| fetch.to), Some(first_life(3)));
+    assert!(change(&mut record, order(1, first_incarnation(2), first_incarnation(3))).is_err(), "an older election");
+    assert!(change(&mut record, order(2, first_incarnation(2), first_incarnation(2))).is_err(), "itself");
+    let second = Incarnation { number: 2, ..first_incarnation(3) };
+    assert!(change(&mut record, order(2, first_incarnation(2), second)).is_err(), "a life that is not there");
+    change(&mut record, order(2, first_incarnation(2), first_incarnation(3))).unwrap();
+    assert!(change(&mut record, order(2, first_incarnation(1), first_incarnation(3))).is_err(), "once");
+    assert_eq!(record.clusters[&APP].fetch().map(|fetch| fetch.to), Some(first_incarnation(3)));
     let fetched = record.clone();
     change(&mut record, begin(3)).unwrap();
     assert_eq!(record.clusters[&APP].fetch(), None);
-    change(&mut record, order(3, first_life(2), first_life(3))).unwrap();
+    change(&mut record, order(3, first_incarnation(2), first_incarnation(3))).unwrap();
     let mut record = fetched;
     change(&mut record, choice(2, 2, &[3], 3)).unwrap();
     assert_eq!(record.clusters[&APP].fetch, None);

@@ -15,12 +15,13 @@ fn cascading() -> Record {
     record
 }
 fn upstreams(orders: &[(u128, u128)]) -> ClusterChange {
-    let upstreams = orders.iter().map(|(member, relay)| (first_life(*member), first_life(*relay))).collect();
+    let upstreams =
+        orders.iter().map(|(member, relay)| (first_incarnation(*member), first_incarnation(*relay))).collect();
     ClusterChange::SetUpstreams { epoch: Epoch(1), upstreams }
 }
 
 #[test]
-fn nobody_streams_from_itself_from_the_leader_by_name_or_from_one_that_is_fed_itself() {
+fn a_relay_cannot_be_the_standby_itself_the_leader_or_a_cascaded_standby() {
     let mut record = cascading();
     for (wrong, why) in [
         (&[(2, 2)][..], "itself"),
@@ -35,39 +36,39 @@ fn nobody_streams_from_itself_from_the_leader_by_name_or_from_one_that_is_fed_it
     change(&mut record, upstreams(&[(3, 2)])).unwrap();
     let cluster = &record.clusters[&APP];
     assert_eq!(cluster.relay_of(member(3)), Some(member(2)));
-    assert_eq!(cluster.relayed_by(member(2)), [first_life(3)].into());
+    assert_eq!(cluster.relayed_by(member(2)), [first_incarnation(3)].into());
     assert!(change(&mut record, upstreams(&[(3, 2)])).is_err(), "it is so already");
 }
 
 #[test]
-fn who_is_sent_back_is_recorded_with_the_revision_until_the_epoch_or_its_life_ends() {
+fn a_return_to_the_leader_is_recorded_until_the_epoch_or_the_incarnation_ends() {
     let mut record = cascading();
     change(&mut record, upstreams(&[(3, 2), (4, 2)])).unwrap();
     assert!(record.clusters[&APP].returned.is_empty());
     change(&mut record, upstreams(&[(4, 2)])).unwrap();
     let first = record.clusters[&APP].revision;
-    assert_eq!(record.clusters[&APP].returned, [(first_life(3), first)].into());
+    assert_eq!(record.clusters[&APP].returned, [(first_incarnation(3), first)].into());
     // A standby also counts as returned when another change voids its order. A standby that is cascaded again does not.
     change(&mut record, upstreams(&[(3, 2), (4, 2)])).unwrap();
     assert!(record.clusters[&APP].returned.is_empty());
     change(&mut record, ClusterChange::Rebuild { member: member(2), incarnation: 2, why: "it diverged".into() })
         .unwrap();
     let second = record.clusters[&APP].revision;
-    assert_eq!(record.clusters[&APP].returned, [(first_life(3), second), (first_life(4), second)].into());
+    assert_eq!(record.clusters[&APP].returned, [(first_incarnation(3), second), (first_incarnation(4), second)].into());
     change(&mut record, ClusterChange::Rebuild { member: member(3), incarnation: 2, why: "it diverged".into() })
         .unwrap();
-    assert_eq!(record.clusters[&APP].returned, [(first_life(4), second)].into());
+    assert_eq!(record.clusters[&APP].returned, [(first_incarnation(4), second)].into());
     change(&mut record, begin(2)).unwrap();
     assert!(record.clusters[&APP].returned.is_empty());
 }
 
 /// Nodes of other versions read these stored forms.
 #[test]
-fn the_stored_forms_of_who_is_fed_by_whom_stay_as_they_are() {
+fn the_stored_forms_of_cascading_do_not_change() {
     let mut record = cascading();
     let command = upstreams(&[(3, 2)]);
-    let life = |n: u128| format!("{}", first_life(n));
-    let (fed, relay) = (life(3), life(2));
+    let incarnation = |n: u128| format!("{}", first_incarnation(n));
+    let (fed, relay) = (incarnation(3), incarnation(2));
     let expected = serde_json::json!({ "change": "set_upstreams", "epoch": 1, "upstreams": { &fed: &relay } });
     assert_eq!(serde_json::to_value(&command).unwrap(), expected);
     assert_eq!(serde_json::from_value::<ClusterChange>(expected).unwrap(), command);
@@ -76,7 +77,7 @@ fn the_stored_forms_of_who_is_fed_by_whom_stay_as_they_are() {
     let cluster = &record.clusters[&APP];
     let stored = serde_json::to_value(cluster).unwrap();
     assert_eq!(stored["upstreams"], serde_json::json!({ &fed: &relay }));
-    assert_eq!(stored["returned"], serde_json::json!({ life(4): cluster.revision }));
+    assert_eq!(stored["returned"], serde_json::json!({ incarnation(4): cluster.revision }));
     assert_eq!(stored["spec"]["cascade"], "zone");
     assert_eq!(&serde_json::from_value::<ClusterRecord>(stored).unwrap(), cluster);
     // Without cascaded standbys, the stored form is the same as in older versions.
@@ -89,10 +90,10 @@ fn the_stored_forms_of_who_is_fed_by_whom_stay_as_they_are() {
 }
 
 #[test]
-fn whoever_counts_streams_from_the_leader() {
+fn standbys_of_the_sync_set_stream_from_the_leader() {
     let mut record = cascading();
     change(&mut record, upstreams(&[(3, 2)])).unwrap();
-    let set = SyncSet { members: [first_life(2), first_life(3)].into(), needed: 1 };
+    let set = SyncSet { members: [first_incarnation(2), first_incarnation(3)].into(), needed: 1 };
     change(&mut record, ClusterChange::SetSyncSet { epoch: Epoch(1), set }).unwrap();
     assert!(record.clusters[&APP].upstreams.is_empty(), "it counts now");
     let refused = change(&mut record, upstreams(&[(3, 2)])).unwrap_err().to_string();
@@ -100,7 +101,7 @@ fn whoever_counts_streams_from_the_leader() {
 }
 
 #[test]
-fn an_epoch_and_whatever_is_planned_send_everybody_to_the_leader() {
+fn a_new_epoch_or_planned_work_ends_all_cascading() {
     let operation = OperationId::from_u128(7);
     let rebuilt = |n| ClusterChange::Rebuild { member: member(n), incarnation: 2, why: "it diverged".into() };
     for ends in [
@@ -121,7 +122,7 @@ fn an_epoch_and_whatever_is_planned_send_everybody_to_the_leader() {
 }
 
 #[test]
-fn who_joins_or_leaves_neither_feeds_nor_is_fed() {
+fn joining_and_leaving_members_take_no_part_in_cascading() {
     for (who, standing) in
         [(2, Standing::Joining), (2, Standing::Leaving), (3, Standing::Joining), (3, Standing::Leaving)]
     {
@@ -137,10 +138,10 @@ fn who_joins_or_leaves_neither_feeds_nor_is_fed() {
     change(&mut record, upstreams(&[(3, 2), (4, 2)])).unwrap();
     change(&mut record, ClusterChange::MarkLeaving { member: member(3), instead_of: None }).unwrap();
     let cluster = &record.clusters[&APP];
-    assert_eq!(cluster.upstreams, [(first_life(4), first_life(2))].into());
-    assert_eq!(cluster.returned, [(first_life(3), cluster.revision)].into());
+    assert_eq!(cluster.upstreams, [(first_incarnation(4), first_incarnation(2))].into());
+    assert_eq!(cluster.returned, [(first_incarnation(3), cluster.revision)].into());
     change(&mut record, ClusterChange::RemoveMember { member: member(3), lost: false }).unwrap();
     let cluster = &record.clusters[&APP];
-    assert_eq!(cluster.upstreams, [(first_life(4), first_life(2))].into());
+    assert_eq!(cluster.upstreams, [(first_incarnation(4), first_incarnation(2))].into());
     assert!(cluster.returned.is_empty() && cluster.relay_of(member(3)).is_none());
 }

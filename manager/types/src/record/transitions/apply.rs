@@ -120,7 +120,7 @@ impl Record {
             Command::AddRepository { at, repository } => self.add_repository(*at, repository)?,
             Command::RemoveRepository { at, name } => self.remove_repository(*at, name)?,
             Command::TakePlace { at, cluster, revision, of_revision } => {
-                self.take_place(*at, *cluster, *revision, *of_revision)?;
+                self.complete_rollback(*at, *cluster, *revision, *of_revision)?;
             }
             Command::ChangeCluster { at, cluster, revision, change } => {
                 self.change_cluster(*at, *cluster, *revision, change)?;
@@ -168,8 +168,8 @@ impl Record {
             | ClusterChange::ReplaceMember { added, .. } => std::slice::from_ref(added),
             _ => &[],
         };
-        if let Some(stranger) = added.iter().find(|member| !self.nodes.contains_key(&member.node)) {
-            return Err(not_found("node", stranger.node));
+        if let Some(unknown) = added.iter().find(|member| !self.nodes.contains_key(&member.node)) {
+            return Err(not_found("node", unknown.node));
         }
         let mut nodes = added.iter().filter_map(|member| self.nodes.get(&member.node));
         if let Some(node) = nodes.find(|node| !node.service.is_open()) {
@@ -178,14 +178,14 @@ impl Record {
                 node.name
             )));
         }
-        self.check_places(held, change)?;
+        self.check_against_rollbacks(held, change)?;
         // Change a copy, so that a refusal halfway leaves the record unchanged.
         let before = held.clone();
         let mut cluster = before.clone();
         let mut outcome = Outcome::default();
         cluster.change(change, &mut outcome)?;
         self.check_repositories(&cluster.spec)?;
-        cluster.drop_void_upstreams();
+        cluster.drop_invalid_upstreams();
         cluster.revision += 1;
         cluster.note_returned(&before);
         let name = cluster.spec.name.clone();
@@ -203,7 +203,7 @@ impl Record {
         for (kind, message) in outcome.events {
             self.note(at, kind, message, Some(id), None);
         }
-        self.reopen_those_aside(at, change, &before);
+        self.reopen_replaced_clusters(at, change, &before);
         Ok(())
     }
 

@@ -208,7 +208,7 @@ impl ClusterRecord {
                 } else if let Some(updating) = self.updating.take() {
                     outcome.end = Some((updating, Some(ended)));
                 }
-                self.end_asked(&format!("cluster {} is being deleted", self.spec.name), outcome);
+                self.fail_pending_requests(&format!("cluster {} is being deleted", self.spec.name), outcome);
                 if let Lifecycle::Deleted(Deleted { operation: Some(stops), .. }) = self.lifecycle {
                     outcome.end = Some((stops, Some("the cluster is being deleted for ever".to_string())));
                 }
@@ -220,11 +220,11 @@ impl ClusterRecord {
                 outcome.event("delete_requested", format!("deletion of cluster {} requested", self.spec.name));
                 Ok(())
             }
-            ClusterChange::DeleteForNow { operation, deleted } => self.delete_for_now(*operation, *deleted, outcome),
+            ClusterChange::DeleteForNow { operation, deleted } => self.soft_delete(*operation, *deleted, outcome),
             ClusterChange::Undelete { operation } => self.undelete(*operation, outcome),
             ClusterChange::SetAside { to } => self.set_aside(*to, outcome),
-            ClusterChange::TakeBackPlace { operation, kept_as } => self.take_back_place(*operation, kept_as, outcome),
-            ClusterChange::CancelPlace { operation, why } => self.cancel_place(*operation, why, outcome),
+            ClusterChange::TakeBackPlace { operation, kept_as } => self.undo_rollback(*operation, kept_as, outcome),
+            ClusterChange::CancelPlace { operation, why } => self.cancel_rollback(*operation, why, outcome),
             ClusterChange::NoteRemoved { member } => self.note_removed(*member, outcome),
             ClusterChange::ReplaceSecrets { secrets } => {
                 self.secrets = secrets.clone();

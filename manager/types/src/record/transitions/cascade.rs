@@ -31,16 +31,17 @@ impl ClusterRecord {
     }
 
     /// The reason why `member` cannot stream from `relay`, given the other orders in `upstreams`. `None` if it can.
-    fn why_not_from(
+    fn cascade_obstacle(
         &self,
         upstreams: &BTreeMap<Incarnation, Incarnation>,
         member: Incarnation,
         relay: Incarnation,
     ) -> Option<String> {
-        let is_current =
-            |life: Incarnation| self.members.get(&life.member).is_some_and(|known| known.current() == life);
-        if let Some(stranger) = [member, relay].into_iter().find(|life| !is_current(*life)) {
-            return Some(format!("{stranger} is not a present incarnation of a member"));
+        let is_current = |incarnation: Incarnation| {
+            self.members.get(&incarnation.member).is_some_and(|known| known.current() == incarnation)
+        };
+        if let Some(unknown) = [member, relay].into_iter().find(|incarnation| !is_current(*incarnation)) {
+            return Some(format!("{unknown} is not a present incarnation of a member"));
         }
         let (name, from) = (self.member_name(member.member), self.member_name(relay.member));
         if member.member == relay.member {
@@ -49,10 +50,10 @@ impl ClusterRecord {
         if let Some(leader) = self.leadership.leader().filter(|leader| [member.member, relay.member].contains(leader)) {
             return Some(format!("{} leads: it neither streams nor relays", self.member_name(leader)));
         }
-        let moves = |life: Incarnation| {
-            self.members.get(&life.member).is_some_and(|member| member.standing != Standing::Settled)
+        let moves = |incarnation: Incarnation| {
+            self.members.get(&incarnation.member).is_some_and(|member| member.standing != Standing::Settled)
         };
-        if let Some(moving) = [member, relay].into_iter().find(|life| moves(*life)) {
+        if let Some(moving) = [member, relay].into_iter().find(|incarnation| moves(*incarnation)) {
             let name = self.member_name(moving.member);
             return Some(format!("{name} is joining or leaving: it streams from the leader and feeds nobody"));
         }
@@ -90,7 +91,7 @@ impl ClusterRecord {
             return Err(conflict("every standby streams from the leader now"));
         }
         for (member, relay) in upstreams {
-            if let Some(why) = self.why_not_from(upstreams, *member, *relay) {
+            if let Some(why) = self.cascade_obstacle(upstreams, *member, *relay) {
                 return Err(conflict(why));
             }
         }
@@ -111,22 +112,24 @@ impl ClusterRecord {
         if self.epoch != before.epoch {
             self.returned.clear();
         } else {
-            let gone = before.upstreams.keys().filter(|life| !self.upstreams.contains_key(life));
-            self.returned.extend(gone.map(|life| (*life, self.revision)));
+            let gone = before.upstreams.keys().filter(|incarnation| !self.upstreams.contains_key(incarnation));
+            self.returned.extend(gone.map(|incarnation| (*incarnation, self.revision)));
         }
         let (upstreams, members) = (&self.upstreams, &self.members);
-        let is_current = |life: &Incarnation| members.get(&life.member).is_some_and(|member| member.current() == *life);
-        self.returned.retain(|life, _| !upstreams.contains_key(life) && is_current(life));
+        let is_current = |incarnation: &Incarnation| {
+            members.get(&incarnation.member).is_some_and(|member| member.current() == *incarnation)
+        };
+        self.returned.retain(|incarnation, _| !upstreams.contains_key(incarnation) && is_current(incarnation));
     }
 
     /// Drops the orders to cascade that are no longer valid. It runs after every change of the cluster.
-    pub(crate) fn drop_void_upstreams(&mut self) {
+    pub(crate) fn drop_invalid_upstreams(&mut self) {
         if self.upstreams.is_empty() {
             return;
         }
         let mut kept = if self.may_cascade() { self.upstreams.clone() } else { BTreeMap::new() };
         let all = kept.clone();
-        kept.retain(|member, relay| self.why_not_from(&all, *member, *relay).is_none());
+        kept.retain(|member, relay| self.cascade_obstacle(&all, *member, *relay).is_none());
         self.upstreams = kept;
     }
 }

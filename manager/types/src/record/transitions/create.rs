@@ -115,7 +115,7 @@ impl Record {
             overrides: Default::default(),
         };
         let neighbours = self.neighbours(&record);
-        record.configs[0].sync_set.members.retain(|life| !neighbours.contains(&life.member));
+        record.configs[0].sync_set.members.retain(|incarnation| !neighbours.contains(&incarnation.member));
         let message = match origin {
             Some(Origin::Backup(from)) => {
                 format!("cluster {} restored from {} as it was at {}", new.spec.name, from.name, from.moment)

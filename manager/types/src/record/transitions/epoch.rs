@@ -70,19 +70,22 @@ impl ClusterRecord {
         }
         // Committing without a standby needs an operator's decision: a forced failover (until enough standbys return), or a spec of one
         // member while the other members are leaving.
-        let may_be_alone =
+        let may_commit_without_standby =
             forced || self.spec.needed() == 0 || self.configs.last().is_some_and(|config| config.sync_set.needed == 0);
         let known: BTreeSet<Incarnation> = self.members.values().map(crate::record::MemberRecord::current).collect();
-        if let Some(stranger) = config.sync_set.members.iter().find(|standby| !known.contains(standby)) {
-            return Err(conflict(format!("{stranger} is not a present incarnation of a member")));
+        if let Some(unknown) = config.sync_set.members.iter().find(|standby| !known.contains(standby)) {
+            return Err(conflict(format!("{unknown} is not a present incarnation of a member")));
         }
         if config.sync_set.members.len() < usize::from(config.sync_set.needed)
-            || (config.sync_set.needed == 0 && self.members.len() > 1 && !may_be_alone && !config.asynchronous)
+            || (config.sync_set.needed == 0
+                && self.members.len() > 1
+                && !may_commit_without_standby
+                && !config.asynchronous)
             || (config.asynchronous && !config.sync_set.members.is_empty())
         {
             return Err(conflict("the sync set has fewer members than the number of acknowledgements required"));
         }
-        self.note_unnoted_promotion(config.start.timeline);
+        self.note_missed_promotion(config.start.timeline);
         self.last_timeline = config.timeline;
         // A leaving member that had to be chosen as leader stays. Another member will leave instead.
         if let Some(held) = self.members.get_mut(&leader.member).filter(|held| held.standing == Standing::Leaving) {
@@ -110,7 +113,7 @@ impl ClusterRecord {
 
     /// Adds a promotion to the history that was never recorded, because its leader failed first.
     /// The new leader's WAL ends on that timeline, and the configuration that describes it is dropped at the next confirmation.
-    fn note_unnoted_promotion(&mut self, timeline: Timeline) {
+    fn note_missed_promotion(&mut self, timeline: Timeline) {
         if self.history.iter().any(|entry| entry.timeline == timeline) {
             return;
         }

@@ -139,7 +139,7 @@ impl ClusterRecord {
         }
         held.standing = Standing::Leaving;
         outcome.event("member_leaving", format!("{} is to leave the cluster", held.name));
-        self.end_moot_moves(instead_of, member, outcome);
+        self.end_obsolete_moves(instead_of, member, outcome);
         Ok(())
     }
 
@@ -183,7 +183,7 @@ impl ClusterRecord {
         let counts = self.configs.iter().any(|config| {
             config.leader.member == member
                 || config.target.is_some()
-                || config.sync_set.members.iter().any(|life| life.member == member)
+                || config.sync_set.members.iter().any(|incarnation| incarnation.member == member)
         });
         if counts {
             return Err(conflict(format!(

@@ -199,7 +199,7 @@ impl ClusterRecord {
     }
 
     /// Ends a move whose old member now stays, or whose new member now leaves, because a member was lost.
-    pub(crate) fn end_moot_moves(&mut self, stays: Option<MemberId>, goes: MemberId, outcome: &mut Outcome) {
+    pub(crate) fn end_obsolete_moves(&mut self, stays: Option<MemberId>, goes: MemberId, outcome: &mut Outcome) {
         let why = format!("{} has been lost and leaves instead", self.member_name(goes));
         for moving in self.take_moves(|moving| goes == moving.to || stays == Some(moving.member)) {
             // The move's new member becomes a normal member, unless it is leaving.

@@ -127,7 +127,7 @@ impl ClusterRecord {
 
     /// Records the incarnations that a forced failover declares lost, when its leader is chosen.
     pub(crate) fn note_retired(&mut self, epoch: Epoch, retired: BTreeSet<Incarnation>, outcome: &mut Outcome) {
-        let names: Vec<String> = retired.iter().map(|life| self.member_name(life.member)).collect();
+        let names: Vec<String> = retired.iter().map(|incarnation| self.member_name(incarnation.member)).collect();
         if let Some(forced) = self.forced.last_mut().filter(|forced| forced.epoch == epoch) {
             forced.retired = retired;
             if !names.is_empty() {
@@ -149,7 +149,7 @@ impl ClusterRecord {
     }
 
     /// Fails all pending requests for the cluster, because it is being deleted.
-    pub(crate) fn end_asked(&mut self, why: &str, outcome: &mut Outcome) {
+    pub(crate) fn fail_pending_requests(&mut self, why: &str, outcome: &mut Outcome) {
         if let Some(scheduled) = self.planned.scheduled.take() {
             outcome.also_end.push((scheduled.operation, Some(why.to_string())));
         }

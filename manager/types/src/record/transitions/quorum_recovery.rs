@@ -110,11 +110,12 @@ impl ClusterRecord {
     }
 
     /// Whether a forced failover or a recovery declared this incarnation lost. It may hold commits that no other member has.
-    pub fn is_abandoned(&self, life: Incarnation) -> bool {
+    pub fn is_abandoned(&self, incarnation: Incarnation) -> bool {
         // Incarnations that the recovered record never knew are abandoned together with the last one that it did know.
         let unknown = if self.recovered.is_some() { NUMBERS_SKIPPED } else { 1 };
-        let covers = |given_up: &Incarnation| {
-            given_up.member == life.member && (given_up.number..given_up.number + unknown).contains(&life.number)
+        let covers = |abandoned: &Incarnation| {
+            abandoned.member == incarnation.member
+                && (abandoned.number..abandoned.number + unknown).contains(&incarnation.number)
         };
         let of_recovery = self.recovered.iter().flat_map(|recovered| &recovered.retired);
         self.forced.iter().flat_map(|forced| &forced.retired).chain(of_recovery).any(covers)
@@ -123,7 +124,11 @@ impl ClusterRecord {
     /// Whether any incarnation of this member was declared lost.
     pub fn has_abandoned_data_of(&self, member: MemberId) -> bool {
         let of_recovery = self.recovered.iter().flat_map(|recovered| &recovered.retired);
-        self.forced.iter().flat_map(|forced| &forced.retired).chain(of_recovery).any(|life| life.member == member)
+        self.forced
+            .iter()
+            .flat_map(|forced| &forced.retired)
+            .chain(of_recovery)
+            .any(|incarnation| incarnation.member == member)
     }
 
     /// Accepts a member's incarnation number that was assigned in lost Raft entries.

@@ -65,7 +65,7 @@ impl Record {
                  replaced",
             ));
         }
-        self.check_place_is_free(of)?;
+        self.check_can_be_replaced(of)?;
         let copied = ClusterSpec { name: of.spec.name.clone(), snapshots: of.spec.snapshots, ..new.spec.clone() };
         let copied = ClusterSpec { settings: of.spec.settings.clone(), memory: of.spec.memory, ..copied };
         if copied != of.spec || new.secrets != of.secrets {
@@ -87,11 +87,15 @@ impl Record {
     }
 
     /// Checks a change of one cluster against rollbacks that involve other clusters.
-    pub(crate) fn check_places(&self, cluster: &ClusterRecord, change: &ClusterChange) -> Result<(), Refusal> {
+    pub(crate) fn check_against_rollbacks(
+        &self,
+        cluster: &ClusterRecord,
+        change: &ClusterChange,
+    ) -> Result<(), Refusal> {
         let name = &cluster.spec.name;
         match change {
             ClusterChange::SetAside { to } => match self.pending_rollback_of(cluster.id) {
-                Some((taker, _)) if taker.id == *to => Ok(()),
+                Some((replacement, _)) if replacement.id == *to => Ok(()),
                 _ => Err(conflict(format!("cluster {to} does not take the place of {name}"))),
             },
             ClusterChange::TakeBackPlace { kept_as, .. } => {
@@ -100,7 +104,7 @@ impl Record {
                 };
                 let to = self.clusters.get(&aside.to).ok_or_else(|| not_found("cluster", aside.to))?;
                 to.check_active()?;
-                self.check_place_is_free(to)?;
+                self.check_can_be_replaced(to)?;
                 self.check_kept_as(kept_as)
             }
             // A pending replacement was created from the current spec and passwords, so they must not change.
@@ -110,10 +114,10 @@ impl Record {
             | ClusterChange::ChangePassword { .. }
             | ClusterChange::RequestDelete { .. }
             | ClusterChange::DeleteForNow { .. } => match self.pending_rollback_of(cluster.id) {
-                Some((taker, _)) => Err(conflict(format!(
+                Some((replacement, _)) => Err(conflict(format!(
                     "cluster {} is about to take the place of {name}; wait for that, or cancel it (`pgstead cluster \
                      rollback {name} --cancel`)",
-                    taker.spec.name
+                    replacement.spec.name
                 ))),
                 None => Ok(()),
             },
@@ -121,11 +125,14 @@ impl Record {
         }
     }
 
-    fn check_place_is_free(&self, of: &ClusterRecord) -> Result<(), Refusal> {
+    fn check_can_be_replaced(&self, of: &ClusterRecord) -> Result<(), Refusal> {
         of.check_active()?;
         let name = &of.spec.name;
-        if let Some((taker, _)) = self.pending_rollback_of(of.id) {
-            return Err(conflict(format!("cluster {} is already about to take the place of {name}", taker.spec.name)));
+        if let Some((replacement, _)) = self.pending_rollback_of(of.id) {
+            return Err(conflict(format!(
+                "cluster {} is already about to take the place of {name}",
+                replacement.spec.name
+            )));
         }
         if of.aside.is_some() {
             return Err(conflict(format!("cluster {name} is kept aside; its place is taken already")));
@@ -145,7 +152,7 @@ impl Record {
     }
 
     /// Completes a rollback: the cluster that was set aside hands its name, gateway ports and passwords to its replacement.
-    pub(crate) fn take_place(
+    pub(crate) fn complete_rollback(
         &mut self,
         at: WallTime,
         cluster: ClusterId,
@@ -188,7 +195,7 @@ impl Record {
 
     /// When a replacement is deleted or its rollback is cancelled, lets the clusters that it set aside accept clients again, under their
     /// current names.
-    pub(crate) fn reopen_those_aside(&mut self, at: WallTime, change: &ClusterChange, before: &ClusterRecord) {
+    pub(crate) fn reopen_replaced_clusters(&mut self, at: WallTime, change: &ClusterChange, before: &ClusterRecord) {
         let only = match change {
             ClusterChange::RequestDelete { .. } => None,
             ClusterChange::CancelPlace { .. } => Some(before.takes_place.as_ref().map(|place| place.of)),
@@ -225,7 +232,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    pub(crate) fn take_back_place(
+    pub(crate) fn undo_rollback(
         &mut self,
         operation: OperationId,
         kept_as: &str,
@@ -241,7 +248,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    pub(crate) fn cancel_place(
+    pub(crate) fn cancel_rollback(
         &mut self,
         operation: OperationId,
         why: &str,

@@ -22,7 +22,7 @@ impl ClusterRecord {
         }
     }
 
-    pub(crate) fn delete_for_now(
+    pub(crate) fn soft_delete(
         &mut self,
         operation: OperationId,
         deleted: Deleted,
@@ -40,7 +40,7 @@ impl ClusterRecord {
                  that operation, or delete it permanently (`pgstead cluster delete {name} --now`)"
             )));
         }
-        self.end_asked(&format!("cluster {name} is deleted"), outcome);
+        self.fail_pending_requests(&format!("cluster {name} is deleted"), outcome);
         let message = format!("cluster {} deleted; it is kept until {}", self.spec.name, deleted.until);
         self.lifecycle = Lifecycle::Deleted(Deleted { operation: Some(operation), ..deleted });
         outcome.start = Some((operation, OperationKind::DeleteCluster));

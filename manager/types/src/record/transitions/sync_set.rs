@@ -33,15 +33,15 @@ impl ClusterRecord {
         }
         let known: BTreeSet<Incarnation> =
             self.members.values().filter(|member| member.id != leader).map(MemberRecord::current).collect();
-        if let Some(stranger) = set.members.iter().find(|life| !known.contains(life)) {
-            return Err(conflict(format!("{stranger} is not a present incarnation of a standby")));
+        if let Some(unknown) = set.members.iter().find(|incarnation| !known.contains(incarnation)) {
+            return Err(conflict(format!("{unknown} is not a present incarnation of a standby")));
         }
         if set.members.len() < usize::from(set.needed) {
             return Err(conflict("the sync set has fewer members than the number of acknowledgements required"));
         }
         let Some(config) = self.configs.last() else { return Err(conflict("no configuration")) };
-        let may_be_alone = self.spec.needed() == 0 || self.spec.durability == Durability::Available;
-        if set.needed < config.sync_set.needed && set.needed < self.spec.needed() && !may_be_alone {
+        let may_commit_without_standby = self.spec.needed() == 0 || self.spec.durability == Durability::Available;
+        if set.needed < config.sync_set.needed && set.needed < self.spec.needed() && !may_commit_without_standby {
             return Err(conflict(format!("durability strict requires {} acknowledgements", self.spec.needed())));
         }
         if config.loaded() == set {
@@ -58,7 +58,7 @@ impl ClusterRecord {
         }
         let degrades = fewer && self.spec.durability == Durability::Available;
         let joined: Vec<String> =
-            set.members.difference(&before.members).map(|life| self.member_name(life.member)).collect();
+            set.members.difference(&before.members).map(|incarnation| self.member_name(incarnation.member)).collect();
         if !joined.is_empty() {
             outcome.event("sync_set_grew", format!("{} counts in the sync set", joined.join(", ")));
         } else if done && set.needed < before.needed && set.needed >= self.spec.needed() {
@@ -91,8 +91,8 @@ impl ClusterRecord {
         let left: Vec<String> = before
             .members
             .difference(&set.members)
-            .filter(|life| !set.members.iter().any(|kept| kept.member == life.member))
-            .map(|life| self.member_name(life.member))
+            .filter(|incarnation| !set.members.iter().any(|kept| kept.member == incarnation.member))
+            .map(|incarnation| self.member_name(incarnation.member))
             .collect();
         if !left.is_empty() {
             outcome.event("sync_set_shrank", format!("{} no longer counts in the sync set", left.join(", ")));
@@ -114,7 +114,7 @@ impl ClusterRecord {
     }
 
     /// After a spec change, clears the degraded mark if the sync set now needs as many acknowledgements as the spec.
-    pub(crate) fn judge_degraded(&mut self) {
+    pub(crate) fn update_degraded(&mut self) {
         let wanted = self.spec.needed();
         for config in &mut self.configs {
             config.degraded &= config.sync_set.needed < wanted;
@@ -122,7 +122,7 @@ impl ClusterRecord {
     }
 
     fn names_of(&self, set: &SyncSet) -> String {
-        let names: Vec<String> = set.members.iter().map(|life| self.member_name(life.member)).collect();
+        let names: Vec<String> = set.members.iter().map(|incarnation| self.member_name(incarnation.member)).collect();
         names.join(", ")
     }
 

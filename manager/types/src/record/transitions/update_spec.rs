@@ -112,7 +112,7 @@ impl ClusterRecord {
             self.secrets.consumer_password = consumer_password.filter(|_| spec.logical_replication).cloned();
         }
         self.spec = spec.clone();
-        self.judge_degraded();
+        self.update_degraded();
         Ok(())
     }
 

@@ -24,10 +24,11 @@ impl ClusterRecord {
         if self.fetch().is_some() {
             return Err(conflict("WAL has already been fetched in this epoch"));
         }
-        let is_current =
-            |life: Incarnation| self.members.get(&life.member).is_some_and(|member| member.current() == life);
-        if let Some(stranger) = [fetch.from, fetch.to].into_iter().find(|life| !is_current(*life)) {
-            return Err(conflict(format!("{stranger} is not a present incarnation of a member")));
+        let is_current = |incarnation: Incarnation| {
+            self.members.get(&incarnation.member).is_some_and(|member| member.current() == incarnation)
+        };
+        if let Some(unknown) = [fetch.from, fetch.to].into_iter().find(|incarnation| !is_current(*incarnation)) {
+            return Err(conflict(format!("{unknown} is not a present incarnation of a member")));
         }
         if fetch.from.member == fetch.to.member {
             return Err(conflict("a member cannot fetch WAL from itself"));

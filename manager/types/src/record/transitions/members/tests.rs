@@ -4,7 +4,7 @@ use super::*;
 use crate::ids::{Incarnation, OperationId, VolumeId};
 use crate::position::Epoch;
 use crate::record::EpochReason;
-use crate::record::tests::{APP, begin, change, choice, confirmed, first_life, member, node};
+use crate::record::tests::{APP, begin, change, choice, confirmed, first_incarnation, member, node};
 use crate::record::{Applied, ClusterChange, Command, NodeRecord, NodeService, SyncSet};
 use crate::spec::{ClusterSpec, Durability};
 
@@ -43,7 +43,10 @@ fn remove(record: &mut Record, n: u128) -> Result<Applied, Refusal> {
 /// Sets the sync set of the leader, member 1, to exactly these members.
 fn counted(record: &mut Record, counted: &[u128]) {
     let cluster = record.clusters.get_mut(&APP).unwrap();
-    let set = SyncSet { members: counted.iter().map(|n| first_life(*n)).collect(), needed: 1.min(counted.len() as u8) };
+    let set = SyncSet {
+        members: counted.iter().map(|n| first_incarnation(*n)).collect(),
+        needed: 1.min(counted.len() as u8),
+    };
     cluster.configs[0].sync_set = set;
 }
 fn names(record: &Record) -> Vec<&str> {
@@ -60,14 +63,14 @@ fn new_members_are_recorded_with_the_spec_that_asks_for_them() {
     let cluster = &record.clusters[&APP];
     assert_eq!(names(&record), ["app-1", "app-2", "app-3", "app-4", "app-5"]);
     assert_eq!(cluster.members[&member(5)].standing, Standing::Joining);
-    assert!(!cluster.configs[0].sync_set.members.contains(&first_life(5)), "it counts once it has caught up");
+    assert!(!cluster.configs[0].sync_set.members.contains(&first_incarnation(5)), "it counts once it has caught up");
     let operation = cluster.updating.unwrap();
     record.apply(&Command::EndOperation { at: WallTime(0), operation, failure: None }).unwrap();
     assert_eq!(record.clusters[&APP].members[&member(5)].standing, Standing::Settled);
 }
 
 #[test]
-fn what_is_placed_wrongly_is_refused_whole() {
+fn a_change_with_a_wrongly_placed_member_is_refused() {
     let with = |change: fn(&mut MemberRecord)| {
         let mut record = five_nodes();
         let mut added = new(4);
@@ -147,7 +150,7 @@ fn a_member_leaves_marked_uncounted_and_never_as_the_leader() {
 }
 
 #[test]
-fn what_a_lost_member_has_stays_as_a_volume_that_no_member_has() {
+fn a_lost_members_data_stays_as_an_orphaned_volume() {
     let mut record = five_nodes();
     ask(&mut record, 2, &[]).unwrap();
     mark(&mut record, 3).unwrap();
@@ -164,7 +167,7 @@ fn what_a_lost_member_has_stays_as_a_volume_that_no_member_has() {
 }
 
 #[test]
-fn the_mark_moves_to_one_that_was_to_stay() {
+fn another_member_can_be_marked_to_leave_instead() {
     let mut record = five_nodes();
     ask(&mut record, 2, &[]).unwrap();
     mark(&mut record, 3).unwrap();
@@ -199,7 +202,7 @@ fn a_cluster_one_of_whose_first_members_never_comes_can_be_made_smaller() {
 }
 
 #[test]
-fn one_that_is_chosen_stays_and_one_that_is_asked_for_again_too() {
+fn a_leaving_member_stays_if_it_is_elected_or_needed_again() {
     let mut record = five_nodes();
     ask(&mut record, 2, &[]).unwrap();
     mark(&mut record, 3).unwrap();
@@ -216,7 +219,7 @@ fn one_that_is_chosen_stays_and_one_that_is_asked_for_again_too() {
 }
 
 #[test]
-fn a_leader_that_is_to_be_alone_may_be_chosen_before_the_others_are_gone() {
+fn the_leader_of_a_one_member_spec_may_be_chosen_before_the_others_are_removed() {
     let mut record = five_nodes();
     ask(&mut record, 1, &[]).unwrap();
     change(&mut record, begin(2)).unwrap();
@@ -227,7 +230,7 @@ fn a_leader_that_is_to_be_alone_may_be_chosen_before_the_others_are_gone() {
 }
 
 #[test]
-fn the_last_one_of_an_asynchronous_cluster_is_excused_by_no_lease() {
+fn the_last_member_of_an_asynchronous_cluster_needs_no_lease() {
     let mut record = five_nodes();
     counted(&mut record, &[]);
     let cluster = record.clusters.get_mut(&APP).unwrap();
@@ -244,7 +247,7 @@ fn the_last_one_of_an_asynchronous_cluster_is_excused_by_no_lease() {
 }
 
 #[test]
-fn what_has_left_goes_with_its_node_and_a_deleted_cluster_waits_for_it() {
+fn a_departed_member_is_forgotten_with_its_node_and_delays_a_deletion() {
     let mut record = five_nodes();
     ask(&mut record, 2, &[]).unwrap();
     mark(&mut record, 3).unwrap();
@@ -282,14 +285,14 @@ fn a_node_that_is_lost_for_good_does_not_keep_a_cluster_from_being_deleted() {
 }
 
 #[test]
-fn a_recovered_record_keeps_what_departed_members_have() {
+fn a_recovered_record_keeps_the_data_of_departed_members() {
     let mut record = five_nodes();
     ask(&mut record, 2, &[]).unwrap();
     mark(&mut record, 3).unwrap();
     counted(&mut record, &[2]);
     remove(&mut record, 3).unwrap();
     change(&mut record, ClusterChange::ReleaseData { member: member(3), session: 5, snapshots: Vec::new() }).unwrap();
-    assert!(!record.clusters[&APP].is_abandoned(first_life(3)));
+    assert!(!record.clusters[&APP].is_abandoned(first_incarnation(3)));
     // The lost voters may never have agreed on the removal, and may have kept the member, even in a later incarnation.
     let (at, recovery, by) = (WallTime(0), crate::ids::RecoveryId::from_u128(1), "ann".to_string());
     let lost = [1, 2].map(NodeId::from_u128).into();
@@ -297,8 +300,8 @@ fn a_recovered_record_keeps_what_departed_members_have() {
         .apply(&Command::RecoverQuorum { at, recovery, node: NodeId::from_u128(4), by, lost, skips_events: true })
         .unwrap();
     let cluster = &record.clusters[&APP];
-    let next = Incarnation { number: 2, ..first_life(3) };
-    assert!(cluster.is_abandoned(first_life(3)) && cluster.is_abandoned(next));
+    let next = Incarnation { number: 2, ..first_incarnation(3) };
+    assert!(cluster.is_abandoned(first_incarnation(3)) && cluster.is_abandoned(next));
 }
 
 fn move_to(record: &mut Record, from: u128, to: u128) -> Result<Applied, Refusal> {
@@ -345,7 +348,7 @@ fn also_move_to(record: &mut Record, from: u128, to: u128) -> Result<Applied, Re
 }
 
 #[test]
-fn members_are_replaced_beside_each_other_and_each_move_ends_by_itself() {
+fn several_moves_run_at_once_and_end_independently() {
     let mut record = five_nodes();
     assert!(also_move_to(&mut record, 2, 5).is_err(), "the first one is an ordinary move");
     move_to(&mut record, 3, 4).unwrap();
@@ -375,7 +378,7 @@ fn members_are_replaced_beside_each_other_and_each_move_ends_by_itself() {
 }
 
 #[test]
-fn a_move_is_over_when_it_is_taken_back_or_when_somebody_else_leaves_in_its_place() {
+fn a_move_ends_when_it_is_cancelled_or_another_member_leaves_instead() {
     let mut record = five_nodes();
     move_to(&mut record, 3, 4).unwrap();
     let cancel = |id| ClusterChange::CancelMove { operation: OperationId::from_u128(id), why: "no".into() };
@@ -401,7 +404,7 @@ fn a_move_is_over_when_it_is_taken_back_or_when_somebody_else_leaves_in_its_plac
 }
 
 #[test]
-fn what_a_person_says_of_a_node_outlives_what_the_node_says_of_itself() {
+fn a_drain_survives_an_update_by_the_node() {
     let mut record = five_nodes();
     let id = NodeId::from_u128(4);
     let set = |service| Command::SetNodeService { at: WallTime(0), node: id, service };

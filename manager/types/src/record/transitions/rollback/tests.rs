@@ -63,7 +63,7 @@ fn state(record: &Record) -> &OperationState {
 }
 
 #[test]
-fn the_one_that_takes_the_place_gets_what_clients_know() {
+fn the_replacement_gets_the_name_and_the_gateway_ports() {
     let mut record = begun();
     assert!(record.has_pending_rollbacks() && record.has_rollback_state());
     assert!(take(&mut record, NEW, APP).unwrap_err().to_string().contains("not set aside"));
@@ -85,7 +85,7 @@ fn the_one_that_takes_the_place_gets_what_clients_know() {
 }
 
 #[test]
-fn it_is_taken_back_the_same_way() {
+fn a_rollback_is_undone_by_the_same_steps() {
     let mut record = done();
     let back = |kept_as: &str| ClusterChange::TakeBackPlace { operation: OPERATION, kept_as: kept_as.into() };
     assert!(change_of(&mut record, NEW, back("app-undone")).unwrap_err().to_string().contains("not kept aside"));
@@ -102,7 +102,7 @@ fn it_is_taken_back_the_same_way() {
 }
 
 #[test]
-fn nothing_else_happens_to_a_cluster_whose_place_is_about_to_be_taken() {
+fn a_cluster_that_is_about_to_be_replaced_refuses_other_changes() {
     let whole = begun();
     let refused = |alter: &dyn Fn(&mut Record) -> Result<Applied, Refusal>| {
         let mut record = whole.clone();
@@ -137,7 +137,7 @@ fn bad_requests_for_a_rollback_are_refused() {
 }
 
 #[test]
-fn what_is_given_up_lets_clients_in_again() {
+fn an_abandoned_rollback_lets_clients_in_again() {
     let mut record = begun();
     change(&mut record, ClusterChange::SetAside { to: NEW }).unwrap();
     let mut deleted = record.clone();
@@ -155,7 +155,7 @@ fn what_is_given_up_lets_clients_in_again() {
 }
 
 #[test]
-fn what_is_kept_aside_serves_again_when_the_one_in_its_place_is_deleted() {
+fn a_replaced_cluster_serves_again_when_its_replacement_is_deleted() {
     let mut record = done();
     let operation = OperationId::from_u128(62);
     change_of(&mut record, NEW, ClusterChange::RequestDelete { operation }).unwrap();
@@ -164,7 +164,7 @@ fn what_is_kept_aside_serves_again_when_the_one_in_its_place_is_deleted() {
 }
 
 #[test]
-fn a_second_rollback_goes_back_to_a_snapshot_of_what_is_kept_aside() {
+fn a_second_rollback_can_use_a_snapshot_of_the_replaced_cluster() {
     let mut record = done();
     let (mut cluster, forked) = fork_of(&record);
     assert_eq!(forked.cluster, APP);
@@ -196,7 +196,7 @@ fn a_second_rollback_goes_back_to_a_snapshot_of_what_is_kept_aside() {
 }
 
 #[test]
-fn nobody_else_gets_the_name_by_which_it_is_to_be_kept() {
+fn the_name_for_the_replaced_cluster_is_reserved() {
     let mut record = begun();
     let (mut cluster, forked) = fork_of(&record);
     cluster.id = ClusterId::from_u128(3);

@@ -28,7 +28,7 @@ fn deleted() -> Record {
 }
 
 #[test]
-fn what_is_deleted_comes_back_by_an_election() {
+fn an_undeleted_cluster_returns_by_an_election() {
     let before = at_rest().clusters[&APP].clone();
     let mut record = deleted();
     assert_eq!(record.clusters[&APP].deleted().unwrap().operation, Some(STOPS));
@@ -57,7 +57,7 @@ fn a_deleted_cluster_changes_in_no_other_way() {
 }
 
 #[test]
-fn what_is_removed_for_ever_does_not_come_back() {
+fn a_permanent_deletion_cannot_be_undone() {
     let mut record = deleted();
     change(&mut record, ClusterChange::RequestDelete { operation: REMOVES }).unwrap();
     assert!(matches!(record.operations[&STOPS].state, OperationState::Failed { .. }));
@@ -66,7 +66,7 @@ fn what_is_removed_for_ever_does_not_come_back() {
 }
 
 #[test]
-fn the_time_is_bounded_and_what_is_being_changed_is_not_kept() {
+fn the_retention_is_bounded_and_a_changing_cluster_is_not_kept() {
     let mut record = confirmed();
     assert!(change(&mut record, delete(0)).is_err());
     assert!(change(&mut record, delete(u64::try_from(KEEP_MAX.as_millis()).unwrap() + 1)).is_err());
@@ -85,7 +85,7 @@ fn the_stop_ends_once() {
 
 /// The recovered copy of the record may be older than the command that undeleted the cluster.
 #[test]
-fn a_recovered_record_deletes_nothing_by_itself() {
+fn a_recovered_record_deletes_nothing_automatically() {
     let mut record = deleted();
     let (recovery, at, lost) = (crate::ids::RecoveryId::from_u128(5), WallTime(9), [NodeId::from_u128(1)].into());
     record
