@@ -1,12 +1,12 @@
-//! Who leads, as this node believes, and values that can be watched on any runtime.
+//! This node's view of the Raft leader, and values that can be watched on any async runtime.
 
 use openraft::AsyncRuntime;
 use openraft::async_runtime::watch::{Watch, WatchReceiver};
 use pgstead_types::NodeId;
 use std::fmt;
 
-/// What this node believes about the leadership. A leader that is cut off believes in itself for a while; ask
-/// `confirm_leadership` before anything that only the leader may do.
+/// This node's view of the Raft leadership. A partitioned leader still considers itself leader for a while, so call `confirm_leadership`
+/// before an action that only the leader may take.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Leadership {
     pub leader: Option<NodeId>,
@@ -32,7 +32,7 @@ impl<R: AsyncRuntime, T: Clone + Send + Sync + 'static> Watched<R, T> {
     }
     /// The present value. `changed` still reports it if it has not been reported.
     pub fn get(&self) -> T {
-        // Cloned at once: a reference would hold up whoever sets the next value.
+        // Clone at once, because a held reference would block the next update of the value.
         self.receiver.borrow_watched().clone()
     }
     /// The next value that this watch has not seen.

@@ -1,9 +1,9 @@
 //! The replicated record: openraft over a redb file, and the only place that names either of them.
 //!
-//! `node` is what others use; `store` keeps the log and the record; `recovery` is for
-//! the day when most voters are lost; `network` turns Raft's calls into messages for a
-//! `Transport`. Everything is generic over openraft's `AsyncRuntime`, so that the daemon and the simulation run the same
-//! code, one on tokio and files, the other on virtual time and memory.
+//! `node` is the public interface. `store` keeps the Raft log and the record. `recovery` handles the loss of most voters, and `network`
+//! turns Raft's calls into messages for a `Transport`.
+//! Everything is generic over openraft's `AsyncRuntime`, so the daemon (tokio and files) and the simulation (virtual time and memory) run
+//! the same code.
 
 mod leadership;
 mod membership;

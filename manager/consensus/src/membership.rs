@@ -1,4 +1,4 @@
-//! Who takes part: learners, voters, their addresses, and handing the leadership on.
+//! Manages the Raft group's learners, voters and addresses, and transfers its leadership.
 
 use crate::node::{Consensus, ProposeError};
 use crate::type_config::{RaftAddress, TypeConfig};
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// A learner may vote once it is this close to the end of the log: at our rates, seconds of entries.
 const LAG_MAX: u64 = 100;
 
-/// Who takes part, by the latest entry of the log that says so.
+/// The Raft group's nodes, according to the latest membership entry in the log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Membership {
     /// While a change is under way, the old and the new ones.
@@ -22,7 +22,7 @@ pub struct Membership {
     pub addresses: BTreeMap<NodeId, RaftAddress>,
     /// Two sets of voters are in force, because a change has not ended; `change_voters` again ends it.
     pub changing: bool,
-    /// Of each of them a majority must agree.
+    /// A majority of each of these sets of voters must agree.
     pub voter_sets: Vec<BTreeSet<NodeId>>,
 }
 
@@ -129,7 +129,7 @@ impl<R: AsyncRuntime> Consensus<R> {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([node])), limit).await
     }
 
-    /// Stands for election now, if a quorum would have it. Does nothing against a leader that is heard.
+    /// Starts a Raft election now if a quorum grants the pre-vote. It has no effect while the voters can reach a leader.
     pub async fn trigger_election(&self) -> Result<(), ProposeError> {
         let asked = self.inner.raft.trigger().elect(true).await;
         asked.map_err(|fatal| ProposeError::Stopped { why: self.why_stopped(&fatal) })
@@ -148,7 +148,7 @@ impl<R: AsyncRuntime> Consensus<R> {
         if !self.membership().voters.contains(&to) {
             return Err(refused(format!("node {to} is not a voter")));
         }
-        // This leader takes no proposals until somebody leads, so it must be one that can.
+        // During a transfer the leader accepts no proposals, so first check that the target is able to take over.
         if !self.wait_for_peers(&[to], 1, 0, self.inner.timing.election_max).await {
             return Err(refused(format!("node {to} does not answer, or has not caught up with the log")));
         }
@@ -156,10 +156,9 @@ impl<R: AsyncRuntime> Consensus<R> {
         asked.map_err(|fatal| ProposeError::Stopped { why: self.why_stopped(&fatal) }.into())
     }
 
-    /// Asks for votes now instead of when the leader's silence has lasted an election's time. Only for a leader whose
-    /// process is known to have ended: its voters set their patience with it aside, as for one that hands over. Safety does
-    /// not rest on that; a leader that lives would merely lose its office. Nothing happens where another leads by now, or
-    /// this node does not vote.
+    /// Starts a Raft election without waiting for the election timeout. Call it only if the leader's process is known to have ended.
+    /// The voters then ignore the leader's lease, as in a transfer. Safety does not depend on that: a live leader would only be replaced.
+    /// It does nothing if another node leads by now, or if this node is no voter.
     pub async fn succeed(&self, dead: NodeId) -> Result<(), MembershipError> {
         let leadership = self.leadership();
         let me = self.inner.node;
@@ -195,8 +194,8 @@ impl<R: AsyncRuntime> Consensus<R> {
         }
     }
 
-    /// Whether, within `limit`, `least` of `nodes` answer and lack at most `lag_max` entries. Also ends when this node no
-    /// longer leads, which whatever comes next will say better.
+    /// Waits up to `limit` until `least` of `nodes` answer and lag by at most `lag_max` entries.
+    /// The wait also ends if this node loses the leadership, which the caller's next step reports.
     async fn wait_for_peers(&self, nodes: &[NodeId], least: usize, lag_max: u64, limit: Duration) -> bool {
         let recent = self.inner.timing.election_max;
         let mut metrics = self.inner.raft.metrics();

@@ -1,7 +1,7 @@
-//! Raft's calls as messages: what goes over the wire, who carries it, and openraft's network on top of that.
+//! Raft's calls as messages: their wire format, the `Transport` that carries them, and openraft's network on top of it.
 //!
-//! A message names its deployment, sender and receiver, so that one that reaches the wrong node (an address that was
-//! given to another host) is refused rather than believed.
+//! A message names its deployment, sender and receiver. A node refuses a message for another node, which can arrive after an address was
+//! reassigned.
 
 use crate::pre_votes::PreVotes;
 use crate::store::AddressBook;
@@ -94,7 +94,7 @@ pub enum RaftReply {
 #[serde(rename_all = "snake_case")]
 pub enum AppendReply {
     Success,
-    /// Only up to here.
+    /// The follower accepted the entries only up to this position.
     Partial(Option<LogPosition>),
     /// The entry before them is not there.
     Conflict,
@@ -165,7 +165,7 @@ impl<R: AsyncRuntime> RaftNetworkFactory<TypeConfig<R>> for NetworkFactory {
 }
 
 impl Connection {
-    /// For a call without a payload. openraft cuts it off at the hard limit of `option`.
+    /// The timeout for a Raft call without entries. openraft cancels the call at the hard limit of `option`.
     fn answer_limit(&self, option: &RPCOption) -> Duration {
         option.soft_ttl().max(self.timing.answer_limit())
     }
@@ -180,7 +180,7 @@ impl Connection {
             return Err(Unreachable::from_string(format!("no address of node {} is known", self.to)).into());
         };
         let rpc = RaftRpc { deployment: self.deployment, recovery: self.recovery, from: self.node, to: self.to, call };
-        // The transport has the limit too; this one holds whatever the transport does.
+        // The transport gets the timeout too. This outer timeout holds even if the transport ignores it.
         match R::timeout(limit, self.transport.call(self.to, &address, rpc, limit)).await {
             Ok(Ok(RaftReply::Refused { why })) => Err(Unreachable::from_string(why).into()),
             Ok(Ok(reply)) => Ok(reply),

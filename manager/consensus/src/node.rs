@@ -1,4 +1,4 @@
-//! One node's part in the replicated record: opening it, proposing to it, reading it, and answering its peers.
+//! One node of the Raft group: opens the store, proposes commands, reads the record, and answers its peers.
 
 use crate::leadership::{Leadership, Watched};
 use crate::network::{AppendReply, NetworkFactory, RaftCall, RaftReply, RaftRpc, Transport};
@@ -67,10 +67,10 @@ pub enum ProposeError {
     /// Nothing was recorded.
     #[error("too few voters answer this leader; nothing was recorded")]
     NoQuorum,
-    /// It may have been recorded, or may be yet: look at the record before trying again.
+    /// The command may have been recorded, or may still be. Check the record before you retry.
     #[error("no answer from a quorum within {} ms; the change may have been recorded", waited.as_millis())]
     OutcomeUnknown { waited: Duration },
-    /// As `OutcomeUnknown`: the next leader has or has not kept it.
+    /// The node lost the Raft leadership. The next leader may or may not have kept the command.
     #[error("this node lost the leadership during the request; the change may have been recorded")]
     LeadershipLost,
     #[error("this node takes no part in consensus any more: {why}")]
@@ -113,7 +113,7 @@ impl<R: AsyncRuntime> Clone for Consensus<R> {
 }
 
 impl<R: AsyncRuntime> Consensus<R> {
-    /// Opens the store and takes part. What was committed before is in `record()` when this returns.
+    /// Opens the store and starts Raft. When this returns, `record()` has all entries that were known to be committed.
     pub async fn open(options: OpenOptions) -> Result<Self, OpenError> {
         let OpenOptions { node, deployment, store, flush, transport, timing, log } = options;
         let config = raft_config(deployment, timing, log)?;
@@ -208,8 +208,7 @@ impl<R: AsyncRuntime> Consensus<R> {
         written.map(|response| response.data).map_err(|error| self.propose_error(error))
     }
 
-    /// A leader that was elected this moment, or that was cut off for a while, takes nothing before it has heard from a
-    /// quorum. Whether it has now, if it asks.
+    /// Checks whether a quorum confirms this leader now. A newly elected or briefly partitioned leader accepts no proposals before that.
     pub(crate) async fn is_heard_after_all(&self, limit: Duration) -> bool {
         self.confirm_leadership(limit.min(self.inner.timing.election_max)).await.is_ok()
     }
@@ -263,7 +262,7 @@ impl<R: AsyncRuntime> Consensus<R> {
         closed.await.ok();
     }
 
-    /// Answers a peer. To be called with what its `Transport::call` was given.
+    /// Answers a Raft message that a peer has passed to its `Transport::call`.
     pub async fn handle(&self, rpc: RaftRpc) -> RaftReply {
         let refused = |why: String| RaftReply::Refused { why };
         if rpc.deployment != self.inner.deployment {
@@ -328,7 +327,7 @@ impl<R: AsyncRuntime> Consensus<R> {
                     let reply = raft.install_full_snapshot(ballot.into(), snapshot).await?;
                     RaftReply::Snapshot { ballot: reply.vote.into() }
                 }
-                // As with an entry: stop rather than go on with an older record.
+                // Stop at an unreadable snapshot, as at an unknown entry, instead of continuing with an outdated record.
                 Err(why) => {
                     let why = self.inner.writer.refuse(StoreError::UnknownSnapshot { why });
                     raft.shutdown().await.ok();
@@ -369,7 +368,7 @@ fn vote_reply<R: AsyncRuntime>(response: VoteResponse<TypeConfig<R>>) -> RaftRep
 
 fn not_leader<R: AsyncRuntime>(forward: &ForwardToLeader<TypeConfig<R>>) -> ProposeError {
     match forward.reason {
-        // It leads by its own belief, and no quorum has confirmed it for an election's time.
+        // This node considers itself leader, but no quorum has confirmed that within an election timeout.
         ForwardReason::LeaseExpired => ProposeError::NoQuorum,
         ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
             ProposeError::NotLeader { leader: forward.leader_id }
@@ -401,7 +400,7 @@ fn raft_config(deployment: DeploymentId, timing: Timing, log: LogPolicy) -> Resu
         replication_lag_threshold: (log.snapshot_every + log.keep) * 2,
         // A node that comes back from behind a partition does not raise the term and unseat a healthy leader.
         enable_pre_vote: Some(true),
-        // A restarted leader asks for votes like any other: its record may be older than what it had applied.
+        // A restarted leader must be elected again, because its record may be older than the one that it had applied.
         enable_leader_restore: Some(false),
         ..openraft::Config::default()
     };

@@ -1,9 +1,8 @@
 //! The permanent loss of most voters: the store of a survivor is rewritten, offline, into a group of one voter.
 //!
-//! Each recovery has an id of its own, which from then on is in the store and in every message. Whoever belongs to the
-//! group as it was, or to another recovery of it, is refused: a voter that was believed lost and comes back can neither
-//! overwrite the recovered log nor be counted in it. The other survivors start their store anew under that id, and
-//! join the recovered group as if they were new; in it they have never voted.
+//! Each recovery has a unique id, which is stored and sent in every Raft message. Nodes of the old group or of another recovery are
+//! refused, so a returning voter can neither overwrite the recovered log nor vote.
+//! The other survivors start with an empty store under the new id, and join the recovered group as new nodes that have never voted.
 
 use crate::store::disk::{Contents, Disk, Write};
 use crate::store::envelope::{Ballot, LogPosition, StoredEntry, StoredMembership};
@@ -33,7 +32,7 @@ pub enum RecoveryError {
     JoinedAlready(RecoveryId),
 }
 
-/// What a survivor's store holds.
+/// The contents of a surviving node's store.
 #[derive(Clone, Debug)]
 pub struct StoreSeen {
     pub record: Record,
@@ -73,8 +72,8 @@ fn read(disk: &Disk, contents: Contents) -> Result<(StoreSeen, Ballot), Recovery
         if Some(at) > applied {
             match entry.payload {
                 Payload::Blank | Payload::Normal(Change::Unknown(_)) => {}
-                // All of the log, also what was not known to be committed: a majority that is lost may have had it and
-                // acted on it. A refusal is an answer that was given then.
+                // Apply the whole Raft log, including entries not known to be committed: the lost majority may have acted on them.
+                // A refusal is ignored, because the command was refused the first time too.
                 Payload::Normal(Change::Known(command)) => drop(record.apply(&command)),
                 Payload::Membership(newer) => membership = newer,
             }
@@ -107,7 +106,7 @@ pub fn recover_quorum(
     let (seen, ballot) = read(&disk, contents)?;
     check_lost(&seen, node, lost)?;
     let last = seen.last.ok_or(RecoveryError::NeverMember)?;
-    // A term of its own: nobody ever voted in it, and whoever leads next does so in a later one.
+    // Use a new Raft term in which no node has voted. The next leader is elected in a later term.
     let term = ballot.term.max(last.term) + 1;
     let alone = StoredMembership { voter_sets: vec![BTreeSet::from([node])], nodes: BTreeMap::from([(node, address)]) };
     let position = |offset: u64| LogPosition { term, index: last.index + offset };
@@ -127,7 +126,7 @@ pub fn recover_quorum(
     Ok(seen)
 }
 
-/// Whether so many are lost that no majority is left, in any set of voters that was in force.
+/// Checks that the lost nodes leave no majority, in any set of voters that was in force.
 pub fn check_lost(seen: &StoreSeen, node: NodeId, lost: &BTreeSet<NodeId>) -> Result<(), RecoveryError> {
     if seen.voters.is_empty() {
         return Err(RecoveryError::NeverMember);

@@ -31,17 +31,17 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// For the answer to a heartbeat or a vote request. openraft needs it below the election timeout.
+    /// The timeout for the answer to a heartbeat or a vote request. openraft needs it below the election timeout.
     pub(crate) fn answer_limit(&self) -> Duration {
         (self.round_trip_max * 3 / 2).min(self.election_min * 3 / 4)
     }
 
-    /// For a batch of entries, which TCP's slow start spreads over several round trips.
+    /// The timeout for a batch of entries, which TCP's slow start spreads over several round trips.
     pub(crate) fn append_limit(&self) -> Duration {
         self.election_min + 6 * self.round_trip_max
     }
 
-    /// For the whole record in one message: a few megabytes over a slow line.
+    /// The timeout for a snapshot of the whole record, which may be a few megabytes on a slow line.
     pub(crate) fn snapshot_limit(&self) -> Duration {
         10 * self.election_max + 60 * self.round_trip_max
     }

@@ -25,7 +25,7 @@ pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, NodeId,
 pub(crate) type Snapshot =
     openraft::Snapshot<CommittedLeaderId, NodeId, RaftAddress, Arc<pgstead_types::record::Record>>;
 
-/// Where a node's daemon listens. Never identity: it may change while the node stays the same.
+/// The address of a node's daemon. It can change, so it never identifies the node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RaftAddress {
     pub host: String,

@@ -1,4 +1,4 @@
-//! The gateway as a whole: what its tasks share, how it starts and how it stops.
+//! Starts the gateway's tasks and shuts them down.
 
 use crate::checks::shared_snapshots::SharedSnapshots;
 use crate::connections::admission::Admission;
@@ -62,7 +62,7 @@ impl Gateway {
         let _ = feed.await;
         let drain = shared.options.drain;
         let stopping = shared.stopping.clone();
-        // With this the last sender is a session's.
+        // After this drop only sessions hold a sender, so the channel closes when the last session ends.
         drop(shared);
         if tokio::time::timeout(drain, all_gone.recv()).await.is_err() {
             stopping.send_replace(Stopping::Now);

@@ -26,7 +26,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// A session moves data in one task; two threads keep a second one going beside it, and cost no memory when idle.
 const WORKER_THREADS: usize = 2;
-/// For name look-ups and for saving the routes.
+/// Threads for DNS look-ups and for saving the routes.
 const BLOCKING_THREADS_MAX: usize = 4;
 
 /// Runs a gateway until SIGTERM or SIGINT. The caller has set up `tracing`.

@@ -111,7 +111,8 @@ async fn listen(
         match listener.accept().await {
             Ok((stream, from)) => {
                 failing = false;
-                // At the limit newcomers are dropped unheard: whoever fills it is not telling us who they are.
+                // At the limit of unfinished start-ups, close new connections without an answer. The clients that fill it are still
+                // anonymous.
                 let Ok(permit) = shared.startups.clone().try_acquire_owned() else { continue };
                 let to = (address.clone(), cluster, access);
                 tokio::spawn(session::serve(shared.clone(), stream, from, to, permit));

@@ -1,4 +1,4 @@
-//! What a gateway is started with.
+//! The gateway's start options: paths, limits and timeouts.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub struct GatewayOptions {
     pub connections_max: usize,
     /// Client connections of one cluster, so that one busy cluster cannot shut the others out.
     pub connections_per_cluster_max: usize,
-    /// For the whole of a client's start-up: first packet, TLS handshake, start-up packet.
+    /// The timeout for a client's whole start-up: first packet, TLS handshake and start-up packet.
     pub startup_deadline: Duration,
     /// How long busy sessions may go on after the order to stop; idle ones end at once.
     pub drain: Duration,

@@ -1,5 +1,5 @@
-//! Follows the daemon: whole `Routes`, one JSON object per line, at every change. Without the daemon the last ones
-//! stay in force. Says back what was applied and which addresses cannot be listened on.
+//! Receives the routes from the daemon, as one JSON line at every change. Without the daemon, the last routes stay in force.
+//! It reports back the applied revision, and the addresses that the gateway cannot listen on.
 
 use crate::listener::{Listeners, Listening};
 use crate::shared::{Shared, Stopping};
@@ -27,7 +27,7 @@ struct Hello {
     version: &'static str,
 }
 
-/// What is in force, after each `Routes` and whenever an address's state changes.
+/// The gateway's status for the daemon. It is sent after each `Routes`, and whenever a listener's state changes.
 #[derive(Serialize)]
 struct Applied {
     applied: u64,
@@ -35,7 +35,7 @@ struct Applied {
     errors: Vec<AddressError>,
 }
 
-/// Something that a person should know. `address` is empty when it is about the routes as a whole.
+/// A problem to report to the operator. `address` is empty if it concerns the routes as a whole.
 #[derive(Clone, Serialize)]
 struct AddressError {
     address: String,
@@ -68,7 +68,7 @@ impl RoutesFeed {
         }
     }
 
-    /// Until the gateway is told to stop.
+    /// Follows the daemon's routes until the gateway is told to stop.
     pub async fn follow(mut self) {
         let mut stopping = self.shared.stopping.subscribe();
         let saver = tokio::spawn(save_each(self.state_dir.clone(), self.save.subscribe()));
@@ -103,7 +103,7 @@ impl RoutesFeed {
         }
     }
 
-    /// One connection, until it ends.
+    /// Handles one connection to the daemon, until it ends.
     async fn converse(&mut self, stream: UnixStream) -> std::io::Error {
         let (reads, mut writes) = stream.into_split();
         let mut lines = BufReader::new(reads).split(b'\n');

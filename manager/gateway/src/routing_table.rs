@@ -1,4 +1,4 @@
-//! What is known of the clusters now, and who serves a connection. Replaced whole at every change; never edited.
+//! The current routes of all clusters, and the choice of a member for a connection. Each change replaces the whole table.
 
 use crate::connections::leader_opening::Opening;
 use crate::connections::member::Member;
@@ -28,7 +28,7 @@ pub struct Cluster {
     pub route: ClusterRoute,
     /// `None` when the certificate in the routes cannot be used and there was none before.
     pub tls: Option<ClusterTls>,
-    /// Of the leader in the routes.
+    /// Whether the leader in these routes has begun to accept clients.
     pub opening: Arc<Opening>,
 }
 
@@ -45,8 +45,8 @@ pub enum Refusal {
 }
 
 impl RouteTable {
-    /// The table after `routes`, with the addresses whose certificates are wrong. The same revision again is taken: whole
-    /// routes also change without the record, when a replica stops to stream.
+    /// Builds the next table from `routes`, and lists the addresses with invalid certificates.
+    /// The same revision is accepted again, because routes also change without the record, when a standby stops streaming.
     pub fn try_next(&self, routes: &Routes) -> Result<(Self, Vec<(String, TlsError)>), Refusal> {
         if routes.version > ROUTES_VERSION_MAX {
             return Err(Refusal::NewerVersion(routes.version));
@@ -79,7 +79,7 @@ impl RouteTable {
         Ok((Self { revision: routes.revision, clusters }, errors))
     }
 
-    /// Addresses to listen on, and for what.
+    /// The addresses to listen on, each with its cluster and access mode.
     pub fn addresses(&self) -> BTreeMap<String, (ClusterId, Access)> {
         let pair = |cluster: &Arc<Cluster>| {
             let route = &cluster.route;
@@ -106,7 +106,7 @@ fn is_same_tls(a: &ClusterRoute, b: &ClusterRoute) -> bool {
     a.certificate_pem == b.certificate_pem && a.key_pem == b.key_pem && a.ca_pem == b.ca_pem
 }
 
-/// Who serves a session, and as what.
+/// The member that serves a session, and its role.
 #[derive(Clone)]
 pub struct Target {
     pub member: Member,
@@ -122,7 +122,7 @@ impl Cluster {
         }
     }
 
-    /// Who may serve a connection now, best first. `turn` spreads read-only connections over the replicas.
+    /// The members that may serve a connection now, best first. `turn` spreads read-only connections over the standbys.
     pub fn rank_targets(&self, access: Access, turn: usize) -> Vec<Target> {
         let Some(tls) = &self.tls else { return Vec::new() };
         let target = |endpoint: &Endpoint, leads| Target {

@@ -25,7 +25,7 @@ pub struct Shared {
     pub cancels: CancelKeys,
     pub snapshots: SharedSnapshots,
     pub admission: Admission,
-    /// Connections whose wish is not known yet.
+    /// Limits the connections that have not finished their start-up.
     pub startups: Arc<Semaphore>,
     /// Sessions hold `Shared`, so the receiver sees when the last one is gone.
     pub(crate) _alive: mpsc::Sender<()>,
@@ -36,7 +36,7 @@ impl Shared {
     pub fn cluster(&self, id: ClusterId) -> Option<Arc<Cluster>> {
         self.routes.borrow().clusters.get(&id).cloned()
     }
-    /// For round-robin.
+    /// The next value of the round-robin counter for read-only connections.
     pub fn next_turn(&self) -> usize {
         self.turn.fetch_add(1, Ordering::Relaxed)
     }

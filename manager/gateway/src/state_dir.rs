@@ -46,7 +46,7 @@ impl StateDir {
         Ok(Self { routes: path.join("routes.json"), _lock: lock })
     }
 
-    /// The routes that were saved last. What cannot be read counts as none: the daemon sends them anew.
+    /// Loads the last saved routes. An unreadable file counts as none, because the daemon sends the routes again.
     pub fn load(&self) -> Option<Routes> {
         let bytes = match std::fs::read(&self.routes) {
             Ok(bytes) => bytes,

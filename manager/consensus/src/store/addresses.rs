@@ -5,8 +5,8 @@ use pgstead_types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Where each node is, by the latest membership that this node has seen. Connections look here at each call, because
-/// openraft keeps a connection when only an address changes.
+/// The nodes' addresses from the latest Raft membership. Connections look them up at each call, because openraft keeps a connection when
+/// only its address changes.
 #[derive(Clone, Default)]
 pub(crate) struct AddressBook(Arc<Mutex<BTreeMap<NodeId, RaftAddress>>>);
 

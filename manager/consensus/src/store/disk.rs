@@ -1,6 +1,6 @@
-//! The redb file: what is in it, how it is opened, and one transaction per batch of writes.
+//! The redb file of the Raft store: its tables, how it is opened, and one transaction per batch of writes.
 //!
-//! Nothing here knows of Raft's rules; the order of writes is the caller's. A write that returned is on the disk.
+//! This module knows no Raft rules, and the caller orders the writes. A write is durable when it returns.
 
 use super::StoreError;
 use super::envelope::{Ballot, LogPosition, StoredEntry, StoredSnapshot};
@@ -25,7 +25,7 @@ const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 const CURRENT: &str = "current";
 
-/// Of the file's layout; entries have versions of their own.
+/// The version of the file's layout. Log entries have their own versions.
 const LAYOUT: u32 = 1;
 /// The live log and snapshot are in memory anyway; redb's default of 1 GiB would be for nothing.
 const CACHE_BYTES: usize = 8 << 20;
@@ -47,18 +47,18 @@ impl fmt::Display for StoreAt {
     }
 }
 
-/// Whose file it is. Written once, before anything else.
+/// The node and deployment that own the file. They are written once, before anything else.
 #[derive(Serialize, Deserialize)]
 struct Identity {
     layout: u32,
     node: NodeId,
     deployment: DeploymentId,
-    /// Set when most voters were lost and the group was made anew from one of them.
+    /// Set if the Raft group was recovered from one node after most voters were lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recovery: Option<RecoveryId>,
 }
 
-/// What was found in the file.
+/// The Raft state that was read from the file.
 #[derive(Default)]
 pub(crate) struct Contents {
     pub ballot: Option<Ballot>,
@@ -75,7 +75,7 @@ pub(crate) enum Write {
     Append(Vec<StoredEntry>),
     /// Everything from this index on goes.
     TruncateFrom(u64),
-    /// Everything up to here, this one included, goes.
+    /// Deletes the log entries up to and including this position.
     Purge(LogPosition),
     Snapshot(StoredSnapshot),
     /// The store is of this recovery from now on.
@@ -204,7 +204,7 @@ impl Disk {
         Ok(contents)
     }
 
-    /// All of `batch` or none of it, on the disk when this returns.
+    /// Writes `batch` atomically. It is durable when this returns.
     pub fn write<'a>(&self, batch: impl IntoIterator<Item = &'a Write>) -> Result<(), StoreError> {
         self.writing(|disk| {
             let transaction = disk.begin()?;

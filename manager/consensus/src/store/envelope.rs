@@ -20,16 +20,16 @@ use std::sync::Arc;
 /// an entry is only proposed once every voter reports that it knows it.
 pub const VERSION: u32 = 1;
 
-/// Of an entry that makes a fork with seeds: an older voter would take members that have one for others.
+/// The version of an entry that creates a fork with seeds. An older voter would ignore the seeds.
 const WITH_SEEDS: u32 = 2;
 
-/// Of a snapshot in which members come, or have gone: an older voter would read it, forget these, and go on without the others.
+/// The version of a snapshot with joining or departed members. An older voter would drop that state, and diverge from the others.
 const WITH_MEMBERS_MOVING: u32 = 2;
 
 /// And of one with forks, with a member that is being replaced elsewhere, or with a node that takes no members.
 const WITH_MOVES: u32 = 3;
 
-/// And of one in which a cluster is to take another one's place, or is kept aside.
+/// The version of a snapshot with a pending rollback, or with a cluster that is kept aside.
 const WITH_PLACES: u32 = 4;
 
 /// And of one with a cluster that is deleted and kept, or with seeds.
@@ -54,7 +54,7 @@ const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
 const RECORD: &str = "record";
 
-/// A place in the log. The term names the leader that wrote it.
+/// A position in the Raft log. The term identifies the leader that wrote the entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct LogPosition {
     pub term: u64,
@@ -72,7 +72,7 @@ impl From<LogPosition> for LogId {
     }
 }
 
-/// Whom a node has voted for in a term, and whether a quorum did.
+/// A node's vote in a Raft term, and whether a quorum voted for the same candidate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ballot {
     pub term: u64,
@@ -91,7 +91,7 @@ impl From<Ballot> for Vote {
     }
 }
 
-/// Who votes and who only listens. Two sets of voters while one is being replaced by the other.
+/// The voters and learners of the Raft group. There are two sets of voters during a change of membership.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoredMembership {
     pub voter_sets: Vec<BTreeSet<NodeId>>,
@@ -188,14 +188,14 @@ impl From<&Entry> for StoredEntry {
 }
 
 impl StoredEntry {
-    /// An entry that says who votes.
+    /// Builds a log entry that changes the Raft membership.
     pub(crate) fn membership(at: LogPosition, of: &StoredMembership) -> Self {
         Self { at, envelope: Envelope::of(MEMBERSHIP, to_value(of)) }
     }
 }
 
 impl From<StoredEntry> for Entry {
-    /// Never fails: what cannot be read becomes a `Change::Unknown`, which the store refuses by name.
+    /// Never fails. An unreadable entry becomes a `Change::Unknown`, which the store refuses with its kind.
     fn from(stored: StoredEntry) -> Self {
         let StoredEntry { at, envelope } = stored;
         let known = envelope.version <= VERSION;
@@ -233,7 +233,7 @@ impl<'de> Deserialize<'de> for Change {
     }
 }
 
-/// The whole record up to a place in the log, as it stands in the file and in a snapshot message.
+/// The whole record up to a position in the Raft log, as stored in the file and sent in a snapshot message.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct StoredSnapshot {
     /// The last entry in it.

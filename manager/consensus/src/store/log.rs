@@ -67,8 +67,8 @@ impl<R: AsyncRuntime> LogStore<R> {
         }
     }
 
-    /// Ordered before all later writes, so it need not be waited for: what is written after it implies it, and
-    /// losing it to a power cut brings back only entries that are obsolete or already in the snapshot.
+    /// Submits a write without waiting for it. The write precedes all later ones, so any later durable write implies it.
+    /// If a power cut loses it, only entries that are obsolete or already in the snapshot come back.
     fn write_behind(&self, write: Write) -> io::Result<()> {
         self.writer.submit(write, |_| {}); // The writer remembers a failure; the next write that matters reports it.
         self.writer.failure().map_or(Ok(()), |failed| Err(failed.into()))
@@ -102,7 +102,7 @@ impl<R: AsyncRuntime> RaftLogStorage<TypeConfig<R>> for LogStore<R> {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        // On the disk before anyone hears of it: a forgotten vote could be given twice in one term.
+        // The vote must be durable before it is sent, or the node could vote twice in one term after a crash.
         self.write_and_wait(Write::Ballot((*vote).into())).await?;
         lock(&self.live).vote = Some(*vote);
         Ok(())
@@ -111,8 +111,8 @@ impl<R: AsyncRuntime> RaftLogStorage<TypeConfig<R>> for LogStore<R> {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         lock(&self.live).committed = committed;
         match committed {
-            // Only how far a restart replays at once; the leader tells the rest. Never ahead of the log on the disk,
-            // because the entries were submitted before it.
+            // The commit position only lets a restart replay without waiting for the leader. It never gets ahead of the log on disk,
+            // because the entries were submitted first.
             Some(at) => self.write_behind(Write::Committed(at.into())),
             None => Ok(()),
         }
@@ -152,7 +152,7 @@ impl<R: AsyncRuntime> RaftLogStorage<TypeConfig<R>> for LogStore<R> {
             live.entries = live.entries.split_off(&(upto.index + 1));
             live.purged = Some(upto);
         }
-        // After the snapshot that holds these entries: that one was answered before openraft purges.
+        // The snapshot that covers these entries is already durable, because openraft waits for it before it purges.
         self.write_behind(Write::Purge(upto.into()))
     }
 }

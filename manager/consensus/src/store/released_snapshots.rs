@@ -10,7 +10,7 @@ fn a_snapshot_of_each_released_version_is_read_and_written_back_unchanged() {
     for line in include_str!("../../golden/snapshots-0.2.0.jsonl").lines() {
         let released: Value = serde_json::from_str(line).unwrap();
         let snapshot = serde_json::from_str::<StoredSnapshot>(line).unwrap().into_raft().unwrap();
-        // A host that is not upgraded yet gets this snapshot from one that is, so its version must not rise either.
+        // An upgraded host sends this snapshot to hosts that are not upgraded yet, so its version must not rise either.
         assert_eq!(serde_json::to_value(StoredSnapshot::from(&snapshot)).unwrap(), released);
         versions.push(released["version"].as_u64().unwrap());
     }

@@ -151,8 +151,8 @@ async fn save<R: AsyncRuntime>(writer: &Writer, all: &Mutex<Snapshots>, snapshot
     let (answer, written) = R::Oneshot::channel();
     {
         let mut all = lock(all);
-        // One that was built while a newer one arrived must not replace it, nor one be written again at a start. What
-        // was submitted is written before anything that is submitted from here on, a purge for one.
+        // Never replace a newer snapshot that arrived meanwhile, and do not rewrite the same one at a start.
+        // A submitted snapshot is written before any later write, such as a purge of the log.
         if all.submitted >= snapshot.meta.last_log_id {
             return Ok(());
         }

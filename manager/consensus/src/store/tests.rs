@@ -114,7 +114,7 @@ fn a_full_disk_stops_the_writer_and_loses_nothing() {
             text.contains("test medium") && text.contains("Free space") && text.contains("no storage space"),
             "{text}"
         );
-        // Not even with space again: what the failed write has left behind is not known to this process.
+        // Writes keep failing when there is space again, because the state that the failed write left on disk is unknown.
         assert!(write(Write::Append(vec![entry(2)])).is_err());
         assert!(matches!(writer.failure(), Some(StoreError::Io { .. })));
 
@@ -150,8 +150,8 @@ fn closing_writes_what_waits_and_gives_the_file_back() {
     assert!(matches!(refused.recv().unwrap(), Err(StoreError::Closed { .. })));
 }
 
-/// The disk dies at every single operation of a workload in turn, and comes back with none, all, or some of what was
-/// not synced. Whatever was answered is there, whole, and the store goes on from it.
+/// The disk fails at each operation of a workload in turn, and returns with none, all or some of the unsynced data.
+/// Every acknowledged write must be complete, and the store must continue from it.
 #[test]
 fn a_power_cut_at_any_moment_loses_nothing_that_was_answered() {
     let workload = || {
@@ -167,7 +167,7 @@ fn a_power_cut_at_any_moment_loses_nothing_that_was_answered() {
             Write::Append((39..60).map(entry).collect()),
         ]
     };
-    // (first entry, one past the last, term) after so many answered writes.
+    // The expected (first entry, one past the last, term) after each number of acknowledged writes.
     let states = [
         (0, 0, 0),
         (0, 0, 1),

@@ -14,7 +14,7 @@ pub(crate) type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 /// Writes taken into one transaction at most. It bounds the memory of a transaction, not the throughput.
 const BATCH_MAX: usize = 256;
 
-/// Who carries the writes out.
+/// Chooses whether a separate thread or the caller performs the writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Flush {
     /// A thread of its own with group commit. For the daemon.
@@ -32,7 +32,7 @@ enum Job {
 pub(crate) struct Writer {
     path: Path,
     place: String,
-    /// The first failure. After it nothing is written any more: what a failed sync has left on the disk is unknown.
+    /// The first write failure. Nothing is written after it, because the state on disk after a failed sync is unknown.
     failure: Arc<Mutex<Option<StoreError>>>,
 }
 
@@ -80,7 +80,7 @@ impl Writer {
         self.send(Job::Write(write, Box::new(done)));
     }
 
-    /// Writes what is waiting and gives the file back, so that it can be opened again.
+    /// Finishes the pending writes and closes the file, so that it can be opened again.
     pub fn close(&self, done: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
         self.send(Job::Close(Box::new(done)));
     }

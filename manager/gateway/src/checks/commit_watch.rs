@@ -1,12 +1,12 @@
-//! Judges, per session, whether a success may be passed on. Postgres reports a commit whose wait for acknowledgement
-//! was cancelled as done, with a warning that the client may have switched off; the gateway never passes that on.
+//! Decides per session whether a success may reach the client. If a commit's wait for standbys is cancelled, Postgres reports success with
+//! a warning that the client may have switched off. The gateway never passes that success on.
 //!
-//! Withheld, whatever happened before: everything from a notice whose routine field is `SyncRepWaitForLSN`.
-//! Withheld while a cancel that this gateway forwarded may still hit: every success that may have committed something
-//! (`transaction` knows which). It may hit from its first byte on, not before: connecting to the member takes longer than
-//! many a statement. So that it hits what it was meant for and nothing after it, what a client sends next waits for its end.
-//! Not covered: a wait cancelled by other means (`pg_cancel_backend`, a time-out in a procedure that commits) while
-//! `client_min_messages` hides the warning; those are found in the server's log.
+//! It withholds everything from a notice whose routine field is `SyncRepWaitForLSN` onwards. While a forwarded cancel request may still
+//! take effect, it also withholds every success that may be a commit (see `transaction`). That period starts with the request's first byte,
+//! because connecting to the member takes longer than many statements. The client's next request waits until the cancel has ended, so that
+//! the cancel cannot hit it.
+//! A wait that is cancelled by other means (`pg_cancel_backend`, a timeout in a procedure that commits) is missed if `client_min_messages`
+//! hides the warning. Such commits are found in the server log.
 
 use super::transaction::Transaction;
 use std::sync::Mutex;
@@ -24,14 +24,14 @@ pub enum Withheld {
     CancelInFlight,
 }
 
-/// What became of a cancel.
+/// The outcome of forwarding a cancel request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Delivery {
-    /// No byte of it has left.
+    /// No byte of the cancel request was sent.
     NotSent,
     /// The member has closed the cancel's connection, so the signal is sent.
     Delivered,
-    /// Nothing will be heard of it any more: it may arrive at any later statement.
+    /// The outcome will never be known, so the cancel request may hit any later statement.
     Unknown,
 }
 
@@ -57,16 +57,16 @@ struct State {
     error: bool,
     /// The server replays another one's log, so nothing is committed here. Members end all sessions before they are promoted.
     is_standby: bool,
-    /// Cancels that have been asked for and of which more will be heard.
+    /// The number of cancel requests that have begun and whose outcome is still open.
     under_way: u32,
     /// Cancels that have left and are not known to be delivered.
     may_hit: u32,
-    /// Requests up to this one may be hit by a cancel that has been delivered.
+    /// The client's requests up to this number may be hit by a delivered cancel request.
     suspect_until: u64,
 }
 
 impl State {
-    /// A delivered cancel hits only what was running or queued: Postgres drops one that finds its backend idle.
+    /// A delivered cancel request hits only running or queued statements, because Postgres ignores it on an idle backend.
     fn is_suspect(&self) -> bool {
         !self.is_standby && (self.may_hit > 0 || self.ready < self.suspect_until)
     }
@@ -128,7 +128,7 @@ impl CommitWatch {
         }
     }
 
-    /// Any other message whose mere arrival matters.
+    /// Handles the other server messages, of which only the type matters.
     pub fn on_server_message(&self, kind: u8) {
         let mut state = self.state();
         match kind {
@@ -146,8 +146,7 @@ impl CommitWatch {
         }
     }
 
-    /// A ReadyForQuery with this status byte came. In the extended protocol it is what says that an implicit
-    /// transaction was committed.
+    /// Handles a ReadyForQuery with this status byte. In the extended protocol, this message reports the commit of an implicit transaction.
     pub fn on_ready(&self, status: u8) -> Result<(), Withheld> {
         let mut state = self.state();
         if state.transaction.on_ready(status) && state.is_suspect() {
@@ -165,8 +164,8 @@ impl CommitWatch {
         state.is_answered() && !state.transaction.is_in_block()
     }
 
-    /// Every request is answered and a cancel is on its way: it would hit whatever were sent now. Some clients send the
-    /// next request after an error, without waiting for the ReadyForQuery that follows it.
+    /// True if the client's next request must wait: all requests are answered, and a pending cancel would hit the next one.
+    /// An error counts as an answer, because some clients do not wait for the ReadyForQuery that follows it.
     pub fn is_held(&self) -> bool {
         let state = self.state();
         let answered = state.ready + u64::from(state.error);
@@ -193,7 +192,7 @@ impl CommitWatch {
         needed
     }
 
-    /// Nothing more will be heard of a cancel that has begun.
+    /// Records the final outcome of a cancel request.
     pub fn on_cancel_ends(&self, delivery: Delivery) {
         let mut state = self.state();
         state.under_way = state.under_way.saturating_sub(1);
@@ -256,7 +255,7 @@ mod tests {
         watch.on_cancel_ends(if sent { Delivery::Delivered } else { Delivery::NotSent });
     }
 
-    /// A cancel whose first byte has left.
+    /// Simulates a cancel request whose first byte has been sent.
     fn cancel_leaves(watch: &CommitWatch) {
         watch.on_cancel_begins();
         assert!(watch.try_cancel_leaves());

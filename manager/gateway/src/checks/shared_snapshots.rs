@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The only way to export a snapshot.
 const FUNCTION: &[u8] = b"pg_export_snapshot";
 
-/// Who may ask for a snapshot, as far as that can be seen from outside.
+/// Identifies the connections that may import an exported snapshot, as far as the gateway can tell.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reader {
     pub cluster: ClusterId,
@@ -26,7 +26,7 @@ pub struct SharedSnapshots(Arc<Mutex<Vec<Exported>>>);
 struct Exported {
     reader: Reader,
     member: Endpoint,
-    /// Of the session that exported it. The end of its transaction is the end of the snapshot.
+    /// Tracks the session that exported the snapshot. The snapshot ends with that session's transaction.
     watch: Arc<CommitWatch>,
 }
 
@@ -44,7 +44,7 @@ impl SharedSnapshots {
     }
 }
 
-/// Looks for the export of a snapshot in what a session's client says.
+/// Scans a client's messages for the export of a snapshot.
 pub struct ExportScan {
     snapshots: SharedSnapshots,
     reader: Reader,

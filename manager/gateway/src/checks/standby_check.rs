@@ -34,7 +34,7 @@ pub fn judge_login(bytes: &[u8]) -> Login {
     Login::Incomplete
 }
 
-/// Of the body of a ParameterStatus message.
+/// Whether the body of a ParameterStatus message says that the server is a standby.
 pub fn says_standby(body: &[u8]) -> bool {
     body.strip_prefix(PARAMETER) == Some(b"on\0")
 }

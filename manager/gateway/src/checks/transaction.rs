@@ -7,7 +7,7 @@
 //! Which message ends what: <https://www.postgresql.org/docs/current/protocol-flow.html>, "Pipelining" and "Multiple
 //! Statements in a Simple Query".
 
-/// What the server has said of the present transaction.
+/// The state of the current transaction, as inferred from the server's messages.
 #[derive(Debug, Default)]
 pub struct Transaction {
     /// Certainly in a block, which lasts only by `COMMIT` or `PREPARE TRANSACTION`.
@@ -29,7 +29,7 @@ impl Transaction {
     /// A CommandComplete with this tag came. Returns whether it may tell of a commit.
     pub fn on_command_complete(&mut self, tag: &[u8]) -> bool {
         match tag {
-            // What an implicit transaction has written before a BEGIN belongs to the block. The other two need a block.
+            // Writes of an implicit transaction before BEGIN become part of the block. SAVEPOINT and RELEASE occur only in a block.
             b"BEGIN" | b"START TRANSACTION" | b"SAVEPOINT" | b"RELEASE" => {
                 *self = Self::IN_BLOCK;
                 false
@@ -43,7 +43,7 @@ impl Transaction {
                 false
             }
             _ if self.in_block => false,
-            // They write nothing of their own that outlives the session, but may be what ends an implicit transaction.
+            // These commands write nothing durable, but may be the last command of an implicit transaction that did.
             b"SET" | b"RESET" | b"SHOW" | b"LISTEN" | b"UNLISTEN" | b"DEALLOCATE" | b"DEALLOCATE ALL"
             | b"CLOSE CURSOR" | b"CLOSE CURSOR ALL" | b"DISCARD ALL" | b"DISCARD PLANS" | b"DISCARD SEQUENCES"
             | b"DISCARD TEMP" => self.uncommitted,
@@ -54,12 +54,12 @@ impl Transaction {
         }
     }
 
-    /// A suspended portal or the result of a function call came: the end of what it has written is still to be told.
+    /// Handles a suspended portal or the result of a function call. Its writes are committed by a later message.
     pub fn on_result_without_end(&mut self) {
         self.uncommitted = !self.in_block;
     }
 
-    /// An error takes back what was not committed.
+    /// An error rolls back the uncommitted writes.
     pub fn on_error(&mut self) {
         self.uncommitted = false;
     }

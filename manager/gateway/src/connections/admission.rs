@@ -1,4 +1,4 @@
-//! Counts client connections: in all, and per cluster, so that one cluster cannot take every place.
+//! Limits client connections in total and per cluster, so that one cluster cannot use all connection slots.
 
 use pgstead_types::ClusterId;
 use std::collections::HashMap;
@@ -27,7 +27,7 @@ pub enum Full {
     Cluster(usize),
 }
 
-/// A place; given back when dropped.
+/// A connection slot, which is released on drop.
 pub struct Admitted {
     admission: Admission,
     cluster: ClusterId,

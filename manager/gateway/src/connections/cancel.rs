@@ -96,7 +96,7 @@ fn is_equal(ours: &[u8], guess: &[u8]) -> bool {
     ours.len() == guess.len() && ours.iter().zip(guess).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
 }
 
-/// Puts our key in the place of the member's, once per session.
+/// Replaces the member's cancel key by the gateway's own, once per session.
 pub struct KeySwap {
     keys: CancelKeys,
     member: Member,

@@ -15,10 +15,10 @@ use tokio_rustls::server::TlsStream;
 /// How long an end may take to be said to a client that does not read.
 const FAREWELL_DEADLINE: Duration = Duration::from_secs(1);
 
-/// What a client came for.
+/// The purpose of a new client connection: a session or a cancel request.
 pub enum Arrived {
     Session(TlsStream<TcpStream>, Startup),
-    /// With the connection that it came on: clients take its end for the sign that the cancel has had its effect.
+    /// A cancel request with its connection. Clients take the closing of that connection as the sign that the cancel has taken effect.
     Cancel(CancelKey, CancelStream),
 }
 
@@ -49,7 +49,7 @@ pub enum Refused {
     SlowHandshake,
 }
 
-/// Reads and answers until it is known what the client wants.
+/// Runs a client's start-up until it has asked for a session or sent a cancel request.
 pub async fn receive(stream: TcpStream, tls: Option<Arc<ServerConfig>>, limit: Duration) -> Result<Arrived, Refused> {
     let deadline = Deadline { began: Tick::now(), limit };
     let mut stream = stream;
@@ -112,7 +112,7 @@ async fn receive_encrypted(
         Err(_) => return Err(Refused::SlowHandshake),
     };
     stream.get_mut().1.set_buffer_limit(Some(crate::protocol::buffer::WINDOW_BYTES));
-    // Without the name it may be another protocol's client that was sent here (the ALPACA attack).
+    // Without the ALPN name, this may be a redirected client of another protocol (the ALPACA attack).
     if direct == Direct::Yes && stream.get_ref().1.alpn_protocol() != Some(ALPN) {
         let why = Fatal::new("08P01", "direct TLS connections must name the protocol \"postgresql\" by ALPN");
         return Err(tell(&mut stream, why).await);

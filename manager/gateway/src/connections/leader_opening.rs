@@ -5,24 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 
-/// Longest wait for the one that finds out: it may be stuck for a reason of its own.
+/// The longest wait for the connection that probes a new leader. That connection may be stuck for an unrelated reason.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// Of one leader in one epoch.
+/// Tracks whether the leader of one epoch has begun to accept clients.
 #[derive(Default)]
 pub struct Opening {
     open: watch::Sender<bool>,
     first: Arc<Mutex<()>>,
 }
 
-/// Whoever holds it finds out; the others wait until it is dropped, also between two attempts.
+/// The right to probe a new leader. Other connections wait until it is dropped, including between two attempts.
 pub struct GoesFirst {
     _turn: OwnedMutexGuard<()>,
 }
 
 impl Opening {
-    /// Returns when it is one's turn to connect: with `Some` for the one that finds out, with `None` where that is known, or
-    /// takes too long.
+    /// Waits until this connection may try the leader. Returns `Some` if it is the probing connection, and `None` if the leader is known to
+    /// be open or the probe takes too long.
     pub async fn turn(&self) -> Option<GoesFirst> {
         let mut open = self.open.subscribe();
         tokio::select! {
@@ -33,7 +33,7 @@ impl Opening {
         }
     }
 
-    /// It has let somebody in.
+    /// Records that the leader has accepted a client.
     pub fn note_open(&self) {
         self.open.send_replace(true);
     }

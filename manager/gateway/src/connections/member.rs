@@ -12,14 +12,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// For TCP and TLS together. Longer than a few lost packets (1 + 2 s), shorter than the hold, so that a dead leader
-/// is given up in time for the next one.
+/// The timeout for TCP and TLS to a member. It outlasts a few lost packets (1 + 2 s), and is shorter than a client's wait, so that the
+/// gateway can give up on a dead leader and still try the next.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Of a member's first words. Real ones have a few hundred bytes; with what a relay reads at once it fits a window.
+/// Limits a member's first answer, which normally has a few hundred bytes. Together with one more read it fits the relay's buffer.
 const ANSWER_BYTES_MAX: usize = 8 * 1024;
 
-/// Where to connect and whom to trust there.
+/// A member's address, and the TLS configuration that verifies it.
 #[derive(Clone)]
 pub struct Member {
     pub endpoint: Endpoint,
@@ -52,7 +52,7 @@ pub async fn connect(member: &Member) -> Result<TlsStream<TcpStream>, ConnectErr
     }
 }
 
-/// Not a word in the time that there was.
+/// The error for a member that did not answer in time.
 pub fn silent(member: &Member) -> ConnectError {
     ConnectError::Silent { host: member.endpoint.host.clone(), port: member.endpoint.port }
 }
@@ -66,7 +66,7 @@ async fn connect_unbounded(member: &Member) -> Result<TlsStream<TcpStream>, Conn
     sockets::ensure_alive_checked(&stream, &sockets::MEMBER).map_err(tcp)?;
     stream.write_all(&SSL_REQUEST_PACKET).await.map_err(tcp)?;
     let mut answer = [0];
-    // One byte and no more: what follows belongs to the handshake.
+    // Read exactly one byte, because the following bytes belong to the TLS handshake.
     stream.read_exact(&mut answer).await.map_err(tcp)?;
     if answer != *b"S" {
         return Err(ConnectError::NoTls { host, port });
@@ -84,7 +84,7 @@ pub struct Greeted {
     pub stream: TlsStream<TcpStream>,
     /// The first bytes of its answer, not yet judged.
     pub answer: Vec<u8>,
-    /// Of the first message in it that says whether the client is let in.
+    /// The type of the member's first message that accepts or rejects the client.
     pub kind: u8,
 }
 
@@ -124,12 +124,12 @@ pub async fn greet(member: &Member, startup_packet: &[u8], user: &str) -> Result
 #[derive(PartialEq, Eq, Debug)]
 struct FirstWord {
     kind: u8,
-    /// Its body, if it is an ErrorResponse.
+    /// The message's body, if it is an ErrorResponse.
     error: Option<Vec<u8>>,
 }
 
-/// Finds it in what a member has said so far; `None` until it is there. A client that asks for a newer protocol than the
-/// member speaks is told that first, whatever follows.
+/// Finds the first message that accepts or rejects the client; `None` until it has arrived.
+/// It may follow a NegotiateProtocolVersion, if the client asked for a newer protocol than the member speaks.
 fn first_word(answer: &[u8]) -> Option<FirstWord> {
     let mut rest = answer;
     let is_full = answer.len() >= ANSWER_BYTES_MAX;
@@ -146,8 +146,8 @@ fn first_word(answer: &[u8]) -> Option<FirstWord> {
     }
 }
 
-/// A member that lets clients in refuses nobody's address but for its own roles, so any other refusal by its access rules
-/// means that it holds clients back: a new leader does so until its epoch is confirmed and for a moment after that.
+/// Whether a login error is temporary. An open member's `pg_hba.conf` rejects only the internal roles. Any other rejection means that the
+/// member still holds clients back, as a new leader does until shortly after its epoch is confirmed.
 fn is_not_now(code: &[u8], user: &str) -> bool {
     match code {
         b"57P03" => true,

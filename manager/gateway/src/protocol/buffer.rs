@@ -1,5 +1,5 @@
-//! A bounded buffer between two connections. Bytes pass it in three states: read, judged (may be written), written.
-//! What is judged is whole messages or pieces of large ones; rows are never gathered.
+//! A bounded buffer between two connections. Bytes pass through three states: read, judged (cleared for writing), and written.
+//! The relay judges whole messages, or pieces of large ones. It never buffers a whole result.
 
 /// Per direction. Smaller costs system calls, larger costs memory per session; TLS records are 16 KiB at most.
 pub const WINDOW_BYTES: usize = 16 * 1024;
@@ -17,7 +17,7 @@ impl Window {
     pub fn new() -> Self {
         Self { bytes: vec![0; WINDOW_BYTES].into_boxed_slice(), start: 0, judged: 0, end: 0 }
     }
-    /// With bytes that were read before the relay began. They fit: start-up reads less than a window.
+    /// Starts with bytes that were read before the relay began. They fit, because start-up reads less than the buffer holds.
     pub fn with(read_before: &[u8]) -> Self {
         let mut window = Self::new();
         let length = read_before.len().min(WINDOW_BYTES);

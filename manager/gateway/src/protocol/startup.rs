@@ -19,7 +19,7 @@ pub enum Request {
     Startup(Startup),
 }
 
-/// What a CancelRequest names: a process number and its secret.
+/// The key in a CancelRequest: a process id and its secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct CancelKey {
     pub pid: u32,
@@ -38,7 +38,7 @@ pub struct Startup {
     pub packet: Vec<u8>,
     pub user: String,
     pub database: String,
-    /// It wants to stream the cluster's WAL, as a standby does. Consumers of logical slots do not: they name a database.
+    /// The client asks for physical replication. Logical replication does not count, because it names a database.
     pub streams_wal: bool,
 }
 
@@ -110,7 +110,7 @@ fn try_parse_cancel(body: &[u8]) -> Result<CancelKey, Malformed> {
 }
 
 fn try_parse_startup(packet: &[u8], body: &[u8]) -> Result<Startup, Malformed> {
-    // Postgres insists on the closing zero; whoever sends none may be speaking another protocol.
+    // Postgres requires the closing zero byte. A client that omits it may be speaking another protocol.
     let mut rest = body.strip_suffix(&[0]).ok_or(Malformed::Parameters)?;
     let (mut user, mut database, mut streams_wal) = (None, None, false);
     let mut forwarded = packet[..8].to_vec();

@@ -14,7 +14,7 @@ pub const SSL_REQUEST_PACKET: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 /// The protocol name of direct TLS connections (Postgres 17 and later).
 pub const ALPN: &[u8] = b"postgresql";
 
-/// An end of a connection that a person reads: an ErrorResponse of severity FATAL.
+/// An ErrorResponse of severity FATAL, which tells the user why the connection ends.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fatal {
     /// SQLSTATE, five characters.

@@ -1,4 +1,4 @@
-//! Who serves whom, for how long, and which routes are taken.
+//! Tests which member serves a connection, when a session is cut, and which routes are accepted.
 
 use super::*;
 use pgstead_types::{MemberId, Secret};

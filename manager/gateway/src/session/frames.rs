@@ -41,10 +41,10 @@ fn header(bytes: &[u8]) -> Result<Option<(u8, usize)>, Stop> {
     Ok(Some((kind, length as usize + 1)))
 }
 
-/// From the member to the client.
+/// Tracks the message boundaries in the stream from the member to the client.
 #[derive(Debug)]
 pub struct ServerFrames {
-    /// What is still to come of a message whose header has passed.
+    /// The remaining bytes of a message whose header has been passed on.
     left: usize,
     /// A notice too large to hold.
     notice: Option<NoticeScan>,
@@ -58,7 +58,7 @@ impl ServerFrames {
         Self { left: 0, notice: None, swap: Some(swap), refuses_standby: false }
     }
 
-    /// For a read-write session.
+    /// Makes a read-write session fail if the member turns out to be a standby.
     pub fn refuse_standby(&mut self) {
         self.refuses_standby = true;
     }
@@ -68,7 +68,7 @@ impl ServerFrames {
         self.left == 0
     }
 
-    /// Passes what may be passed. On `Err` nothing behind that point may ever reach the client.
+    /// Clears the buffered messages that may reach the client. After an error, no later byte may ever reach it.
     pub fn judge(&mut self, window: &mut Window, watch: &CommitWatch) -> Result<(), Stop> {
         loop {
             if self.left > 0 {
@@ -124,13 +124,13 @@ impl ServerFrames {
     }
 }
 
-/// From the client to the member.
+/// Tracks the message boundaries in the stream from the client to the member.
 #[derive(Debug, Default)]
 pub struct ClientFrames {
     left: usize,
     /// Whether the present message has the text of a statement.
     is_statement: bool,
-    /// For sessions that may share a snapshot with others.
+    /// Detects exported snapshots, in sessions that may share one with other connections.
     exports: Option<ExportScan>,
 }
 
@@ -184,7 +184,7 @@ mod tests {
         ServerFrames::new(KeySwap::for_tests(&CancelKeys::default()))
     }
 
-    /// Sends `bytes` through in pieces of `step`; what came out, and whether it was stopped.
+    /// Sends `bytes` through in pieces of `step`. Returns the output, and whether the stream was stopped.
     fn pass(bytes: &[u8], step: usize, watch: &CommitWatch) -> (Vec<u8>, Result<(), Stop>, bool) {
         let (mut frames, mut window, mut out) = (frames(), Window::new(), Vec::new());
         frames.refuse_standby();

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// published some 10 ms before it lets clients in.
 const RETRY_FIRST: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(500);
-/// The same while others wait for this one to find out, and how often it may be the one.
+/// The longest pause between attempts of the connection that probes a new leader, and the limit on its attempts.
 const FIRST_RETRY_MAX: Duration = Duration::from_millis(40);
 const FIRST_ATTEMPTS_MAX: u32 = 20;
 /// A member on another continent answers after five round trips of 300 ms.
@@ -94,7 +94,7 @@ pub async fn search(
         if left.is_zero() {
             return Err(NoMember::Told(not_served(&cluster, access, hold, last_error.filter(|_| known))));
         }
-        // Without a known member only new routes can help; with one, time may.
+        // If no member is known, only new routes can help. A known member may accept a later attempt.
         let wait = if known { left.min(pause) } else { left };
         match tokio::time::timeout(wait, routes.changed()).await {
             // Perhaps another leader: it has not been tried yet, so it is not made to pay for the attempts at the last one.
@@ -105,7 +105,7 @@ pub async fn search(
                 if failed >= FIRST_ATTEMPTS_MAX {
                     goes_first = None;
                 }
-                // Whoever goes first asks for all that wait.
+                // The probing connection retries sooner, because all other connections wait for it.
                 let longest = if goes_first.is_some() { FIRST_RETRY_MAX } else { RETRY_MAX };
                 pause = (pause * 2).min(longest);
             }
@@ -131,13 +131,13 @@ fn not_served(cluster: &Cluster, access: Access, hold: Duration, why: Option<mem
     Fatal::new("57P03", message)
 }
 
-/// No wait opens it: a person has closed it.
+/// The error for a cluster that an operator has closed. Waiting would not help the client.
 fn closed(cluster: &Cluster) -> Option<Fatal> {
     let (name, why) = (&cluster.route.name, cluster.route.closed.as_ref()?);
     Some(Fatal::new("57P03", format!("cluster {name} {why}")))
 }
 
-/// Only members' certificates open that way, and members do not come through a gateway: no wait would help.
+/// The error for physical replication. It needs a member's certificate, and members never connect through a gateway.
 pub fn no_streaming(cluster: &str) -> Fatal {
     let what = "pg_receivewal, pg_basebackup and other servers cannot stream from it";
     Fatal::new("28000", format!("cluster {cluster} streams its WAL to its own members only; {what}"))
@@ -158,7 +158,7 @@ pub async fn until_deposed(shared: &Shared, id: ClusterId, target: &Target) {
     let deposed = routes.wait_for(|table| !table.clusters.get(&id).is_some_and(|cluster| cluster.still_serves(target)));
     let ended = deposed.await.is_err();
     if ended {
-        // The table outlives all sessions; without it there is nobody left to say that it changed.
+        // The routing table outlives all sessions. If it is gone, no change can be announced any more.
         std::future::pending::<()>().await;
     }
 }

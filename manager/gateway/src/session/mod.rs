@@ -24,12 +24,12 @@ use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::server::TlsStream;
 
-/// Of the address that a client has connected to, from one cluster to another, while it waits.
+/// Limits how often a waiting client follows its address to another cluster, as in a rollback.
 const MOVES_MAX: usize = 3;
-/// What a client may send before it has heard anything; real ones send nothing.
+/// The most bytes that a client may send before the server's first answer. Real clients send none.
 const EARLY_BYTES_MAX: usize = 1024;
 
-/// Serves one connection; never fails, for nobody would hear of it.
+/// Serves one client connection. It returns no error, because no caller waits for the task.
 pub async fn serve(
     shared: Arc<Shared>,
     stream: TcpStream,
@@ -77,7 +77,7 @@ struct Session {
 }
 
 impl Session {
-    /// A cluster may take another one's place while a client waits for that one: it is served by whoever has the address.
+    /// A rollback may replace the cluster while a client waits. The client is then served by the cluster that has its address.
     async fn run(&mut self) {
         for _ in 0..MOVES_MAX {
             match self.run_on().await {
@@ -147,7 +147,7 @@ impl Session {
             tokio::select! {
                 found = &mut search => return found,
                 _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => return Err(NoMember::Told(member_search::stopped())),
-                // A client that gave up frees its place at once.
+                // A client that disconnects while waiting frees its connection slot at once.
                 read = stream.read(&mut bytes), if listen => match read {
                     Ok(0) | Err(_) => return Err(NoMember::ClientLeft),
                     Ok(length) => early.extend(&bytes[..length]),

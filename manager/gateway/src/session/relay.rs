@@ -1,5 +1,5 @@
-//! Carries messages both ways, a bounded window each, until one side ends or the session must. One task and one loop:
-//! whatever ends the session is looked at before any further byte moves.
+//! Relays messages in both directions through bounded buffers, until one side closes or the session must be cut.
+//! One task and one loop do this, so every reason to end the session is checked before the next byte moves.
 
 use super::frames::{ClientFrames, ServerFrames, Stop};
 use crate::checks::commit_watch::{CommitWatch, Withheld};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
-/// For the farewell to a member that may be frozen.
+/// The timeout for closing the connection to a member, which may be frozen.
 pub const CLOSE_DEADLINE: Duration = Duration::from_secs(1);
 
 /// How a relay ended.
@@ -51,7 +51,7 @@ struct Direction<Frames> {
     unflushed: bool,
 }
 
-/// What a step did.
+/// The result of one read, write or flush.
 enum Step {
     Moved,
     /// The reading side has ended and everything it said is written.
@@ -72,7 +72,7 @@ impl Relay {
         Self { watch, to_client, to_member }
     }
 
-    /// For a read-write session.
+    /// Makes a read-write session fail if the member turns out to be a standby.
     pub fn refuse_standby(&mut self) {
         self.to_client.frames.refuse_standby();
     }
@@ -106,24 +106,24 @@ impl Relay {
         let deposed = tokio::task::unconstrained(deposed);
         tokio::pin!(deposed);
         let mut drain = *stopping.borrow_and_update();
-        let mut member_is_deaf = false;
+        let mut member_stopped_reading = false;
         loop {
             if drain == Stopping::Now || (drain == Stopping::WhenIdle && watch.is_idle() && to_client.is_empty()) {
                 return Ended::Stopped;
             }
-            // What was taken from the client already goes on its way: the answer to it may be what is waited for.
-            let hears_client = !member_is_deaf && (to_member.has_to_write() || !watch.is_held());
+            // Bytes already read from the client are still forwarded, because the session may be waiting for the answer to them.
+            let reads_client = !member_stopped_reading && (to_member.has_to_write() || !watch.is_held());
             let moves = async {
                 tokio::select! {
                     step = to_client.step(&mut member_reads, &mut client_writes, |frames, window| frames.judge(window, watch)) => {
                         Moved::ToClient(step)
                     }
-                    step = to_member.step(&mut client_reads, &mut member_writes, |frames, window| frames.judge(window, watch)), if hears_client => {
+                    step = to_member.step(&mut client_reads, &mut member_writes, |frames, window| frames.judge(window, watch)), if reads_client => {
                         Moved::ToMember(step)
                     }
                 }
             };
-            // In this order: nothing that a deposed member says after the change of routes is written or even judged.
+            // Check for a change of leader first, so that no byte from a deposed leader is forwarded or even inspected.
             let moved = tokio::select! {
                 biased;
                 () = &mut deposed => return Ended::Deposed,
@@ -145,13 +145,13 @@ impl Relay {
                 Moved::ToClient(Ok(Step::Ended) | Err(StepError::Reading)) => return Ended::Member,
                 Moved::ToMember(Ok(Step::Ended) | Err(StepError::Reading)) => return Ended::Client,
                 Moved::ToClient(Err(StepError::Writing)) => return Ended::Client,
-                // Its last words, such as an error, may still be on their way to the client.
-                Moved::ToMember(Err(StepError::Writing)) => member_is_deaf = true,
+                // The member's last messages, such as an error, may still have to reach the client.
+                Moved::ToMember(Err(StepError::Writing)) => member_stopped_reading = true,
             }
         }
     }
 
-    /// Writes what was passed before a stop, so that a farewell may follow it.
+    /// Writes the bytes that were cleared before the relay stopped, so that a final error can follow them.
     pub async fn write_passed(&mut self, client: &mut (impl AsyncWrite + Unpin)) {
         let write = client.write_all(self.to_client.window.judged());
         if let Ok(Ok(())) = tokio::time::timeout(CLOSE_DEADLINE, write).await {

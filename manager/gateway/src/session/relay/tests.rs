@@ -40,7 +40,7 @@ async fn expect(stream: &mut DuplexStream, bytes: &[u8]) {
     assert_eq!(seen, bytes);
 }
 
-/// What is left to read once the relay has let go.
+/// Reads the remaining bytes after the relay has closed the stream.
 async fn rest(mut stream: DuplexStream) -> Vec<u8> {
     let mut seen = Vec::new();
     stream.read_to_end(&mut seen).await.unwrap();
