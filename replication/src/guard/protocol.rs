@@ -112,7 +112,7 @@ pub enum Reply {
 /// The state of the Postgres processes that a guard supervises.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GuardStatus {
-    /// The postmaster, while it runs.
+    /// The running postmaster. `None` after it has exited.
     pub postmaster: Option<ProcessId>,
     /// True if no Postgres process is left, of this or an earlier postmaster. Never true while `postmaster` is set.
     pub tree_empty: bool,

@@ -16,8 +16,8 @@ const MIB: u64 = 1 << 20;
 const OVERHEAD: u64 = 48 * MIB;
 /// Vacuum and logical decoding take this much whatever else runs. A lower limit would make them fail at each attempt.
 const BACKGROUND_MEMORY: [&str; 3] = ["maintenance_work_mem", "autovacuum_work_mem", "logical_decoding_work_mem"];
-/// These stay unlimited: a failed allocation in one of them stops recovery or the whole server. The postmaster starts them before it
-/// accepts connections and never again, because `restart_after_crash` is off.
+/// Processes without a memory limit: a failed allocation in one of them stops recovery or the whole server. The postmaster starts them
+/// before it accepts connections and never again, because `restart_after_crash` is off.
 const CRITICAL: [&str; 3] = ["startup", "checkpointer", "background writer"];
 
 impl Instance {
@@ -79,7 +79,7 @@ fn data_limit(pid: i32) -> Option<u64> {
     Some(soft.parse().unwrap_or(u64::MAX))
 }
 
-/// Three quarters of the memory beside the shared buffers. The last quarter is for the other sessions.
+/// The limit for one process: three quarters of the memory beside the shared buffers. The last quarter is for the other sessions.
 fn calc_limit(Bytes(memory): Bytes, settings: &BTreeMap<String, String>) -> u64 {
     let setting = |name: &str, unit: u64| {
         settings.iter().find(|(set, _)| set.eq_ignore_ascii_case(name)).and_then(|(_, value)| bytes_of(value, unit))
@@ -89,7 +89,7 @@ fn calc_limit(Bytes(memory): Bytes, settings: &BTreeMap<String, String>) -> u64 
     (memory.saturating_sub(buffers) / 4 * 3).max(background.saturating_add(OVERHEAD))
 }
 
-/// A memory setting (Postgres manual, "Parameter Names and Values"). `unit` applies to a bare number.
+/// Parses a memory setting into bytes (Postgres manual, "Parameter Names and Values"). `unit` applies to a bare number.
 fn bytes_of(value: &str, unit: u64) -> Option<u64> {
     let units = [("kB", KIB), ("MB", MIB), ("GB", 1 << 30), ("TB", 1 << 40), ("B", 1), ("", unit)];
     let (number, unit) = units.into_iter().find_map(|(name, unit)| Some((value.trim().strip_suffix(name)?, unit)))?;

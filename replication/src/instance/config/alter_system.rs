@@ -17,7 +17,7 @@ pub(crate) const AUTO_CONF: &str = "postgresql.auto.conf";
 
 const SYNC_NAMES: &str = "synchronous_standby_names";
 
-/// Passed on the postmaster's command line, which wins over every file. Roles and sessions can still set `synchronous_commit`.
+/// Settings on the postmaster's command line, which wins over every file. Roles and sessions can still set `synchronous_commit`.
 const PINNED: [(&str, &str); 4] =
     [("fsync", "on"), ("full_page_writes", "on"), ("synchronous_commit", "on"), ("restart_after_crash", "off")];
 

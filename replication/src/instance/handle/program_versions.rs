@@ -4,7 +4,7 @@ use crate::instance::{Instance, InstanceError};
 use crate::postgres_programs::{PostgresPrograms, Program};
 use std::time::Duration;
 
-/// The programs that must exist in `bin_dir` before a member is set up.
+/// The programs that [`Instance::check_binaries`] requires in `bin_dir`.
 const PROGRAMS: [Program; 5] =
     [Program::Postgres, Program::Initdb, Program::PgBasebackup, Program::PgRewind, Program::PgControldata];
 const VERSION_TIME_MAX: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ impl Instance {
             }
             let output =
                 programs.command(program, ["--version".to_string()]).deadline(Duration::from_secs(10)).output().await?;
-            // `postgres (PostgreSQL) 15.20 (Debian ...)`
+            // The output looks like `postgres (PostgreSQL) 15.20 (Debian ...)`
             let found = output.stdout.trim().to_string();
             let major = found.split(") ").nth(1).and_then(|version| version.split(['.', ' ']).next());
             if major.and_then(|text| text.parse().ok()) != Some(config.major) {

@@ -13,8 +13,7 @@ fn lower(settings: &BTreeMap<String, String>, are: &BTreeMap<String, u64>) -> BT
 }
 
 impl Instance {
-    /// The standby-limiting settings that the running Postgres has higher than the spec. Their values date from its start, not from its
-    /// files.
+    /// The settings such as `max_connections` whose running values, fixed at the start of Postgres, are higher than the spec's.
     pub async fn settings_above_spec(&self) -> Result<BTreeSet<String>, InstanceError> {
         let runs = self.runs_with().await?;
         Ok(lower(&self.config().settings, &runs).into_keys().map(str::to_string).collect())

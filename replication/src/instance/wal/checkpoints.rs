@@ -62,7 +62,7 @@ impl Instance {
         *under_way = Some(Checkpoints { purpose: Purpose::Promotion, task: tokio::spawn(task) });
     }
 
-    /// Writes a checkpoint.
+    /// Runs a checkpoint and waits for it, for at most ten minutes.
     pub async fn checkpoint(&self) -> Result<(), InstanceError> {
         self.checkpoints(Purpose::Asked, 1, TIME_MAX).await.map(drop)
     }
