@@ -1,4 +1,4 @@
-//! What the API needs of the node it runs on. The daemon implements it; the tests have a fake.
+//! The interface between the API and the node that it runs on. The daemon implements it, and the tests have a fake.
 
 use crate::backups::BackupService;
 use async_trait::async_trait;
@@ -31,24 +31,24 @@ pub trait Backend: Send + Sync + 'static {
     fn watch_revision(&self) -> tokio::sync::watch::Receiver<u64>;
     /// The node that leads the Raft group, as far as this one knows.
     fn controller(&self) -> Option<NodeId>;
-    /// Who votes, and whether that is enough.
+    /// The Raft group's voters, and whether they have a quorum.
     fn raft(&self) -> RaftSeen;
     /// Whether this is the admin token. Compares in constant time.
     fn authenticate(&self, bearer: &str) -> bool;
-    /// What nodes report and what the controller concludes; `None` anywhere but on the controller.
+    /// The nodes' reports and the controller's findings. Only the controller has them.
     async fn observed(&self) -> Option<Observations>;
 
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected>;
     /// Makes a cluster that begins with the data of another one.
     async fn fork_cluster(&self, source: ClusterId, asked: ForkAsked) -> Result<Accepted, Rejected>;
-    /// What came of a fork that was asked for with this id before; waits for one that is under way.
+    /// The result of an earlier request for a fork with this id. It waits if that request is still running.
     async fn fork_begun(&self, id: ClusterId, name: &str) -> Option<Result<Accepted, Rejected>>;
-    /// Has a cluster go back to what it was, and keeps what it is now.
+    /// Rolls a cluster back to an earlier state, and keeps its current state aside.
     async fn roll_back(&self, cluster: ClusterId, asked: RollBackAsked) -> Result<Accepted, Rejected>;
     /// Takes a rollback back that has not been done yet.
     async fn cancel_rollback(&self, cluster: ClusterId) -> Result<Accepted, Rejected>;
-    /// With `revision`, only if the cluster is still at that one.
-    /// With `keep` it is stopped and kept for so long, else it goes at once.
+    /// Deletes a cluster. With `keep`, it is stopped and can be undeleted for that time.
+    /// With `revision`, the request applies only if the cluster is still at that revision.
     async fn delete_cluster(
         &self,
         cluster: ClusterId,
@@ -84,13 +84,13 @@ pub trait Backend: Send + Sync + 'static {
         asked: SwitchoverAsked,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected>;
-    /// What blocks a switchover now, everything at once. Changes nothing.
+    /// Lists everything that blocks a switchover now. Changes nothing.
     async fn check_switchover(&self, cluster: ClusterId, to: Option<MemberId>) -> Result<SwitchoverChecked, Rejected>;
     /// Cancels a scheduled switchover.
     async fn cancel_switchover(&self, cluster: ClusterId, revision: Option<u64>) -> Result<Accepted, Rejected>;
     /// What a forced failover to `to` would lose, as far as is known, and whether it may be done. Changes nothing.
     async fn check_failover(&self, cluster: ClusterId, to: MemberId) -> Result<FailoverChecked, Rejected>;
-    /// Elects without the promises that are missing. `by` says who accepts the loss.
+    /// Elects a leader without the promises of unreachable members. `by` names the person who accepts the loss.
     async fn force_failover(
         &self,
         cluster: ClusterId,
@@ -105,13 +105,13 @@ pub trait Backend: Send + Sync + 'static {
     /// Replaces a member by a new one on that node, or on the best one.
     async fn move_member(&self, cluster: ClusterId, member: MemberId, to: Option<NodeId>)
     -> Result<Accepted, Rejected>;
-    /// Takes back a move whose old member is there still; with `member`, only if that one is being moved.
+    /// Cancels a move whose old member has not left yet. With `member`, only that member's move is cancelled.
     async fn cancel_move(&self, cluster: ClusterId, member: Option<MemberId>) -> Result<Accepted, Rejected>;
-    /// Where members would go now, by the decision that places them. Changes nothing.
+    /// Runs the real placement logic to show where members would go now. Changes nothing.
     async fn explain_placement(&self, asked: PlacementAsked) -> Result<PlacementExplained, Rejected>;
     /// Removes a volume of that node that no member has.
     async fn remove_volume(&self, node: NodeId, volume: VolumeId) -> Result<(), Rejected>;
-    /// Takes a snapshot of a cluster's volume, to be kept for so long. Asked for again with its id, it is the same one.
+    /// Takes a snapshot of a cluster's volume, and keeps it for `keep`. A repeated request with the same id returns the same snapshot.
     async fn take_snapshot(
         &self,
         cluster: ClusterId,
@@ -143,11 +143,11 @@ pub struct ForkAsked {
     pub members: u8,
     pub of: ForkOf,
     pub keeps_passwords: bool,
-    /// It gets a system identifier of its own.
+    /// The fork gets its own Postgres system identifier.
     pub renumbered: bool,
 }
 
-/// Where a cluster is to go back to, and under which name what it is now is kept; one that is free if absent.
+/// The target of a rollback. `keep_as` names the cluster that keeps the current state; without it, a free name is chosen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RollBackAsked {
     To {
@@ -155,13 +155,13 @@ pub enum RollBackAsked {
         snapshot: SnapshotSeen,
         keep_as: Option<String>,
     },
-    /// What was kept aside last.
+    /// Returns to the cluster that was kept aside last.
     Undo {
         keep_as: Option<String>,
     },
 }
 
-/// What a fork is made of.
+/// The source of a fork's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ForkOf {
     /// This member as it is now.
@@ -170,7 +170,7 @@ pub enum ForkOf {
     Snapshot(NodeId, SnapshotSeen),
 }
 
-/// Whose volume a snapshot is taken of.
+/// The volume to take a snapshot of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotOf {
     Member(MemberId),
@@ -187,29 +187,29 @@ pub enum SnapshotOf {
 pub enum PasswordAsked {
     /// A new one.
     Rotate,
-    /// The one that it has, which somebody has set by SQL.
+    /// Records the role's current password, which a user has set by SQL.
     TakeOver(Secret),
-    /// A new one that the user has chosen.
+    /// Sets a new password that the user has chosen.
     Set(Secret),
 }
 
 /// A switchover as asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SwitchoverAsked {
-    /// Without it, the standby that is closest when it begins.
+    /// The new leader. The default is the standby with the least lag when the switchover begins.
     pub to: Option<MemberId>,
-    /// From when and until when it may begin; at once if absent.
+    /// The earliest and latest time at which the switchover may begin. If absent, it begins at once.
     pub when: Option<(WallTime, WallTime)>,
-    /// Passes over what is only a warning.
+    /// Ignores obstacles that are only warnings.
     pub overrule: bool,
 }
 
-/// Whose placement is to be explained.
+/// The cluster whose placement is to be explained.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlacementAsked {
     /// A cluster that is not there yet.
     New(Box<ClusterSpec>),
-    /// One that is: of one more member, and of those that it has.
+    /// An existing cluster: explains its current members and one more.
     More(ClusterId),
 }
 
@@ -244,7 +244,7 @@ pub struct JoinRequest {
     pub csr_pem: String,
 }
 
-/// What a new node needs to take part.
+/// The identity, certificates and peers that a joining node receives.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinAnswer {
     pub node: NodeId,

@@ -10,7 +10,7 @@ use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, Record};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// The largest body taken: a spec with a thousand settings is a tenth of it.
+/// The largest request body. A spec with a thousand settings takes a tenth of it.
 pub const BODY_BYTES_MAX: usize = 256 * 1024;
 
 /// A JSON body.
@@ -67,7 +67,7 @@ pub(crate) fn too_large() -> Problem {
 
 fn bad_body(rejection: &JsonRejection) -> Problem {
     match rejection {
-        // What serde says names the key and the place ("unknown field `replicas`, expected one of ...").
+        // Serde's message names the key and its position ("unknown field `replicas`, expected one of ...").
         JsonRejection::JsonDataError(error) => Problem::new(
             Code::Invalid,
             format!(
@@ -168,7 +168,7 @@ fn if_match(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
 
 /// A duration as people write it: `30s`, `5m`, `1h 30m`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    // Days are 24 hours here, whatever clocks do to some of them.
+    // A day always has 24 hours here, regardless of daylight saving time.
     let days = text.strip_suffix('d').filter(|count| count.len() <= 6).and_then(|count| count.parse::<u32>().ok());
     if let Some(days) = days {
         return Ok(Duration::from_secs(u64::from(days) * 24 * 3600));

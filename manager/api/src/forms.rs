@@ -1,5 +1,5 @@
-//! What the values of requests are written like, for the API's description: whoever makes requests from it makes none that is refused for
-//! its form. Whether a value fits the others and the present state, the description's words say.
+//! The patterns and ranges of request values in the OpenAPI description, so that generated requests are never refused for their form.
+//! Rules that depend on other values or on the current state are described in prose.
 
 use crate::page::LIMIT_MAX;
 use pgstead_types::backups::REPOSITORIES_MAX;
@@ -13,7 +13,7 @@ use utoipa::openapi::path::{Operation, Parameter, PathItem};
 use utoipa::openapi::schema::{ArrayItems, Object, SchemaFormat};
 use utoipa::openapi::{OpenApi, RefOr, Schema};
 
-/// Of clusters, nodes, regions, zones and classes.
+/// The pattern for names of clusters, nodes, regions, zones and storage classes.
 const NAME: &str = "[a-z]([a-z0-9-]{0,38}[a-z0-9])?";
 /// A cluster's database and owner. Only the prefixes of Postgres' and pgstead's own roles, and a few reserved words, are refused.
 const IDENTIFIER: &str = "[ -~]{1,63}";
@@ -31,11 +31,11 @@ enum Form {
     Uuid,
     /// Nothing else is taken, though the type has more.
     Only(bool),
-    /// A list of these, so many at most.
+    /// A list of items with this pattern, and its maximum length.
     Each(String, usize),
 }
 
-/// A size: so many MB at least, by a regular expression, or GB, or TB.
+/// The pattern for a size, built from the patterns for the allowed numbers of MB, GB and TB.
 fn size(megabytes: &str, gigabytes: &str, terabytes: &str) -> String {
     let part = r"(\.[0-9]{1,9})?";
     format!("(({megabytes}) ?[Mm]|{gigabytes}{part} ?[Gg]|{terabytes} ?[Tt])([Ii]?[Bb]|[Ii])?")
@@ -50,7 +50,7 @@ fn volume_size() -> String {
     size_from("51[2-9]|5[2-9][0-9]|[6-9][0-9]{2}")
 }
 
-/// Of a field of this schema.
+/// The allowed form of a field in a schema.
 fn of_field(schema: &str, field: &str) -> Option<Form> {
     let members = usize::from(MEMBERS_MAX);
     let form = match (schema, field) {
@@ -104,7 +104,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
     Some(form)
 }
 
-/// Of a parameter in a path, a query or a header.
+/// The allowed form of a parameter in a path, a query or a header.
 fn of_parameter(parameter: &str) -> Option<Form> {
     let form = match parameter {
         "limit" => Form::Number(1, LIMIT_MAX),
@@ -112,7 +112,7 @@ fn of_parameter(parameter: &str) -> Option<Form> {
         "if-match" => Form::Text(r#"(\*|"[0-9]{1,18}")"#.into()),
         "regions" => Form::Text(format!("{NAME}(,{NAME}){{0,{}}}", REGIONS_MAX - 1)),
         "operation" => Form::Uuid,
-        // Their names are those of the spec's fields.
+        // These parameters have the same names and forms as the spec's fields.
         "members" | "survive" | "zones_min" | "storage_class" | "placement_weights" => {
             return of_field("ClusterSpec", parameter);
         }

@@ -15,7 +15,7 @@ use http_body_util::{BodyExt, Limited};
 use pgstead_types::NodeId;
 use std::sync::Arc;
 
-/// Set on a forwarded request: whoever gets it answers or refuses, and never forwards again.
+/// Marks a forwarded request. The receiving node answers or refuses it, and never forwards it again.
 pub const FORWARDED: HeaderName = HeaderName::from_static("pgstead-forwarded");
 
 pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Request, next: Next) -> Response {
@@ -69,11 +69,11 @@ pub async fn ask(
     to: NodeId,
     mut request: http::Request<Bytes>,
 ) -> Result<http::Response<Bytes>, Rejected> {
-    // What this node's router noted about the path is not the other's.
+    // Drop the path parameters that this node's router has attached to the request.
     request.extensions_mut().clear();
     let from = backend.node().to_string();
     request.headers_mut().insert(FORWARDED, HeaderValue::from_str(&from).expect("a UUID is plain text"));
-    // What belongs to one connection only is set anew by the next.
+    // These headers apply to a single connection, and the next connection sets its own.
     for name in [header::CONNECTION, header::TRANSFER_ENCODING, header::CONTENT_LENGTH, header::HOST, header::UPGRADE] {
         request.headers_mut().remove(name);
     }

@@ -1,4 +1,4 @@
-//! What every request passes: the token, the time limit, the log line, and what a panic becomes.
+//! The middleware for every request: token check, time limit, log line, and the answer after a panic.
 
 use crate::backend::Backend;
 use crate::problem::{Code, Problem};
@@ -17,7 +17,7 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(75);
 /// Lets only holders of the admin token through.
 pub async fn require_token(State(backend): State<Arc<dyn Backend>>, request: Request, next: Next) -> Response {
     if backend.record().deployment.is_none() {
-        // Its word on a token would be worth nothing. With this code clients ask another node.
+        // A node without the record cannot check the token. This code makes clients ask another node.
         return Problem::new(
             Code::NoController,
             "this node has just joined and has not received the record yet; nothing was done. Ask another node, or \
@@ -47,7 +47,7 @@ fn bearer(request: &Request) -> Option<&str> {
     (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then_some(token.trim())
 }
 
-/// Ends what takes too long, a body that never comes included.
+/// Ends a request that takes too long, including one whose body never arrives.
 pub async fn limit_time(request: Request, next: Next) -> Response {
     match tokio::time::timeout(REQUEST_TIMEOUT, next.run(request)).await {
         Ok(answer) => answer,

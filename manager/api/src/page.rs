@@ -4,7 +4,7 @@ use crate::problem::{Code, Problem};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// Without `limit`.
+/// The page size if a request has no `limit`.
 pub const LIMIT_DEFAULT: usize = 100;
 /// Keeps one answer within a few megabytes.
 pub const LIMIT_MAX: usize = 1000;

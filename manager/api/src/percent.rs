@@ -1,4 +1,4 @@
-//! Percent-encoding for URLs that are put together from what people wrote.
+//! Percent-encoding for URLs that are built from user input.
 
 /// Encodes all but RFC 3986's unreserved characters.
 pub fn encode(text: &str) -> String {

@@ -133,7 +133,7 @@ impl IntoResponse for Problem {
             answer.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         if self.code == Code::NoController {
-            // An election takes a few seconds at most; a lost majority takes a person.
+            // An election takes a few seconds at most. Only a lost majority needs an operator.
             answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("2"));
         }
         answer

@@ -1,4 +1,4 @@
-//! Puts the routes and what every request passes together.
+//! Combines the routes with the middleware.
 
 use crate::backend::Backend;
 use crate::extract::BODY_BYTES_MAX;
@@ -61,7 +61,7 @@ async fn method_not_allowed(method: http::Method, uri: http::Uri) -> Problem {
     )
 }
 
-/// Answers hold passwords and what is true only now.
+/// Forbids caching, because answers contain passwords and short-lived state.
 async fn no_store(mut answer: Response) -> Response {
     answer.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     answer

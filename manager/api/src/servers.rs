@@ -1,4 +1,4 @@
-//! Which nodes to ask: an answer names some, so that whoever knew one of them finds the others when that one is gone.
+//! Lists some nodes in a header of every answer, so that a client that knew one node can find others when that node is gone.
 
 pub use crate::authority::authority;
 
@@ -40,7 +40,7 @@ pub async fn name(State(backend): State<App>, request: Request, next: Next) -> R
     answer
 }
 
-/// Those that an answer names.
+/// The servers that an answer's header lists.
 pub fn named_in(headers: &HeaderMap) -> Vec<String> {
     let servers = headers.get(HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
     servers.split(',').filter(|server| !server.is_empty()).take(SERVERS_MAX).map(str::to_string).collect()

@@ -136,7 +136,7 @@ pub struct SpecChange {
 }
 
 impl SpecChange {
-    /// Checks a new backup schedule. The stored one may be sent again, whatever it says.
+    /// Checks a new backup schedule. The stored schedule is always accepted again.
     pub fn check_schedule(&self, stored: &ClusterSpec) -> Result<(), String> {
         self.backups.iter().filter(|new| **new != stored.backups).try_for_each(BackupSchedule::check_new)
     }
@@ -146,7 +146,7 @@ impl SpecChange {
         spec.durability = self.durability.unwrap_or(spec.durability);
         spec.survive = self.survive.unwrap_or(spec.survive);
         spec.cascade = self.cascade.unwrap_or(spec.cascade);
-        // Where no standby is to have a commit, how many it was is of no meaning any more.
+        // An asynchronous cluster waits for no standby, so its earlier `sync_replicas` is dropped.
         let before = spec.sync_replicas.filter(|_| spec.durability != Durability::Asynchronous);
         spec.sync_replicas = self.sync_replicas.or(before);
         spec.slot_wal_budget = self.slot_wal_budget.unwrap_or(spec.slot_wal_budget);

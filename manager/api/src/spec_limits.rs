@@ -6,7 +6,7 @@ use pgstead_types::spec::{ClusterSpec, OBJECTS_MAX};
 
 /// Postgres has about 400 settings. Checking 1000 takes a second, and the time grows with the square of their number.
 const SETTINGS_MAX: usize = 1000;
-/// Of a setting's name and value together. The longest real values are lists of libraries, schemas or ciphers.
+/// The limit for a setting's name and value together. The longest real values are lists of libraries, schemas or ciphers.
 const SETTING_BYTES_MAX: usize = 16 * 1024;
 
 /// Refuses a new spec that is too large. Call it before any other check, because those are slow on such a spec.
@@ -17,7 +17,7 @@ pub fn check_spec_size(spec: &ClusterSpec) -> Result<(), String> {
 }
 
 impl SpecChange {
-    /// The same for a change of the spec `held`. Values that the cluster has already may stay.
+    /// Refuses a change that makes the spec `held` too large. Values that the cluster already has may stay.
     pub fn check_size(&self, held: &ClusterSpec) -> Result<(), String> {
         let is_new = |name: &String| !held.settings.contains_key(name);
         let added = self.settings.iter().filter(|(name, value)| value.is_some() && is_new(name)).count();

@@ -23,7 +23,7 @@ struct Takes {
     body: bool,
 }
 
-/// By method in lower case and path, as the description writes them. Built by the first request that has any input.
+/// The input that each route takes, by lower-case method and path. The first request with any input builds the map.
 static ROUTES: LazyLock<BTreeMap<(String, String), Takes>> = LazyLock::new(|| {
     let description = openapi::description();
     let mut routes = BTreeMap::new();

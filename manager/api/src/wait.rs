@@ -37,7 +37,7 @@ pub async fn until<T>(
     let changes = async {
         loop {
             if revision.changed().await.is_err() {
-                // The node is stopping; what is known is the answer.
+                // The node is stopping, so answer with the current state.
                 return;
             }
             answer = look(&backend.record());

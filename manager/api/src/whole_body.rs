@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::BytesMut;
 use http_body_util::BodyExt;
 
-/// Of a body that is too large so much is read and dropped: a file that was sent by mistake. Whoever sends more may not hear why.
+/// Up to this much of an oversized body is read and discarded, so that the sender can receive the error. A larger one may get no answer.
 const DROPPED_BYTES_MAX: usize = 256 << 20;
 
 pub async fn read(request: Request, next: Next) -> Response {

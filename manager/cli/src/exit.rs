@@ -1,4 +1,4 @@
-//! How a command ends: with a documented code, and in one sentence if not well.
+//! The end of a command: a documented exit code, and one sentence if it failed.
 
 use crate::output::Output;
 use crate::plain::shown;
@@ -8,7 +8,7 @@ use pgstead_types::text::shortened;
 use std::io::{Write, stderr};
 use std::process::ExitCode;
 
-/// For `--help`.
+/// The list of exit codes for `--help`.
 pub const EXIT_CODES: &str = "Exit codes:
   0    done
   1    failed
@@ -37,7 +37,7 @@ pub struct Failure {
     pub exit: Exit,
     /// The API's code, if it was the API that said no.
     pub code: Option<Code>,
-    /// What is wrong, what was expected, what to do. Empty when there is nobody left to read it.
+    /// Says what is wrong, what was expected and what to do. It is empty if the output's reader has gone.
     pub message: String,
 }
 
@@ -114,7 +114,7 @@ impl From<ProfileError> for Failure {
 }
 
 impl From<std::io::Error> for Failure {
-    /// Of writing to the screen. Whoever closed the pipe wants to hear nothing more.
+    /// Converts a failure to write the output. A closed pipe gets no message.
     fn from(error: std::io::Error) -> Self {
         match error.kind() {
             std::io::ErrorKind::BrokenPipe => Self::failed(""),

@@ -1,6 +1,7 @@
 //! The operator's commands, as a library: the `pgstead` binary flattens `Commands` and `NodeCommands` into its own.
 //!
-//! `args` is what can be typed, `commands` does it by the API, `render` makes tables, `connection` what drivers take, `exit` is how it ends.
+//! `args` defines the command line, `commands` calls the API, and `render` makes tables. `connection` writes connection strings, and `exit`
+//! has the exit codes.
 
 mod args;
 mod commands;
@@ -31,19 +32,19 @@ use std::process::ExitCode;
 /// Does one command and answers with its exit code. Makes a runtime of its own, so call it outside of any.
 pub fn run(command: &Commands, global: &GlobalArgs) -> ExitCode {
     if let Commands::Repository(args::RepositoryCommands::NewKey) = command {
-        // It needs no deployment.
+        // Generating a key needs no deployment.
         let printed = Screen::with_real(global.output, commands::repository::print_new_key);
         return printed.map_or_else(|failure| failure.report(global.output), |()| ExitCode::SUCCESS);
     }
     enter(global, async |client, screen| commands::run(command, client, screen).await)
 }
 
-/// The same for the commands under `node` that ask the API.
+/// Runs a command under `node` that calls the API.
 pub fn run_node(command: &NodeCommands, global: &GlobalArgs) -> ExitCode {
     enter(global, async |client, screen| commands::node::run(command, client, screen).await)
 }
 
-/// The same for the commands under `backup` that ask the API.
+/// Runs a command under `backup` that calls the API.
 pub fn run_backup(command: &BackupCommands, global: &GlobalArgs) -> ExitCode {
     enter(global, async |client, screen| commands::backup::run(command, client, screen).await)
 }
@@ -62,7 +63,7 @@ fn enter(global: &GlobalArgs, work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -
         let result = Screen::with_real(global.output, |screen| runtime.block_on(work(&client, screen)));
         // Dropping it would wait for the lookup of a name that was given up long ago.
         runtime.shutdown_background();
-        // What was asked for is done. A profile that cannot be written serves as well as before.
+        // The command has finished. If the profile cannot be updated, it still works as before.
         let _ = profile.learn(&path, client.named());
         result
     })();

@@ -1,12 +1,12 @@
-//! Text from elsewhere on a person's terminal: settings, names, what Postgres said. A letter that would move the cursor, change colours or
-//! turn the line around is shown and not done.
+//! Escapes foreign text, such as settings, names and Postgres' messages, for a terminal.
+//! Characters that would move the cursor, change colours or reverse the line are shown as escapes.
 
-/// With line breaks as they are.
+/// Escapes control characters, but keeps line breaks.
 pub fn shown(text: &str) -> String {
     escape(text, |letter| letter != '\n' && is_order(letter))
 }
 
-/// For a cell of a table, or one event: what has a line for itself stays on it.
+/// Escapes control characters and line breaks, so that a table cell or an event stays on one line.
 pub fn one_line(text: &str) -> String {
     escape(text.trim_end(), is_order)
 }

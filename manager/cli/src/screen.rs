@@ -1,4 +1,4 @@
-//! Where answers go and questions come from: the terminal, or a test's buffers.
+//! The commands' input and output: the terminal, or a test's buffers.
 
 use crate::exit::Failure;
 use crate::output::Output;
@@ -8,7 +8,7 @@ use std::io::{BufRead, IsTerminal, Write};
 
 /// Tables are readable from here on; narrower terminals wrap them.
 const WIDTH_MIN: u16 = 60;
-/// For pipes and files: whoever reads a table there by lines or columns finds each row whole.
+/// The table width for pipes and files, so that no row is wrapped for a program that reads it.
 const WIDTH_UNBOUNDED: u16 = u16::MAX;
 
 pub struct Screen<'a> {
@@ -16,7 +16,7 @@ pub struct Screen<'a> {
     pub out: &'a mut dyn Write,
     pub err: &'a mut dyn Write,
     pub input: &'a mut dyn BufRead,
-    /// Somebody is there to answer a question.
+    /// A user is at the terminal and can answer questions.
     pub asks: bool,
     /// Progress may be drawn over itself.
     pub draws: bool,
@@ -38,7 +38,7 @@ impl Screen<'_> {
         })
     }
 
-    /// The API's JSON for programs, what `table` makes of it for people.
+    /// Prints the value as JSON, or as the table that `table` renders.
     pub fn show<T: Serialize>(&mut self, value: &T, table: impl FnOnce(&T, u16) -> String) -> Result<(), Failure> {
         match self.output {
             Output::Table => self.text(&shown(&table(value, self.width))),
@@ -60,7 +60,7 @@ impl Screen<'_> {
         }
     }
 
-    /// As it is.
+    /// Prints text without escaping it.
     pub fn text(&mut self, text: &str) -> Result<(), Failure> {
         writeln!(self.out, "{}", text.trim_end_matches('\n'))?;
         Ok(self.out.flush()?)
@@ -71,7 +71,7 @@ impl Screen<'_> {
         Ok(writeln!(self.err, "warning: {}", shown(text))?)
     }
 
-    /// For people only, beside the answer.
+    /// Prints a remark to stderr, unless the output is JSON.
     pub fn note(&mut self, text: &str) -> Result<(), Failure> {
         if self.output == Output::Table {
             writeln!(self.err, "{}", shown(text))?;

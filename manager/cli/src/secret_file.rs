@@ -9,7 +9,8 @@ use std::str::FromStr;
 
 const BYTES_MAX: u64 = 64 << 10;
 
-/// `input` is what a file named `-` stands for. An error names the option and not the path, which may be the secret itself.
+/// Reads a secret from a file, or from `input` if the path is `-`. An error names the option and not the path, which may be the secret
+/// itself.
 pub fn read<T: FromStr<Err: Display>>(option: &str, path: &Path, input: &mut dyn BufRead) -> Result<T, Failure> {
     let bad = |why: &dyn Display| Failure::usage(format!("the file given with {option} cannot be used: {why}"));
     let mut bytes = Vec::new();

@@ -6,7 +6,7 @@ use crate::spec_file;
 use pgstead_types::spec::ClusterSpec;
 use std::io::BufRead;
 
-/// `input` is what a file named `-` stands for.
+/// Builds a spec from the arguments and the spec file. The file name `-` reads from `input`.
 pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, Failure> {
     let mut spec = match &args.file {
         Some(path) => spec_file::read(path, input, &args.name)?,

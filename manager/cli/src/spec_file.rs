@@ -19,16 +19,16 @@ enum Form {
 
 /// `-` is standard input. The cluster gets this name, which the spec may leave out.
 pub fn read(path: &Path, input: &mut dyn BufRead, name: &str) -> Result<ClusterSpec, Failure> {
-    // With the key: what is wrong with a value does not say whose it is.
+    // Track the key, because an error about a value does not name it.
     serde_path_to_error::deserialize(fields(path, input, name)?).map_err(|error| unusable(path, &error.to_string()))
 }
 
-/// What a spec says of a cluster that is there. Fields that it leaves out stay as they are; a table of settings is all of them.
+/// Reads a spec file as a change of an existing cluster. Omitted fields stay unchanged, but a table of settings replaces all settings.
 pub fn read_change(path: &Path, input: &mut dyn BufRead, held: &ClusterSpec) -> Result<SpecChange, Failure> {
     let mut value = fields(path, input, &held.name)?;
     let said = value.as_object_mut().ok_or_else(|| unusable(path, "it is not an object; expected fields"))?;
     said.remove("name");
-    // It was chosen when the cluster was made, and comes along where a spec is saved.
+    // pgstead chose this value when it created the cluster, and a saved spec includes it.
     said.remove("memory_default");
     let present = serde_json::to_value(held).map_err(|error| unusable(path, &error.to_string()))?;
     for fixed in ["database", "owner", "on_leader_crash", "postgres", "locale", "encoding"] {
@@ -101,7 +101,7 @@ pub fn flatten_settings(fields: &mut Map<String, Value>) -> Result<(), String> {
     Ok(())
 }
 
-/// By the name; by the first letter where there is no name that says it.
+/// Detects the file's format from its extension, or else from its first character.
 fn form(path: &Path, text: &str) -> Result<Form, String> {
     let ending = path.extension().map(|ending| ending.to_string_lossy().to_ascii_lowercase());
     match ending.as_deref() {

@@ -1,4 +1,4 @@
-//! Waiting for long work, with progress for whoever watches. The work does not need the waiter.
+//! Waits for a long operation and shows its progress. The operation continues if the command stops waiting.
 
 use crate::exit::{Exit, Failure};
 use crate::plain::one_line;
@@ -13,11 +13,11 @@ use pgstead_api::view::{
 use pgstead_types::{BackupId, OperationId, Tick};
 use std::time::Duration;
 
-/// Progress is looked at so often: a person sees it move, and a hundred waiters cost the controller nothing.
+/// The interval for polling progress. A user sees it move, and a hundred waiting commands do not load the controller.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// An election or a restarted daemon is over by then; longer, and the watcher should know.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// By then every node that can be asked has applied what the controller has recorded.
+/// Within this time, every reachable node has applied the entries that the controller has recorded.
 const NEWS_PATIENCE: Duration = Duration::from_secs(3);
 const NEWS_AGAIN: Duration = Duration::from_millis(200);
 
@@ -46,7 +46,7 @@ pub async fn for_end(
     let mut progress = Progress::begin(screen);
     let ended = tokio::select! {
         ended = watch(client, id, timeout, &mut progress) => ended,
-        // Without a handler for it the process just ends, which harms nothing.
+        // If the Ctrl-C handler cannot be installed, the signal simply ends the process, which is harmless.
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
             Exit::Interrupted,
             format!("interrupted; the work goes on: follow it with `pgstead operation wait {id}`"),
@@ -86,7 +86,7 @@ async fn watch(
                 let joint = if steps.is_empty() { "" } else { "; " };
                 progress.say(&format!("{said}{joint}{steps}"))?;
             }
-            // Accepted a moment ago, and answered by a node that has not heard of it.
+            // The operation was just accepted, and the answering node has not applied it yet.
             Err(ClientError::Problem(problem))
                 if problem.code == Code::NotFound && Tick::now().since(began) < NEWS_PATIENCE.min(timeout) =>
             {
@@ -148,7 +148,7 @@ pub async fn for_answer<T>(
 async fn watch_copies(client: &Client, cluster: &str, progress: &mut Progress<'_, '_>) -> Result<(), Failure> {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        // Whatever cannot be seen now is told by the answer.
+        // Ignore a failed poll, because the request's own answer reports any problem.
         let Ok(seen) = client.cluster(cluster).await else { continue };
         for finding in seen.findings.iter().filter(|finding| finding.code == "copying") {
             let member = finding.member.as_deref().unwrap_or(cluster);

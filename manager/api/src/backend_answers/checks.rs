@@ -4,7 +4,7 @@ use pgstead_types::placement::{Judged, Judgement};
 use pgstead_types::record::ForcedLoss;
 use pgstead_types::{Epoch, Finding, MemberId, NodeId, Position};
 
-/// What placement would do now.
+/// The result of a placement dry run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementExplained {
     pub judgement: Judgement,
@@ -17,7 +17,7 @@ pub struct PlacementExplained {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PresentJudged {
     pub member: MemberId,
-    /// Its own node.
+    /// The evaluation of the member's current node.
     pub at: Judged,
     pub better: Option<NodeId>,
 }
@@ -32,7 +32,7 @@ pub struct SwitchoverChecked {
     pub findings: Vec<Finding>,
 }
 
-/// What a forced failover would be now.
+/// The expected result of a forced failover.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FailoverChecked {
     pub epoch: Epoch,

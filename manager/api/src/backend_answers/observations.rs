@@ -1,4 +1,4 @@
-//! What the controller has seen of nodes and members. None of it is in the record.
+//! The controller's observations of nodes and members. They are not part of the record.
 
 use pgstead_types::backups::ArchiveSeen;
 use pgstead_types::report::MemberReport;
@@ -10,34 +10,34 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftSeen {
     pub voters: BTreeSet<NodeId>,
-    /// Why nothing can be recorded now, with whom it takes.
+    /// If the Raft group has no quorum, the reason and the voters that are needed.
     pub no_quorum: Option<String>,
 }
 
-/// What the controller holds of the nodes' reports.
+/// The latest reports of all nodes, as the controller holds them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observations {
     pub at: WallTime,
     pub nodes: BTreeMap<NodeId, NodeSeen>,
     pub members: BTreeMap<MemberId, MemberSeen>,
-    /// Of the controller's decisions and of the nodes themselves. Members' own are in their reports.
+    /// The findings of the controller and of the nodes. The members' findings are in their reports.
     pub findings: Vec<Finding>,
-    /// Of the nodes that have looked at theirs.
+    /// The storage of each node that has reported it.
     pub storage: BTreeMap<NodeId, StorageSeen>,
-    /// From the nodes of the present leaders.
+    /// The state of each cluster's backups, as its current leader's node reports it.
     pub archives: Vec<ArchiveSeen>,
 }
 
 /// A node as the controller sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeSeen {
-    /// It reports, and it answers. False also while nothing was heard of it since the controller began.
+    /// The node reports and answers. It is also false until the node's first report to this controller.
     pub reachable: bool,
     /// Time since its last report; `None` when there was none since the controller began.
     pub silent_ms: Option<u64>,
     /// Why the controller cannot reach it, though it reports.
     pub unreached: Option<String>,
-    /// Of its daemon; `None` where it does not say.
+    /// The version of the node's daemon, if it reports one.
     pub version: Option<String>,
 }
 
@@ -47,6 +47,6 @@ pub struct MemberSeen {
     pub report: MemberReport,
     /// Time since it arrived at the controller.
     pub age_ms: u64,
-    /// Its node is, as the controller judges.
+    /// The controller considers the member's node reachable.
     pub reachable: bool,
 }

@@ -12,7 +12,7 @@ pub enum Rejected {
     Refused(#[from] Refusal),
     #[error(transparent)]
     BadSpec(#[from] SpecError),
-    /// Well formed, and it cannot be, for example a name, a lifetime or a signing request.
+    /// The request is well-formed but has an invalid value, such as a name, a lifetime or a signing request.
     #[error("{why}")]
     Invalid { why: String },
     #[error("no {what} {id:?} in this deployment")]
@@ -31,7 +31,7 @@ pub enum Rejected {
     /// Another node could not be reached, and nothing was sent.
     #[error("node {node} cannot be reached: {why}")]
     Unreachable { node: NodeId, why: String },
-    /// It may or may not have been done.
+    /// The request may or may not have taken effect.
     #[error("the outcome is unknown: {why}")]
     Unknown { why: String },
     #[error("{why}")]

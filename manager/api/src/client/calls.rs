@@ -33,7 +33,7 @@ use uuid::Uuid;
 #[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(untagged)]
 pub enum Updated {
-    // First, because only this one has the field `changed`.
+    // Serde tries this variant first, because only it has the field `changed`.
     Unchanged(UnchangedView),
     Changed(AcceptedView),
 }
@@ -56,16 +56,16 @@ impl Client {
     pub async fn move_member(&self, cluster: &str, body: &MoveBody) -> Result<AcceptedView, ClientError> {
         self.post(&format!("/v1/clusters/{}/move", encode(cluster)), body, None).await
     }
-    /// Not once the old member has left.
+    /// Cancels a move. That is impossible once the old member has left.
     pub async fn cancel_move(&self, cluster: &str, member: &str) -> Result<AcceptedView, ClientError> {
         let path = format!("/v1/clusters/{}/move?member={}", encode(cluster), encode(member));
         parse(self.answer(Ask { method: Method::DELETE, ..Ask::get(&path) }).await?)
     }
-    /// Of one more member of a cluster, and of those that it has.
+    /// Explains the placement of a cluster's current members and of one more.
     pub async fn placement(&self, cluster: &str) -> Result<PlacementView, ClientError> {
         self.get(&format!("/v1/clusters/{}/placement", encode(cluster))).await
     }
-    /// Of a cluster that is not there yet.
+    /// Explains where the members of a new cluster would be placed.
     pub async fn placement_of_new(&self, asked: &PlacementParams) -> Result<PlacementView, ClientError> {
         let PlacementParams { members, regions, zones_min, survive, storage_class, placement_weights } = asked;
         let asked = [
@@ -100,18 +100,18 @@ impl Client {
     pub async fn roll_back(&self, cluster: &str, body: &RollBackBody) -> Result<AcceptedView, ClientError> {
         self.post(&format!("/v1/clusters/{}/rollback", encode(cluster)), body, None).await
     }
-    /// Not once it is done.
+    /// Cancels a rollback that has not completed.
     pub async fn cancel_rollback(&self, cluster: &str) -> Result<AcceptedView, ClientError> {
         let path = format!("/v1/clusters/{}/rollback", encode(cluster));
         parse(self.answer(Ask { method: Method::DELETE, ..Ask::get(&path) }).await?)
     }
-    /// With `revision`, only if the cluster is still at that one.
+    /// Deletes a cluster permanently. With `revision`, the cluster must still be at that revision.
     pub async fn delete_cluster(&self, cluster: &str, revision: Option<u64>) -> Result<AcceptedView, ClientError> {
         let path = format!("/v1/clusters/{}", encode(cluster));
         let ask = Ask { method: Method::DELETE, revision, ..Ask::get(&path) };
         parse(self.answer(ask).await?)
     }
-    /// It is stopped, and can be given back for so long.
+    /// Stops a cluster and marks it as deleted. It can be undeleted during `keep`.
     pub async fn delete_cluster_for_now(&self, cluster: &str, keep: Duration) -> Result<AcceptedView, ClientError> {
         let body = TrashBody { keep: format!("{}s", keep.as_secs()) };
         self.post(&format!("/v1/clusters/{}/trash", encode(cluster)), &body, None).await
@@ -148,11 +148,11 @@ impl Client {
         let path = format!("/v1/clusters/{}/restart", encode(cluster));
         parse(self.answer(Ask { method: Method::POST, revision, ..Ask::get(&path) }).await?)
     }
-    /// What a change would do; nothing is done.
+    /// Shows what a change of the spec would do, without applying it.
     pub async fn check_update(&self, cluster: &str, change: &SpecChange) -> Result<UpdateCheckView, ClientError> {
         self.post_slow(&format!("/v1/clusters/{}/check-update", encode(cluster)), change).await
     }
-    /// In the next maintenance window.
+    /// Schedules a restart for the next maintenance window.
     pub async fn plan_restart(&self, cluster: &str) -> Result<AcceptedView, ClientError> {
         let path = format!("/v1/clusters/{}/restart/planned", encode(cluster));
         parse(self.answer(Ask { method: Method::POST, ..Ask::get(&path) }).await?)
@@ -179,7 +179,7 @@ impl Client {
         let to = to.map(|to| format!("&to={}", encode(to))).unwrap_or_default();
         self.get(&format!("/v1/clusters/{}/switchover/check?undo={undo}{to}", encode(cluster))).await
     }
-    /// Takes back one that was asked for later.
+    /// Cancels a scheduled switchover.
     pub async fn cancel_switchover(&self, cluster: &str) -> Result<AcceptedView, ClientError> {
         let path = format!("/v1/clusters/{}/switchover", encode(cluster));
         parse(self.answer(Ask { method: Method::DELETE, ..Ask::get(&path) }).await?)
@@ -198,7 +198,7 @@ impl Client {
     pub async fn connection(&self, cluster: &str) -> Result<ConnectionView, ClientError> {
         self.get(&format!("/v1/clusters/{}/connection", encode(cluster))).await
     }
-    /// Of a role whose password is recorded, to a database.
+    /// The connection strings for a database and a role whose password is recorded.
     pub async fn connection_of(&self, cluster: &str, asked: &ConnectionParams) -> Result<ConnectionView, ClientError> {
         let ConnectionParams { role, database } = asked;
         let asked = [("role", role), ("database", database)]
@@ -231,7 +231,7 @@ impl Client {
     pub async fn create_database(&self, cluster: &str, asked: &CreateDatabase) -> Result<ChangedView, ClientError> {
         self.post_slow(&objects(cluster, "databases", None), asked).await
     }
-    /// With all its data. `force`: sessions in it are ended.
+    /// Drops a database with all its data. With `force`, its sessions are terminated first.
     pub async fn drop_database(&self, cluster: &str, name: &str, force: bool) -> Result<ChangedView, ClientError> {
         self.drop(&format!("{}?force={force}", objects(cluster, "databases", Some(name)))).await
     }
@@ -242,7 +242,7 @@ impl Client {
     pub async fn create_extension(&self, cluster: &str, asked: &CreateExtension) -> Result<ChangedView, ClientError> {
         self.post_slow(&objects(cluster, "extensions", None), asked).await
     }
-    /// In the cluster's own database if none is named.
+    /// Updates an extension in `database`, or by default in the cluster's own database.
     pub async fn update_extension(
         &self,
         cluster: &str,
@@ -253,7 +253,7 @@ impl Client {
         let path = format!("{}/update{database}", objects(cluster, "extensions", Some(name)));
         parse(self.answer(Ask { method: Method::POST, timeout: COPY_TIMEOUT, ..Ask::get(&path) }).await?)
     }
-    /// From the cluster's own database if none is named. `cascade`: with whatever uses it.
+    /// Drops an extension, by default from the cluster's own database. `cascade` also drops dependent objects.
     pub async fn drop_extension(
         &self,
         cluster: &str,
@@ -276,7 +276,7 @@ impl Client {
     pub async fn volumes(&self) -> Result<Vec<VolumeView>, ClientError> {
         self.all("/v1/volumes").await
     }
-    /// One that no member has, with all its data.
+    /// Deletes a volume that belongs to no member, with all its data.
     pub async fn remove_volume(&self, volume: VolumeId) -> Result<(), ClientError> {
         let path = format!("/v1/volumes/{volume}");
         self.answer(Ask { method: Method::DELETE, ..Ask::get(&path) }).await.map(|_| ())
@@ -323,7 +323,7 @@ impl Client {
     }
 }
 
-/// Of a cluster's roles, databases or extensions.
+/// The API path of a cluster's roles, databases or extensions.
 fn objects(cluster: &str, kind: &str, name: Option<&str>) -> String {
     let name = name.map(|name| format!("/{}", encode(name))).unwrap_or_default();
     format!("/v1/clusters/{}/{kind}{name}", encode(cluster))

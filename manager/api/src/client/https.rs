@@ -16,10 +16,10 @@ use tokio_rustls::TlsConnector;
 /// A dead host answers nothing; the next server is tried soon, and a slow one still gets its chance.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Where a node's API is.
+/// The address of a node's API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
-    /// Without brackets.
+    /// The host name or IP address. An IPv6 address has no brackets.
     pub host: String,
     pub port: u16,
 }
@@ -121,7 +121,7 @@ async fn dial(server: &Server, tls: &Arc<ClientConfig>) -> Result<SendRequest<Fu
     let stream = TlsConnector::from(tls.clone()).connect(name, tcp).await.map_err(tls_error)?;
     let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(ConnectError::Http)?;
     tokio::spawn(async move {
-        // Its end shows as an error of the request under way, or not at all.
+        // If the connection ends during a request, that request reports the error.
         let _ended = connection.await;
     });
     Ok(sender)

@@ -1,7 +1,7 @@
 //! The typed client: asks the servers of a profile in turn, over TLS that is pinned to the deployment's CA.
 //!
-//! A server that cannot be reached, or that knows no controller, has done nothing, so the next one is asked. Once a
-//! write may have been sent, it is never sent again by itself, unless it has an id by which it is known as the same one.
+//! If a server is unreachable or knows no controller, it has done nothing, and the client asks the next one.
+//! A write that may have been sent is retried only if it has an id that makes the repetition harmless.
 
 mod answer;
 mod backups;
@@ -31,9 +31,9 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// What a node needs for an answer that it does not hold back on purpose, a forward included.
+/// The timeout for a normal request, including a forward to the controller.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Where storage may have to copy data first, or Postgres is started for an answer: a node answers such a request after 75 s at the latest, that it goes on.
+/// The timeout for requests that may copy data or start Postgres. After at most 75 s, a node answers that the work continues.
 const COPY_TIMEOUT: Duration = Duration::from_secs(90);
 /// While every node says that there is no controller, and so that nothing was done: an election of Raft is over in a second,
 /// on a busy host in a few.
@@ -50,13 +50,13 @@ const PATH_BYTES_MAX: usize = 4096;
 /// Asks one deployment.
 pub struct Client {
     servers: Vec<Server>,
-    /// So many of them are a person's choice. The others were named by the deployment, and may be out of reach from here.
+    /// The number of leading `servers` that the user has configured. The deployment named the others, which may be unreachable from here.
     chosen: usize,
     tls: Arc<ClientConfig>,
     token: Option<Secret>,
-    /// By the last answer that named any.
+    /// The servers that the deployment named in its latest answer.
     named: std::sync::Mutex<Vec<String>>,
-    /// The last good connection, with its server's place in the list.
+    /// The last good connection, with its server's index in `servers`.
     kept: Mutex<Option<(usize, SendRequest<Full<Bytes>>)>>,
 }
 
@@ -76,7 +76,7 @@ impl Client {
         Ok(Self { chosen, ..Self::with(&servers, &profile.ca_pem, Some(profile.token.clone()))? })
     }
 
-    /// Without an admin token, for `join`.
+    /// Creates a client without an admin token, for `join`.
     pub fn anonymous(servers: &[String], ca_pem: &str) -> Result<Self, ClientError> {
         Self::with(servers, ca_pem, None)
     }
@@ -116,14 +116,14 @@ impl Client {
         self.ask_with(Ask { method: Method::POST, timeout: COPY_TIMEOUT, ..Ask::get(path) }, body).await
     }
 
-    /// For what may be asked again: it has an id.
+    /// Sends a request that has an id, and repeats it while its outcome is unknown.
     async fn post_long<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, ClientError> {
         let (mut sent, mut silent_since) = (false, None);
         loop {
             let ask = Ask { method: Method::POST, timeout: COPY_TIMEOUT, ..Ask::get(path) };
             let answer = self.ask_with(ask, body).await;
             match &answer {
-                // It goes on there.
+                // The server is still working on the request.
                 Err(ClientError::Problem(problem)) if problem.code == Code::OutcomeUnknown => {
                     (sent, silent_since) = (true, None);
                 }
@@ -182,7 +182,7 @@ impl Client {
         loop {
             let last = Tick::now().since(begun) >= ELECTION_PATIENCE;
             match self.answer_once(&ask, last).await {
-                // Nothing was done, and the nodes are electing or have not heard of the outcome.
+                // Nothing was done. The nodes are electing a controller, or do not know the result yet.
                 Err(ClientError::Problem(problem))
                     if matches!(problem.code, Code::NoController | Code::ControllerUnreachable) && !last =>
                 {
@@ -193,7 +193,8 @@ impl Client {
         }
     }
 
-    /// `everywhere`: also at servers that nobody has chosen, where one that was chosen knows no controller.
+    /// Asks the servers in turn. With `everywhere`, it also tries servers that the user did not configure after a configured one knew no
+    /// controller.
     async fn answer_once(&self, ask: &Ask<'_>, everywhere: bool) -> Result<Answer, ClientError> {
         let mut tried = Vec::new();
         let mut refused = None;
@@ -221,7 +222,7 @@ impl Client {
             };
             let mut result = self.send(server, &mut sender, ask).await;
             if reused && result.is_err() {
-                // Only reads get here: once more on a new connection.
+                // Only reads get here, so it is safe to retry once on a new connection.
                 match https::connect(server, &self.tls).await {
                     Ok(fresh) => {
                         sender = fresh;

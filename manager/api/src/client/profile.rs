@@ -1,4 +1,4 @@
-//! How to reach a deployment and prove that one may: a file that only its owner can read.
+//! The profile: a file with a deployment's servers, CA and admin token, which only its owner may read.
 
 use pgstead_types::Secret;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 pub struct Profile {
     /// `https://host:port`, tried in turn.
     pub servers: Vec<String>,
-    /// Those that the deployment has named last, tried after these. [`Profile::learn`] writes them.
+    /// The servers that the deployment last named, which are tried after `servers`. [`Profile::learn`] writes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named: Vec<String>,
     /// The deployment's CA; no other is trusted.
@@ -47,7 +47,7 @@ pub enum ProfileError {
 }
 
 impl Profile {
-    /// `given` (from `--profile` or `PGSTEAD_PROFILE`), or the default place.
+    /// The profile's path: `given` (from `--profile` or `PGSTEAD_PROFILE`), or the default.
     pub fn path(given: Option<&Path>) -> Result<PathBuf, ProfileError> {
         if let Some(path) = given {
             return Ok(path.to_path_buf());
@@ -62,7 +62,7 @@ impl Profile {
             std::io::ErrorKind::NotFound => ProfileError::Missing(path.to_path_buf()),
             _ => io(error),
         })?;
-        // Of the opened file, so that it is the one that is read.
+        // Check the mode of the opened file, so that the checked file is the one that is read.
         let mode = file.metadata().map_err(io)?.mode() & 0o777;
         if mode & 0o077 != 0 {
             return Err(ProfileError::Exposed { path: path.to_path_buf(), mode });
@@ -77,14 +77,14 @@ impl Profile {
         Ok(profile)
     }
 
-    /// Keeps what the deployment has `named`, so that commands find it also when the servers of the profile are gone. Nothing is
-    /// written where nothing is new, nor over the profile of somebody else.
+    /// Saves the servers that the deployment has named, so that commands still work when the configured servers are gone.
+    /// It writes nothing if the list is unchanged, or if another user owns the profile.
     pub fn learn(&self, path: &Path, named: Vec<String>) -> Result<(), ProfileError> {
         if named.is_empty() || named == self.named {
             return Ok(());
         }
         let io = |source| ProfileError::Io { path: path.to_path_buf(), source };
-        // What a link names is written, and the link stays.
+        // Write to the target of a symbolic link, so that the link stays.
         let path = path.canonicalize().map_err(io)?;
         let mine = std::fs::metadata(&path).map_err(io)?.uid() == rustix::process::geteuid().as_raw();
         // A command may have run for days, and this be the profile of another deployment by now.
@@ -116,7 +116,7 @@ impl Profile {
         text.push(b'\n');
         let written = file.write_all(&text).and_then(|()| file.sync_all());
         written.and_then(|()| std::fs::rename(&beside, path)).map_err(|error| {
-            // It holds the token. What is wrong is told already.
+            // Remove the temporary file, because it holds the token. The original error is the one to report.
             let _ = std::fs::remove_file(&beside);
             io(error)
         })

@@ -41,7 +41,7 @@ pub fn acceptor(ca: &Ca) -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(tls))
 }
 
-/// Serves `fake` for as long as the runtime lives; answers where.
+/// Serves `fake` until the runtime ends, and returns its URL.
 pub async fn serve(fake: &Arc<Fake>, ca: &Ca) -> String {
     let acceptor = acceptor(ca);
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");

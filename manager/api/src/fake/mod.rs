@@ -40,7 +40,7 @@ pub use sample::{APP, PASSWORD, member, node};
 pub use sample::{observations, orphan, record};
 
 pub const TOKEN: &str = "the-admin-token";
-/// The password that a role has, and nobody has recorded.
+/// A role's password that was set by SQL and is not in the record.
 pub const SET_BY_SQL: &str = "set-by-sql";
 pub const CONSUMER_PASSWORD: &str = "consumers-word";
 
@@ -57,16 +57,16 @@ pub struct State {
     pub raft: RaftSeen,
     pub observed: Option<Observations>,
     pub peers: BTreeMap<NodeId, Router>,
-    /// What each forward was, as `METHOD path`.
+    /// The forwarded requests, as `METHOD path`.
     pub forwarded: Vec<String>,
     pub not_ready: Option<String>,
-    /// What stands in the way of a change of leader.
+    /// The findings that block a change of leader.
     pub in_the_way: Vec<Finding>,
-    /// What somebody else changes between the reading of the record and the next change of a spec.
+    /// A concurrent change that is applied between the reading of the record and the next change of a spec.
     pub meanwhile: Option<ClusterChange>,
-    /// The next snapshots and forks take longer than an answer may, which comes after so long and says so.
+    /// Delays for the next snapshot and fork requests. After each, the answer says that the outcome is unknown.
     pub late: Vec<Duration>,
-    /// By which ids snapshots and forks were asked for.
+    /// The ids with which snapshots and forks were requested.
     pub asked_by: Vec<String>,
     /// Roles, databases and extensions by kind and name.
     pub made: BTreeSet<(&'static str, String)>,
@@ -87,7 +87,7 @@ impl Fake {
         Err(Rejected::Unknown { why: "no answer came in time".into() })
     }
 
-    /// One that has joined a moment ago and knows nothing yet.
+    /// A node that has just joined and has an empty record.
     pub fn blank(me: u128) -> Arc<Self> {
         let fake = Self::new(me);
         *fake.record.lock().expect("no test panics while it holds the record") = Arc::default();
@@ -318,7 +318,7 @@ impl Backend for Fake {
             consumer_password,
         })
     }
-    /// It knows two settings, and refuses what is no number.
+    /// The fake knows two settings, and refuses values that are not numbers.
     async fn check_update(&self, _: ClusterId, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
         match spec.setting("max_connections") {
             Some(value) if value.parse::<u32>().is_err() => Err(Rejected::Invalid {
@@ -330,7 +330,7 @@ impl Backend for Fake {
             None => Ok(BTreeSet::new()),
         }
     }
-    /// It has the owner, and what it is asked to make.
+    /// The fake has the cluster's owner, and the objects that were created through it.
     async fn objects(&self, cluster: ClusterId, asked: ObjectsAsked) -> Result<ObjectsAnswer, Rejected> {
         let spec = self.record().clusters[&cluster].spec.clone();
         let made = &mut self.state().made;
@@ -383,7 +383,7 @@ impl Backend for Fake {
             | ObjectsAsked::Verifiers => Err(Rejected::Invalid { why: "nobody asks that of it".into() }),
         }
     }
-    /// It knows the password that somebody has set by SQL.
+    /// The fake knows one password that was set by SQL.
     async fn change_password(&self, cluster: ClusterId, role: String, asked: PasswordAsked) -> Result<bool, Rejected> {
         let password = match asked {
             PasswordAsked::Rotate => Secret::new("a-new-one"),

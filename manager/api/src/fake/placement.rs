@@ -1,4 +1,4 @@
-//! Placement as the fake sees it: nodes in their order, one that is away and one that has a member.
+//! The fake's placement: nodes in a fixed order, of which one is unreachable and one has a member.
 
 use crate::backend::{PlacementAsked, PlacementExplained, PresentJudged};
 use pgstead_types::placement::{Against, Judged, Judgement, Load, PlacementWeights, Terms};

@@ -1,4 +1,4 @@
-//! A record with a cluster of three, and what is seen of it.
+//! A sample record with a cluster of three members, and matching observations.
 
 use crate::backend::{MemberSeen, NodeSeen, Observations};
 use pgstead_types::record::{
@@ -116,11 +116,11 @@ fn seen(n: u128) -> NodeSeen {
     NodeSeen { reachable: true, silent_ms: Some(120), unreached: None, version }
 }
 
-/// Everybody well: member 1 leads, members 2 and 3 stream, 3 a little behind.
+/// Observations of a healthy cluster: member 1 leads, members 2 and 3 stream, and 3 lags a little.
 pub fn observations(record: &Record) -> Observations {
     let cluster = &record.clusters[&APP];
     let flushed = Lsn(0x0200_0000);
-    let first_life = |n| Incarnation { member: member(n), number: 1 };
+    let first_incarnation = |n| Incarnation { member: member(n), number: 1 };
     let config = cluster.config();
     let report = |n: u128, postgres: PostgresSeen| MemberReport {
         revision: 1,
@@ -130,7 +130,7 @@ pub fn observations(record: &Record) -> Observations {
         volume_size: None,
         wal_volume_size: None,
         data: DataSeen::Present(DataIdentity {
-            incarnation: first_life(n),
+            incarnation: first_incarnation(n),
             system_identifier: "7411".into(),
             postgres_major: 15,
         }),
@@ -155,8 +155,8 @@ pub fn observations(record: &Record) -> Observations {
         findings: vec![],
     };
     let sender = |n: u128, behind: u64| SenderSeen {
-        name: first_life(n).to_string(),
-        incarnation: Some(first_life(n)),
+        name: first_incarnation(n).to_string(),
+        incarnation: Some(first_incarnation(n)),
         streaming: true,
         flushed: Some(Lsn(flushed.0 - behind)),
         replayed: Some(Lsn(flushed.0 - behind)),
@@ -171,8 +171,8 @@ pub fn observations(record: &Record) -> Observations {
         access: ClientAccess::Open,
         read_only: false,
         sync_set: config.map(|config| SyncSet { ..config.sync_set.clone() }),
-        admitted: [first_life(2), first_life(3)].into(),
-        slots: [first_life(2), first_life(3)].into(),
+        admitted: [first_incarnation(2), first_incarnation(3)].into(),
+        slots: [first_incarnation(2), first_incarnation(3)].into(),
         senders: vec![sender(2, 0), sender(3, 4096)],
     });
     let standby = |behind: u64| {
@@ -209,7 +209,7 @@ pub fn observations(record: &Record) -> Observations {
         failover: true,
         ..slot("warehouse".into(), SlotKind::Logical, 3 << 20)
     };
-    let of_member = |n: u128, kept: u64| slot(first_life(n).to_string(), SlotKind::Physical, kept);
+    let of_member = |n: u128, kept: u64| slot(first_incarnation(n).to_string(), SlotKind::Physical, kept);
     let copies = SlotsSeen {
         budget: Some(pgstead_types::Bytes(4 << 30)),
         slots: vec![SlotSeen { synced: true, ..followed.clone() }],

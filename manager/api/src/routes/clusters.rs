@@ -24,7 +24,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// Changes that somebody else makes meanwhile are waited out so often.
+/// How often a change of the spec is retried after a concurrent change.
 const TRIES: usize = 10;
 
 pub(crate) fn routes() -> OpenApiRouter<App> {
@@ -191,7 +191,7 @@ async fn update(
             (cluster.id, spec, change.restart, cluster.revision)
         };
         spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
-        // At the revision that it was made from: what somebody else has changed meanwhile stays changed.
+        // Apply the spec only at the revision that it was derived from, so that a concurrent change is not overwritten.
         match app.update_cluster(cluster, spec, restart, Some(read_at)).await {
             Err(Rejected::Refused(Refusal::StaleRevision { .. })) if revision.is_none() => {}
             answer => return Ok(accepted(answer?)),

@@ -17,8 +17,8 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// A switchover at a time may begin up to so much later; after that it is missed. Long enough for a change of controller and
-/// a standby that catches up, short enough that nobody is surprised.
+/// A scheduled switchover may begin this much late, and is missed after that. The time allows for a change of controller and for a standby
+/// to catch up, but is short enough not to surprise an operator.
 const LATE_MAX: Duration = Duration::from_secs(300);
 /// A time farther off is a slip.
 const AHEAD_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
@@ -73,7 +73,7 @@ fn target(cluster: &ClusterRecord, to: Option<&str>, undo: bool) -> Result<Optio
     }
 }
 
-/// The leader before the last switchover, while that one's target leads.
+/// The leader before the last switchover, provided that the switchover's target still leads.
 fn undone(cluster: &ClusterRecord) -> Result<MemberId, Problem> {
     let name = |id: MemberId| cluster.members.get(&id).map_or_else(|| id.to_string(), |member| member.name.clone());
     let Some(last) = cluster.planned.last else {
@@ -97,7 +97,7 @@ fn undone(cluster: &ClusterRecord) -> Result<MemberId, Problem> {
     }
 }
 
-/// From when and until when.
+/// The earliest and latest time at which the requested switchover may begin.
 fn when(
     cluster: &ClusterRecord,
     body: &SwitchoverBody,

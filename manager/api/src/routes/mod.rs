@@ -1,4 +1,4 @@
-//! One file per resource. Each offers `routes()`; `router` decides what stands before them.
+//! One file per resource. Each offers `routes()`, and `router` adds the middleware.
 
 pub mod backups;
 pub mod clusters;
@@ -32,7 +32,7 @@ use pgstead_types::NodeId;
 use pgstead_types::record::{ClusterRecord, Record, Refusal};
 use std::sync::Arc;
 
-/// One reading of the world, kept for as long as answers are made from it.
+/// One snapshot of the record and the observations, from which a request's answer is built.
 struct Look {
     record: Arc<Record>,
     observed: Option<Observations>,
@@ -44,7 +44,7 @@ struct Look {
 impl Look {
     async fn take(backend: &dyn Backend) -> Self {
         let observed = backend.observed().await;
-        // After the observations: they never name what this record does not know yet.
+        // Read the record after the observations, so that they never name something that the record lacks.
         Self {
             record: backend.record(),
             observed,
@@ -53,7 +53,7 @@ impl Look {
             raft: backend.raft(),
         }
     }
-    /// For things that only the nodes' reports name. Without those, nobody knows that one is not there.
+    /// The error for a thing that only the nodes' reports list. Without the reports, its absence is not certain.
     fn not_reported(&self, what: &str, asked: &str) -> Problem {
         match self.observed {
             Some(_) => Problem::not_found(what, asked),
@@ -71,7 +71,7 @@ impl Look {
     }
 }
 
-/// 202 with the place to wait at.
+/// Answers 202 with the URL of the operation to wait for.
 fn accepted(accepted: Accepted) -> Response {
     accepted_with(accepted, Vec::new())
 }
@@ -82,7 +82,7 @@ fn accepted_with(accepted: Accepted, warnings: Vec<String>) -> Response {
     (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(body)).into_response()
 }
 
-/// Refuses early what the record would refuse; it checks again when it applies the change.
+/// Refuses a stale revision early. The record checks it again when it applies the change.
 pub(crate) fn at_revision(cluster: &ClusterRecord, revision: Option<u64>) -> Result<&ClusterRecord, Problem> {
     match revision {
         Some(expected) if expected != cluster.revision => {

@@ -1,5 +1,5 @@
-//! `/v1/clusters/{cluster}/roles`, `databases` and `extensions`: what the leader's Postgres has, made and dropped at once. A spec can ask for
-//! them as well.
+//! `/v1/clusters/{cluster}/roles`, `databases` and `extensions`: lists, creates and drops these objects directly on the leader.
+//! A spec can also declare them.
 
 use super::listed_roles::listed_roles;
 use crate::app::App;

@@ -57,7 +57,7 @@ async fn show(
     let id: OperationId =
         asked.parse().map_err(|error: pgstead_types::ids::BadId| Problem::new(Code::Malformed, error.to_string()))?;
     if !app.record().operations.contains_key(&id) {
-        // It may be too new for this node's copy of the record; the controller has recorded it.
+        // The operation may be too new for this node's copy of the record, so ask the controller.
         return match ask_controller(&app, request).await {
             Some(answer) => Ok(answer),
             None => Err(Problem::not_found("operation", &asked)),

@@ -1,4 +1,4 @@
-//! `/v1/clusters/{cluster}/rollback`: a cluster goes back to what it was at a snapshot; what it was until then is kept aside.
+//! `/v1/clusters/{cluster}/rollback`: returns a cluster to a snapshot, and keeps its previous state aside.
 
 use super::{Look, accepted};
 use crate::app::App;

@@ -20,7 +20,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// What is to be kept for longer is not kept on the disk that it is a copy of.
+/// The longest retention of a snapshot. Data for a longer time belongs in a backup, not on the same disk.
 const KEEP_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 
 pub(crate) fn routes() -> OpenApiRouter<App> {
@@ -70,7 +70,7 @@ fn all(look: &Look) -> BTreeMap<SnapshotId, (NodeId, SnapshotView)> {
     seen.map(|(node, snapshot)| (snapshot.id, (node, SnapshotView::new(&world, node, snapshot)))).collect()
 }
 
-/// One that a node has told of, and that node.
+/// Finds a snapshot in the nodes' reports, and returns it with its node.
 pub(super) fn find(look: &Look, asked: &str) -> Result<(NodeId, SnapshotSeen), Problem> {
     let storage = look.observed.iter().flat_map(|observed| &observed.storage);
     let mut seen = storage.flat_map(|(node, seen)| seen.snapshots.iter().map(|snapshot| (*node, snapshot)));
@@ -138,7 +138,7 @@ async fn take(
     Ok((StatusCode::CREATED, Json(view)))
 }
 
-/// A volume that was the cluster's and that no member has, as its node has told of it.
+/// Finds a volume in the nodes' reports that belonged to the cluster and now has no member.
 fn orphan(look: &Look, cluster: &ClusterRecord, asked: VolumeId) -> Result<SnapshotOf, Problem> {
     let storage = look.observed.iter().flat_map(|observed| &observed.storage);
     let mut orphans = storage.flat_map(|(node, seen)| seen.orphans.iter().map(|orphan| (*node, orphan)));

@@ -1,5 +1,5 @@
-//! The description and the server agree: each value that the one allows is taken by the other, and each that it forbids is refused. One field
-//! or parameter at a time, in a request that is otherwise right.
+//! Checks that the server accepts each value that the OpenAPI description allows, and refuses each that it forbids.
+//! It varies one field or parameter at a time, in an otherwise valid request.
 
 use super::{request, router, send};
 use crate::fake::Fake;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 const SAMPLES: usize = 16;
 const ID: &str = "01930000-0000-7000-8000-000000000000";
 
-/// What must fit another field, or be said once, which no form can say. Nobody is told that these are taken.
+/// Fields whose validity depends on another field or on uniqueness, which no pattern can express. They may be refused.
 const TIED: &[&str] = &[
     "createCluster.sync_replicas",
     "createCluster.maintenance_window",
@@ -117,7 +117,7 @@ impl Described {
                 }
                 (None, Some("uuid"), _) => vec![ID.into()],
                 (None, None, Some(most)) => vec!["x".repeat(usize::try_from(most).unwrap()).into()],
-                // Names of what there is, and words for people.
+                // Names of existing things and free text have no examples to generate.
                 _ => Vec::new(),
             },
             "array" => {
@@ -135,7 +135,7 @@ impl Described {
         }
     }
 
-    /// Just outside of what is allowed.
+    /// Values just outside the schema's limits.
     fn forbidden(&self, schema: &Value) -> Vec<Value> {
         let schema = self.resolve(schema);
         let mut all = vec![json!({ "nonsense": 1 })];
@@ -234,7 +234,7 @@ async fn parameters_are_taken_as_they_are_described() {
                     send(&api, asked.body(Body::from(right_body(name).to_string())).unwrap()).await
                 };
                 for value in described.forbidden(&parameter["schema"]) {
-                    // A text may be anything, a number or an object in its letters as well.
+                    // Skip objects: written as text in a parameter, they would be a valid string.
                     let answer = if value.is_object() { continue } else { ask(&value).await };
                     if !answer.status.is_client_error() {
                         faults.push(format!("{name}: {key}={value} is forbidden, and taken"));

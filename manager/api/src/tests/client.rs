@@ -8,7 +8,7 @@ use pgstead_types::spec::ClusterSpec;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// A port where nobody listens.
+/// The URL of a port on which nothing listens.
 async fn nobody() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     format!("https://{}", listener.local_addr().unwrap())

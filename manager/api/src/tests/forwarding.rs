@@ -1,4 +1,4 @@
-//! Any node answers: by itself, through the controller, or with what it has.
+//! Every node answers requests: locally, by forwarding to the controller, or from its own record if that fails.
 
 use super::{get, post, request, router, send};
 use crate::fake::{Fake, node};

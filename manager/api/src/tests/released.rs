@@ -1,5 +1,5 @@
-//! Programs that were written against a released version go on working: what it took is taken, what it answered is answered, and nothing more is
-//! needed. `released/` has a file for each release, made of its docs/openapi.json:
+//! Programs written for a released version must keep working: the API still accepts their requests, returns the same fields, and requires
+//! no new ones. `released/` has a file for each release, generated from its docs/openapi.json:
 //! `PGSTEAD_RELEASE=0.1.0=path/to/openapi.json cargo test -p pgstead-api released`.
 
 use crate::openapi;
@@ -16,7 +16,7 @@ struct Surface<'a> {
 }
 
 impl Surface<'_> {
-    /// One thing that programs can count on in each line.
+    /// Lists the API's guarantees, one per line.
     fn of(whole: &Value) -> BTreeSet<String> {
         let mut surface = Surface { whole, lines: BTreeSet::new() };
         for (path, item) in whole["paths"].as_object().unwrap() {

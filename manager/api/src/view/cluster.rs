@@ -1,5 +1,4 @@
-//! A cluster as the API shows it. It must answer "why": who leads since when, whose acknowledgement counts, what each
-//! member is at, and what would be lost if the leader were lost now.
+//! A cluster as the API shows it: its leader, its sync set, each member's state, and the commits that losing the leader would lose.
 
 use super::backups::{ProtectionView, RestoredView, protection};
 use super::durability;
@@ -127,10 +126,10 @@ pub enum Health {
     Degraded,
     /// Reads are served, and nothing can be committed: too few standbys stream, or the leader takes no writes; `why` has the reason.
     WritesWait,
-    /// Nobody leads now.
+    /// The cluster has no leader now.
     NoLeader,
     Creating,
-    /// Stopped, and kept for a while: it can be given back.
+    /// The cluster is stopped and kept for a limited time, and can be undeleted.
     Deleted,
     /// Its volumes are being removed.
     Deleting,
@@ -142,11 +141,11 @@ pub enum Health {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Members promise; nobody is obeyed.
+    /// An election is open, and no member leads.
     Electing,
     /// The leader is named and promotes.
     Chosen,
-    /// It runs on its timeline; enough standbys must have that on disk.
+    /// The leader is promoted, and waits for enough standbys to flush its new timeline.
     Promoted,
     /// Clients are let in.
     Confirmed,
@@ -192,9 +191,9 @@ pub enum RpoState {
     WritesWait,
     /// Everything that is acknowledged is on one disk only.
     SingleCopy,
-    /// What no standby has received yet would be lost: commits wait for none.
+    /// Commits wait for no standby, so WAL that no standby has received would be lost.
     Asynchronous,
-    /// No standby is there, and the leader acknowledges alone until one is: whatever it has written since would be lost.
+    /// The leader commits without a standby until one returns. Everything written since then would be lost.
     Unbounded,
     Unknown,
 }
@@ -419,7 +418,7 @@ impl RpoView {
     }
 }
 
-/// What only the leader has, as far as it can be measured.
+/// Describes the WAL that only the leader has, as far as it can be measured.
 fn alone_text(world: &World<'_>, cluster: &ClusterRecord) -> String {
     let nearest = world.leading(cluster).and_then(|primary| {
         let flushed = primary.senders.iter().filter(|sender| sender.incarnation.is_some()).filter_map(|s| s.flushed);
@@ -540,7 +539,7 @@ fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> 
     {
         return (Health::Degraded, format!("a standby in the {survive} of {leader} counts in the sync set"));
     }
-    // Whoever is fed by another standby, or is about to be, does not count; one more than a commit needs does.
+    // Cascaded standbys are not in the sync set. With cascading, one standby more than a commit needs is enough.
     let spares = cluster.spec.cascade != Cascade::None && set.members.len() > usize::from(set.needed);
     let total = members.len().saturating_sub(1 + world.record.neighbours(cluster).len());
     if set.members.len() < total && !alone && !spares {

@@ -9,13 +9,12 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
 
-/// A connection string names at most so many hosts: enough to outlive any failure that the cluster outlives, short
-/// enough to paste.
+/// The most hosts in a connection string: enough for any failure that the cluster survives, and short enough to paste.
 const HOSTS_MAX: usize = 8;
 
-/// For strings that go through the gateways. A host that is switched off refuses nobody: without this a client waits for two
-/// minutes before it tries the next one. A shorter time would end waits for a new leader, which any gateway goes on with.
-/// The gateways keep it from the server, to which some drivers pass it on; members have nobody who would.
+/// The timeout in connection strings for gateways. Without it, a client waits two minutes for a powered-off host before it tries the next.
+/// A shorter one would cut short the wait for a new leader. Some drivers pass this parameter on to the server; gateways remove it, but a
+/// direct connection to a member would not.
 const THROUGH_GATEWAYS: &str = "&connect_timeout=10";
 
 /// Connection strings for libpq and compatible drivers. Save `ca_pem` as the file that `sslrootcert` names.
@@ -62,7 +61,7 @@ impl fmt::Debug for ConnectionView {
     }
 }
 
-/// Who connects, and to which database.
+/// The role, password and database of a connection string.
 pub struct Login<'a> {
     user: &'a str,
     password: &'a Secret,
@@ -70,7 +69,7 @@ pub struct Login<'a> {
 }
 
 impl<'a> Login<'a> {
-    /// `None`: nobody knows the role's password.
+    /// Returns `None` if the role's password is not recorded.
     pub fn of(cluster: &'a ClusterRecord, user: &'a str, database: Option<&'a String>) -> Option<Self> {
         let database = database.unwrap_or(&cluster.spec.database);
         Some(Self { user, password: cluster.password(user)?, database })
@@ -78,7 +77,7 @@ impl<'a> Login<'a> {
 }
 
 impl ConnectionView {
-    /// For the application.
+    /// The connection strings for the cluster's owner, which the application uses.
     pub fn of_owner(record: &Record, cluster: &ClusterRecord) -> Self {
         let (user, password) = (cluster.spec.owner.as_str(), &cluster.secrets.owner_password);
         Self::new(record, cluster, &Login { user, password, database: &cluster.spec.database })
@@ -87,7 +86,7 @@ impl ConnectionView {
     pub fn new(record: &Record, cluster: &ClusterRecord, login: &Login<'_>) -> Self {
         let host_of = |node| record.nodes.get(node).map(|node| node.host.clone());
         let members: Vec<String> = cluster.members.values().filter_map(|member| host_of(&member.node)).collect();
-        // Gateways on the members' nodes first: those nodes are certainly of use.
+        // List the gateways on the members' nodes first, because the cluster needs those nodes anyway.
         let others = record.nodes.values().map(|node| node.host.clone()).filter(|host| !members.contains(host));
         let gateways: Vec<String> = members.iter().cloned().chain(others).collect();
         let end = |hosts: &[String], port, more: &str| {

@@ -42,7 +42,7 @@ impl FindingView {
     }
 }
 
-/// Said in place of observations when there are none.
+/// The finding that replaces the observations when the controller supplied none.
 pub(super) fn not_observed(world: &World<'_>) -> FindingView {
     let node = world.node_ref(world.answering).name;
     let why = match world.controller {
@@ -56,7 +56,7 @@ pub(super) fn not_observed(world: &World<'_>) -> FindingView {
     FindingView::new(world, &Finding::warning("not_observed", message))
 }
 
-/// Concerns everything: nothing is decided for anybody meanwhile.
+/// The finding for a lost Raft quorum. It affects every cluster, because no decision can be recorded.
 fn no_quorum(world: &World<'_>) -> Option<FindingView> {
     let why = world.raft.no_quorum.as_ref()?;
     let message = format!(
@@ -127,7 +127,7 @@ fn sorted(world: &World<'_>, mut all: Vec<&Finding>) -> Vec<FindingView> {
     all.into_iter().map(|finding| FindingView::new(world, finding)).collect()
 }
 
-/// The commits survive the loss of a place, but the failover would not: most voters are there.
+/// The finding for a zone or region that holds most voters: commits would survive its loss, but no failover could happen.
 fn voters_too_close(world: &World<'_>, cluster: &ClusterRecord) -> Option<Finding> {
     let survive = Some(cluster.spec.survive).filter(|survive| !survive.is_host())?;
     let places: Vec<_> = world.raft.voters.iter().filter_map(|node| world.record.place_of(*node)).collect();

@@ -1,4 +1,4 @@
-//! Changes of leader that are asked for: what stands in their way, what is scheduled, what was forced.
+//! Views of requested changes of leader: their obstacles, scheduled switchovers, and forced failovers.
 
 use super::world::{member_name, member_ref};
 use super::{FindingView, MemberRef, World};

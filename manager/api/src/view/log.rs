@@ -106,7 +106,7 @@ fn describe_move(cluster: &ClusterRecord, operation: OperationId) -> String {
     }
 }
 
-/// What a change of the spec waits for. `None` while the cluster has no confirmed leader.
+/// Describes the step that a change of the spec is waiting for. `None` while the cluster has no confirmed leader.
 fn describe_update(cluster: &ClusterRecord) -> Option<String> {
     let config = cluster.config().filter(|_| cluster.is_confirmed())?;
     let (now, asked) = (config.sync_set.needed, cluster.spec.needed());

@@ -1,4 +1,4 @@
-//! A member as the API shows it: what the record wants of it and what its Postgres does.
+//! A member as the API shows it: its recorded role and the observed state of its Postgres.
 
 use super::world::{cluster_ref, is_fresh};
 use super::{ClusterRef, FindingView, NodeRef, World};
@@ -105,10 +105,10 @@ pub enum DataState {
     Absent,
     /// A copy or a rewind was cut short.
     Partial,
-    /// It was complete and is gone.
+    /// The data directory was complete and is now missing.
     Lost,
     Present,
-    /// Not this member's; never touched.
+    /// The data belongs to something else, and pgstead never touches it.
     Foreign,
 }
 
@@ -249,7 +249,7 @@ fn upstream(cluster: &ClusterRecord, member: &MemberRecord) -> Option<String> {
     cluster.members.get(&source).map(|source| source.name.clone())
 }
 
-/// By its own report, and by the leader's where that feeds it and is seen: whoever judges a switchover goes by the latter.
+/// Whether a standby streams. If it streams directly from an observed leader, the leader must confirm that, as a switchover requires.
 fn streams(world: &World<'_>, cluster: &ClusterRecord, member: &MemberRecord, standby: &StandbySeen) -> bool {
     let receives = standby.receiver.is_some_and(|receiver| receiver.streaming)
         && standby

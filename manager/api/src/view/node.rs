@@ -41,9 +41,9 @@ pub struct NodeView {
 pub enum NodeServiceView {
     #[default]
     Open,
-    /// It takes no new members.
+    /// The node gets no new members.
     Cordoned,
-    /// It takes none, and those that it has are moved to other nodes.
+    /// The node gets no new members, and its members are moved to other nodes.
     Draining,
 }
 
@@ -117,13 +117,13 @@ pub struct PoolView {
 #[serde(rename_all = "snake_case")]
 pub enum PoolStateView {
     Fine,
-    /// It takes no new volume.
+    /// The pool accepts no new volumes.
     NearlyFull,
-    /// Soon nothing on it can be written; what is led from it takes no writes.
+    /// The pool will soon be out of space. Leaders on it accept no writes.
     Full,
-    /// The next writes may fail; what is led from it takes no clients.
+    /// The next writes to the pool may fail. Leaders on it accept no clients.
     Brimming,
-    /// Its storage has a fault.
+    /// The pool's storage has a fault.
     Unwell,
 }
 

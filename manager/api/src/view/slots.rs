@@ -1,4 +1,4 @@
-//! Replication slots as the API shows them: whose they are, how much log they keep of how much, and where a logical one would
+//! Replication slots as the API shows them: their owners, their retained WAL and its limit, and the standbys on which a logical slot would
 //! survive a failover.
 
 use super::World;

@@ -1,4 +1,4 @@
-//! What the maintenance of a repository finds and does, as programs get it.
+//! The API's results for the maintenance of a repository: previews, repairs and removals.
 
 use super::backups::RangeView;
 use pgstead_types::{BackupId, ClusterId};

@@ -1,4 +1,4 @@
-//! What people and programs are shown, of worlds that are well and of worlds that are not.
+//! Tests the API's views of healthy and unhealthy deployments.
 
 use super::*;
 use crate::backend::{Observations, RaftSeen};

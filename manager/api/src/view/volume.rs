@@ -36,11 +36,11 @@ pub struct VolumeView {
 pub enum VolumeState {
     /// A member's.
     InUse,
-    /// Nobody's any more; kept until a person removes it.
+    /// The volume belongs to no member, and is kept until an operator removes it.
     Orphaned,
-    /// Nobody's, and its removal goes on by itself.
+    /// The volume belongs to no member, and is being deleted.
     BeingRemoved,
-    /// Nobody's, and what it is cannot be read.
+    /// The volume belongs to no member, and its tags cannot be read.
     Unreadable,
 }
 
@@ -60,7 +60,7 @@ impl VolumeView {
         }
     }
 
-    /// One that no member has.
+    /// The view of a volume that belongs to no member.
     pub fn of_orphan(world: &World<'_>, node: NodeId, orphan: &Orphan) -> Self {
         let mut view = Self {
             id: orphan.id,

@@ -1,4 +1,4 @@
-//! One reading of everything that answers are made from, and the names in it.
+//! A snapshot of the record and the observations, from which views are built, with look-ups of names.
 
 use super::{ClusterRef, MemberRef, NodeRef};
 use crate::backend_answers::observations::{MemberSeen, Observations, RaftSeen};
@@ -6,8 +6,8 @@ use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::{ClusterId, MemberId, NodeId};
 
-/// A report older than this says what was, not what is. Nodes report every second or so; shorter would flicker at
-/// one lost report, longer would call a dead leader healthy.
+/// An older report counts as stale. Nodes report about once a second: a shorter limit would flicker at one lost report, and a longer one
+/// would show a dead leader as healthy.
 pub const FRESH_MS: u64 = 5_000;
 
 /// The record and what is observed, both of one moment.
@@ -44,7 +44,7 @@ impl<'a> World<'a> {
     }
 }
 
-/// Neither old, nor of a node that the controller does not hear: decisions go by that as well.
+/// Whether a report is recent and its node is reachable. The controller's decisions use the same rule.
 pub(super) fn is_fresh(seen: &MemberSeen) -> bool {
     seen.reachable && seen.age_ms <= FRESH_MS
 }
@@ -53,7 +53,7 @@ pub(super) fn cluster_ref(cluster: &ClusterRecord) -> ClusterRef {
     ClusterRef { id: cluster.id, name: cluster.spec.name.clone() }
 }
 
-/// By its id where it is gone.
+/// A reference to a cluster. If the cluster no longer exists, its id serves as its name.
 pub(super) fn cluster_named(record: &Record, cluster: ClusterId) -> ClusterRef {
     match record.clusters.get(&cluster) {
         Some(held) => cluster_ref(held),

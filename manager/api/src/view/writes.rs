@@ -19,11 +19,12 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
     if primary.read_only {
         return Some(format!("{name} begins transactions as read-only: its pool has little room left"));
     }
-    // One that goes by a newer set than the recorded one, while that is being changed.
+    // Use the sync set that the leader has loaded, which may differ from the recorded set during a change.
     let loaded = primary.sync_set.as_ref().filter(|set| set.needed > 0);
-    let streams = |life| primary.senders.iter().any(|sender| sender.streaming && sender.incarnation == Some(life));
+    let streams =
+        |incarnation| primary.senders.iter().any(|sender| sender.streaming && sender.incarnation == Some(incarnation));
     if let Some(set) = loaded
-        && set.members.iter().filter(|life| streams(**life)).count() < usize::from(set.needed)
+        && set.members.iter().filter(|incarnation| streams(**incarnation)).count() < usize::from(set.needed)
     {
         return Some(format!(
             "fewer standbys stream from {name} than the {} that must have a commit on disk",
@@ -47,7 +48,7 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
     none_is_left.then(|| "no node's gateway takes clients".to_string())
 }
 
-/// What is wrong with a member, by its last report.
+/// A member's first health problem in its latest report.
 pub(super) fn trouble<'a>(world: &World<'a>, member: MemberId) -> Option<&'a Trouble> {
     world.fresh(member)?.report.troubles.first()
 }

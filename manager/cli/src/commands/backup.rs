@@ -92,7 +92,7 @@ async fn own_repositories(of: &ArchiveArgs, client: &Client) -> Result<Vec<Strin
     }
 }
 
-/// The same, but for a cluster that is gone or backs up nowhere, the repositories that hold its backups.
+/// The cluster's repositories. For a cluster that is gone or has none, the repositories that hold its backups.
 async fn holding_repositories(of: &ArchiveArgs, client: &Client) -> Result<Vec<String>, Failure> {
     let own = own_repositories(of, client).await;
     let is_gone = own.as_ref().is_err_and(|failure| failure.code == Some(Code::NotFound));

@@ -10,7 +10,7 @@ use pgstead_api::view::ClusterView;
 use pgstead_types::backups::BackupNote;
 use std::time::Duration;
 
-/// `keep`: for so long it can be given back. `None`: all of it goes at once.
+/// Deletes a cluster. With `keep`, it can be undeleted for that time. Without it, the volumes are deleted at once.
 pub async fn delete(
     name: &str,
     keep: Option<Duration>,
@@ -25,7 +25,7 @@ pub async fn delete(
     if !yes {
         confirm(&cluster, keep, screen)?;
     }
-    // By id: a new cluster of the same name is not the one that was looked at.
+    // Use the id, so that a new cluster with the same name is not deleted instead.
     let id = cluster.id.to_string();
     let (accepted, done) = match keep {
         Some(keep) => (client.delete_cluster_for_now(&id, keep).await?, stopped(&cluster.name)),
@@ -62,7 +62,7 @@ fn stopped(name: &str) -> String {
     )
 }
 
-/// Lets a person type the name, so that the wrong terminal or a slip deletes nothing.
+/// Makes the user type the cluster's name, so that the wrong terminal or a typing error deletes nothing.
 fn confirm(cluster: &ClusterView, keep: Option<Duration>, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let (name, count) = (&cluster.name, cluster.members.len());
     let text = match keep {

@@ -1,4 +1,4 @@
-//! What commands do around a change: ask for confirmation before it, and wait for its end.
+//! The shared steps around a change: asking for confirmation, and waiting for the operation to end.
 
 use crate::args::WaitArgs;
 use crate::exit::{Exit, Failure};

@@ -1,4 +1,4 @@
-//! `pgstead events`: what is kept, and what comes.
+//! `pgstead events`: lists the recorded events, and follows new ones.
 
 use crate::args::EventsArgs;
 use crate::exit::Failure;

@@ -46,7 +46,7 @@ pub async fn switchover(args: &SwitchoverArgs, client: &Client, screen: &mut Scr
     finish(client, &accepted, args.wait, screen, &format!("{name} has changed its leader")).await
 }
 
-/// Before every member's Postgres is started anew. Where it cannot be asked, what was asked for goes on, and says why it cannot.
+/// Warns of data that a restart of all members would empty, such as unlogged tables. If the check fails, the command continues.
 pub async fn say_what_is_emptied(name: &str, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let Ok(check) = client.check_switchover(name, None, false).await else { return Ok(()) };
     for finding in
@@ -81,7 +81,7 @@ pub async fn failover(args: &FailoverArgs, client: &Client, screen: &mut Screen<
         type_the_name(&cluster.name, &text, "forcing a failover of", screen)?;
     }
     let body = FailoverBody { to: check.to.clone(), accept_data_loss: true, by: who() };
-    // Only if nothing has changed since it was shown.
+    // Force the failover only if the cluster has not changed since the loss was shown.
     let accepted = client.force_failover(&cluster.id.to_string(), &body, Some(cluster.revision)).await?;
     finish(client, &accepted, args.wait, screen, &format!("{} leads {}", check.to, cluster.name)).await
 }

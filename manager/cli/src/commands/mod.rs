@@ -1,4 +1,4 @@
-//! Does what was asked: one file per noun.
+//! Runs the commands, with one file per noun.
 
 pub mod backup;
 mod cluster;

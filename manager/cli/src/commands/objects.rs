@@ -12,7 +12,7 @@ use pgstead_types::Secret;
 use pgstead_types::objects::RoleSpec;
 use pgstead_types::text::shell_word;
 
-/// Says what was done, or that it was so already.
+/// Prints what was changed, or that the object was already in the requested state.
 fn tell(screen: &mut Screen<'_>, changed: &ChangedView, done: &str, before: &str) -> Result<(), Failure> {
     screen.show(changed, |changed, _| match (changed.altered, changed.changed) {
         (true, _) => format!("{before}, and now has the options that you named"),
@@ -137,7 +137,7 @@ pub async fn password(args: &PasswordArgs, client: &Client, screen: &mut Screen<
     })
 }
 
-/// Never an argument, and not shown where somebody types it.
+/// Reads a password from the input, never from an argument. A terminal does not echo it.
 fn read_password(which: &str, role: &str, screen: &mut Screen<'_>) -> Result<Secret, Failure> {
     let mut text = String::new();
     if screen.asks && console::user_attended() {

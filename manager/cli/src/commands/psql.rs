@@ -1,5 +1,5 @@
-//! `pgstead psql`: psql on the right member. The password is in no argument, in no environment, and in no file that has a name: whatever
-//! ends this process or psql, nothing stays.
+//! `pgstead psql`: runs psql against the right member. The password is in no argument, environment variable or named file, so it is not
+//! left behind however the processes end.
 
 use crate::args::PsqlArgs;
 use crate::exit::{Exit, Failure};
@@ -38,8 +38,8 @@ fn outcome(status: std::process::ExitStatus) -> Result<(), Failure> {
     }
 }
 
-/// What libpq reads of files. They have no name, and are there as long as somebody has them open: this process, and psql, which gets them
-/// with its other descriptors.
+/// The CA and the password file for libpq. They have no name, and exist only while this process or psql, which inherits them, has them
+/// open.
 struct Files {
     ca: File,
     passwords: File,
@@ -88,7 +88,7 @@ async fn spawn(
     };
     let mut terminated = signal(SignalKind::terminate()).map_err(failed)?;
     let mut command = tokio::process::Command::new("psql");
-    // What the person has set for other servers must not win over this cluster's.
+    // The user's settings for other servers must not override this cluster's.
     for name in ["PGPASSWORD", "PGSERVICE", "PGSERVICEFILE", "PGHOSTADDR", "PGTARGETSESSIONATTRS", "PGREQUIRESSL"] {
         command.env_remove(name);
     }
@@ -104,10 +104,10 @@ async fn spawn(
             status = child.wait() => {
                 return status.map_err(|error| Failure::failed(format!("cannot wait for psql: {error}")));
             }
-            // Whoever ends this command means psql, which would go on without it.
+            // Pass SIGTERM on to psql, which would otherwise keep running.
             Some(()) = terminated.recv() => {
                 let psql = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-                // One that cannot be signalled has ended.
+                // If the signal fails, psql has already exited.
                 let _ended = psql.map(|psql| kill_process(psql, Signal::TERM));
             }
             // Ctrl-C cancels a query in psql, which gets the signal itself.

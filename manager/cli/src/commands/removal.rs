@@ -43,7 +43,7 @@ pub(super) async fn run(args: &RemoveArgs, client: &Client, screen: &mut Screen<
             expired: args.expired,
             including_last: args.including_last,
         };
-        // By id, in case the name has gone to another cluster meanwhile.
+        // Use the id, in case another cluster has taken the name meanwhile.
         let cluster = plan.cluster.to_string();
         let ask = async |id| client.remove_backups(&cluster, &RemoveBackups { id, ..body.clone() }).await;
         wait::for_job(ask, screen).await?;

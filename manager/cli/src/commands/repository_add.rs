@@ -1,5 +1,5 @@
-//! `pgstead repository add`. It looks at the place first, so it shows a new recovery key only for a new repository.
-//! That key is made here, and is in the operator's hands before any backup depends on it.
+//! `pgstead repository add`. It inspects the location first, so it shows a new recovery key only for a new repository.
+//! The command generates that key, and the operator has it before any backup depends on it.
 
 use crate::exit::{Exit, Failure};
 use crate::screen::Screen;

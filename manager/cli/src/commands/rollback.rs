@@ -15,7 +15,7 @@ pub async fn run(args: &RollbackArgs, client: &Client, screen: &mut Screen<'_>) 
             .show(&cancelled, |_, _| format!("the rollback of {name} is cancelled; the cluster is unchanged"));
     }
     let cluster = client.cluster(name).await?;
-    // By id: another cluster may have the name meanwhile.
+    // Use the id, because another cluster may take the name meanwhile.
     let id = cluster.id.to_string();
     let done = format!(
         "{0} is back in its earlier state; `pgstead cluster list` shows the cluster that is kept aside, and \

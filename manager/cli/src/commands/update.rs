@@ -1,4 +1,4 @@
-//! `pgstead cluster update`: what changes, shown before it is asked for.
+//! `pgstead cluster update`: shows the changes to the spec, and then requests them.
 
 use super::dialog::finish_update;
 use super::snapshot_loss::Leaving;
@@ -93,7 +93,7 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
     if wanted.members < cluster.spec.members {
         Leaving::standbys_of(&cluster, args.yes).confirm(client, screen).await?;
     }
-    // What is not named is sent as it was seen.
+    // These changes resend values as they were read, so they apply only if the spec is still unchanged.
     let updated = match change.io_limits.is_some() || args.file.is_some() {
         true => update_unchanged(client, &cluster, &change).await?,
         false => client.ensure_spec(&id, &change, None).await?,
@@ -162,7 +162,7 @@ async fn update_unchanged(client: &Client, seen: &ClusterView, change: &SpecChan
     client.ensure_spec(&id, change, Some(revision)).await
 }
 
-/// What the options say, and what the file says where they say nothing.
+/// Builds the change from the command's options, with the spec file's values for options that are absent.
 fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Result<SpecChange, Failure> {
     let file = match &args.file {
         Some(path) => spec_file::read_change(path, screen.input, held)?,

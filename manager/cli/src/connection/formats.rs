@@ -52,7 +52,7 @@ impl Format {
         }
     }
 
-    /// Whether what takes it gets to the right member. Some do not look for the leader among several hosts.
+    /// Whether this format's driver reaches the right member. Some drivers do not search several hosts for the leader.
     pub fn reaches(self, login: &Login<'_>) -> bool {
         !login.finds_leader || !matches!(self, Self::Node | Self::Pgbouncer)
     }
@@ -95,7 +95,7 @@ fn postgresql(login: &Login<'_>, parameters: &[(&str, String)]) -> String {
     format!("postgresql://{}:{}@{hosts}/{}?{}", encode(user), encode(password), encode(database), query(parameters))
 }
 
-/// What libpq knows and most others do; some hand on to the server what they do not know, which refuses it.
+/// A URI with only widely known parameters. Some drivers pass unknown ones on to the server, which refuses them.
 fn uri(login: &Login<'_>) -> String {
     let mut parameters = verified(login);
     parameters.push(("connect_timeout", login.connect_timeout_secs().to_string()));
@@ -105,7 +105,7 @@ fn uri(login: &Login<'_>) -> String {
     postgresql(login, &parameters)
 }
 
-/// It has a time limit of its own and would hand `connect_timeout` on to the server.
+/// asyncpg has its own timeout, and would pass `connect_timeout` on to the server.
 fn asyncpg(login: &Login<'_>) -> String {
     let mut parameters = verified(login);
     if login.finds_leader {
@@ -148,7 +148,7 @@ fn env(login: &Login<'_>) -> String {
         ("PGSSLROOTCERT", login.ca.to_string()),
         ("PGCONNECT_TIMEOUT", login.connect_timeout_secs().to_string()),
     ];
-    // Who reads it knows one host, which of the members' need not be the leader's.
+    // Programs that read `DATABASE_URL` take one host. Among the members' hosts, that one need not be the leader.
     lines.push(match login.finds_leader {
         true => ("PGTARGETSESSIONATTRS", "read-write".to_string()),
         false => ("DATABASE_URL", postgresql(&login.on_one_host(), &verified(login))),
@@ -175,7 +175,7 @@ fn jdbc(login: &Login<'_>) -> String {
         .join("\n")
 }
 
-/// Of libpq, for drivers that hand all of them on to it.
+/// libpq's keepalive parameters, for drivers that pass all parameters on to libpq.
 fn keepalives() -> [(&'static str, u32); 4] {
     [
         ("keepalives_idle", IDLE_SECS),
@@ -185,7 +185,7 @@ fn keepalives() -> [(&'static str, u32); 4] {
     ]
 }
 
-/// It parses the URL before libpq sees it, and knows several hosts only as parameters.
+/// SQLAlchemy parses the URL before libpq does, and accepts several hosts only as parameters.
 fn sqlalchemy(login: &Login<'_>) -> String {
     let Login { user, password, database, .. } = login;
     let hosts = login.hosts.iter().map(|host| encode(host)).collect::<Vec<_>>().join(",");
@@ -202,7 +202,7 @@ fn sqlalchemy(login: &Login<'_>) -> String {
 }
 
 fn django(login: &Login<'_>) -> String {
-    // What JSON writes of texts and numbers is Python as well.
+    // JSON's strings and numbers are valid Python too.
     let text = |text: &str| json!(text).to_string();
     let mut options = vec![
         ("sslmode", text("verify-full")),
@@ -228,7 +228,7 @@ fn django(login: &Login<'_>) -> String {
     format!("DATABASES = {{\n    \"default\": {{\n{}    }},\n}}", entries("        ", &login))
 }
 
-/// Its time limits are options beside the string.
+/// node-postgres takes its timeouts as options beside the connection string.
 fn node(login: &Login<'_>) -> String {
     let options = json!({
         "connectionString": postgresql(login, &verified(login)),
@@ -239,8 +239,7 @@ fn node(login: &Login<'_>) -> String {
     serde_json::to_string_pretty(&options).expect("texts and numbers are plain JSON")
 }
 
-/// It takes several hosts, and then looks for all of them together in the certificate of each. All databases of one pgbouncer have the same
-/// CA.
+/// PgBouncer accepts several hosts, but then looks for the whole list in each certificate. All its databases share one CA.
 fn pgbouncer(login: &Login<'_>) -> String {
     let word = |(name, value): (&str, &str)| format!("{name}='{}'", value.replace('\'', "''"));
     let (host, port) = (login.hosts.concat(), login.port.to_string());

@@ -5,7 +5,7 @@ use pgstead_api::view::ConnectionView;
 
 /// While there is another host to try. In this time an ordinary failover is over, too.
 const ONE_OF_SEVERAL_SECS: u32 = 5;
-/// Longer than a gateway holds a connection for a new leader: a single host has nobody to take its place.
+/// The timeout for a single host. It outlasts a gateway's wait for a new leader, because there is no other host to try.
 const ONE_HOST_SECS: u32 = 20;
 
 /// What a string leads to, under the names that the command prints.
@@ -23,7 +23,7 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// Of the file that has its string.
+    /// The name of the file for this endpoint's connection string.
     pub const fn file_name(self) -> &'static str {
         match self {
             Self::ReadWrite => "read_write",
@@ -34,7 +34,7 @@ impl Endpoint {
     }
 }
 
-/// What a string says, whatever it is written like.
+/// The contents of a connection string, independent of its format.
 #[derive(Clone, Copy)]
 pub struct Login<'a> {
     pub user: &'a str,
@@ -44,7 +44,7 @@ pub struct Login<'a> {
     pub port: u16,
     /// The file with the CA, as the driver opens it.
     pub ca: &'a str,
-    /// The hosts are those of the members, of which one leads.
+    /// The hosts are the members' own, so the driver must find the leader among them.
     pub finds_leader: bool,
 }
 
@@ -74,7 +74,7 @@ impl<'a> Login<'a> {
         })
     }
 
-    /// The same on its first host, for drivers that know one alone.
+    /// The same login with only its first host, for drivers that accept one host.
     pub(super) fn on_one_host(self) -> Self {
         Self { hosts: &self.hosts[..self.hosts.len().min(1)], ..self }
     }

@@ -1,5 +1,5 @@
-//! Connection strings as drivers take them. `formats` writes one for a driver, `save` writes them and the CA into files. What they say is
-//! the API's answer; where the CA's file is, only the side that connects can know.
+//! Connection strings for drivers. `formats` writes one for a driver, and `save` stores them and the CA in files.
+//! The API supplies their contents, but only the client knows the path of the CA's file.
 
 mod formats;
 mod login;

@@ -10,10 +10,10 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
-/// Of the CA, in a folder of strings.
+/// The name of the CA's file in a directory of connection strings.
 pub const CA_NAME: &str = "ca.pem";
 
-/// As a string has to name a file, so that it is found from whatever folder an application is started in.
+/// Makes a path absolute for a connection string, so that an application finds the file from any working directory.
 pub fn absolute(path: &Path) -> Result<String, Failure> {
     let bad = |why: &str| Failure::usage(format!("{path:?} cannot be used in a connection string: {why}"));
     let whole = std::path::absolute(path).map_err(|error| bad(&error.to_string()))?;

@@ -36,7 +36,7 @@ fn the_leader_is_looked_for_among_the_members_and_not_behind_the_gateways() {
             let text = format.write(login);
             assert!(text.to_lowercase().contains("target") && text.contains("6000"), "{text}");
         }
-        // A gateway leads to the leader also while that one takes no writes, when applications may still read.
+        // A gateway routes to the leader even while it is read-only, so that applications can still read.
         assert!(!write(*format, &view, Endpoint::ReadWrite).to_lowercase().contains("target"), "{format:?}");
     }
     assert!(Login::new(&view, Endpoint::Consumers, "/ca").is_none(), "nobody has asked for consumers");

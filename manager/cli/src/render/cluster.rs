@@ -198,7 +198,7 @@ fn memory(spec: &ClusterSpec) -> Option<String> {
     Some(format!("{size}, {origin}{derived}"))
 }
 
-/// What is asked of the nodes of members, where anything is.
+/// The spec's placement rules, if it has any.
 fn placed(spec: &ClusterSpec) -> Option<String> {
     let regions: Vec<&str> = spec.regions.iter().map(String::as_str).collect();
     let asked = [
@@ -297,7 +297,7 @@ fn working(one: &WorkingView) -> String {
     text
 }
 
-/// What the members are at, in one line, without times that would make every line new.
+/// The members' current steps in one line. It has no times, so the line changes only when a step does.
 pub fn describe_steps(view: &ClusterView) -> String {
     if let Some(finding) = view.findings.iter().find(|finding| finding.code == "restoring") {
         return finding.message.clone();

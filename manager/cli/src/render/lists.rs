@@ -82,7 +82,7 @@ fn version(node: &NodeView) -> &str {
     }
 }
 
-/// Whether it is there, and what a person has said of it.
+/// Whether the node is reachable, and whether it is cordoned or draining.
 fn state(node: &NodeView) -> String {
     match node.service {
         NodeServiceView::Open => reach(node),
@@ -154,7 +154,7 @@ pub fn snapshots(all: &[SnapshotView], width: u16) -> String {
     table(&["snapshot", "cluster", "member", "node", "why", "taken", "expires"], all.iter().map(row).collect(), width)
 }
 
-/// As they were seen last, or by their names.
+/// The node's pools with their last reported state, or only their names if there is no report.
 fn pools(node: &NodeView) -> Vec<String> {
     let told: Vec<String> = node.observed.iter().flat_map(|seen| &seen.pools).map(pool).collect();
     if told.is_empty() { node.pools.clone() } else { told }
@@ -193,7 +193,7 @@ pub fn volumes(all: &[VolumeView], width: u16) -> String {
     table(&["volume", "node", "cluster", "member", "size", "state"], all.iter().map(row).collect(), width)
 }
 
-/// What to do with a token. It is beside the answer, which is the token alone.
+/// Instructions for using a join token. They are printed separately, so that the answer is only the token.
 pub fn about_token(view: &TokenView) -> String {
     format!(
         "\nThis token is shown once, admits one host, and expires {}. On the new host, with its node.toml written, run this and paste the \

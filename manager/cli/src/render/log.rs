@@ -47,7 +47,7 @@ pub fn events(all: &[EventView], _width: u16) -> String {
     all.iter().map(event).collect::<Vec<_>>().join("\n")
 }
 
-/// One line, so that following and searching work.
+/// Formats an event as one line, so that following and searching work.
 pub fn event(one: &EventView) -> String {
     let about = one.cluster_name.as_ref().map_or_else(String::new, |name| format!("{name}: "));
     one_line(&format!("{:>6}  {}  {about}{} [{}]", one.sequence, one.at, one.message, one.kind))

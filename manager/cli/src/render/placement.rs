@@ -85,7 +85,7 @@ fn terms(node: &PlacementNodeView) -> [String; 7] {
     ]
 }
 
-/// Those that are not shown: how many may have one, and how many each rule speaks against.
+/// Summarises the nodes that are not shown: how many could take a member, and how many each rule excludes.
 fn rest(view: &PlacementView, top: usize) -> Option<String> {
     let hidden = view.nodes.get(top..).filter(|hidden| !hidden.is_empty())?;
     let mut counts = std::collections::BTreeMap::<&str, usize>::new();

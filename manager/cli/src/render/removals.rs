@@ -4,7 +4,7 @@ use super::layout::pairs;
 use pgstead_api::view::RemovalView;
 use pgstead_types::Bytes;
 
-/// `verb` is the label of what goes, such as `deleted`.
+/// `verb` labels the backups that are removed, such as `deleted`.
 pub fn removals(all: &[RemovalView], verb: &'static str, width: u16) -> String {
     let one = |view: &RemovalView| {
         let mut facts = vec![("repository", view.repository.clone())];

@@ -24,7 +24,7 @@ fn world<'a>(record: &'a Record, observed: Option<&'a Observations>) -> World<'a
 fn show(record: &Record, observed: Option<&Observations>) -> String {
     cluster(&ClusterView::new(&world(record, observed), &record.clusters[&APP]), WIDTH)
 }
-/// Member 3 copies anew, its node is silent, and somebody says why.
+/// Observations in which member 3 is being rebuilt, its node is silent, and a finding explains why.
 fn troubled(record: &Record) -> Observations {
     let mut observed = observations(record);
     let third = observed.members.get_mut(&member(3)).unwrap();
