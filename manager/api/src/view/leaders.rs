@@ -151,7 +151,7 @@ impl ForcedView {
             known_end: forced.loss.known_end.map(|at| at.to_string()),
             reached: forced.loss.best.map(|at| at.to_string()),
             gap_bytes: forced.loss.bytes.map(|bytes| bytes.0),
-            retired: forced.retired.iter().map(|life| member_name(cluster, life.member)).collect(),
+            retired: forced.retired.iter().map(|incarnation| member_name(cluster, incarnation.member)).collect(),
         }
     }
 }

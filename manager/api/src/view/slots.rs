@@ -77,7 +77,7 @@ impl SlotView {
         ready_on.sort();
         Self {
             name: slot.name.clone(),
-            member: slot.member_incarnation().map(|life| member_name(cluster, life.member)),
+            member: slot.member_incarnation().map(|incarnation| member_name(cluster, incarnation.member)),
             kind: slot.kind,
             database: slot.database.clone(),
             plugin: slot.plugin.clone(),

@@ -135,11 +135,11 @@ fn later_changes() -> Vec<Command> {
         restarts: 0,
         standing: Standing::Joining,
     };
-    let life = |member| Incarnation { member, number: 1 };
+    let first_incarnation = |member| Incarnation { member, number: 1 };
     let fetch = LogFetch {
         epoch: Epoch(3),
-        from: life(member),
-        to: life(MemberId::from_u128(300)),
+        from: first_incarnation(member),
+        to: first_incarnation(MemberId::from_u128(300)),
         upto: Position { timeline: Timeline(2), lsn: Lsn(0x0300_0028) },
     };
     let (operation, spec) = (OperationId::from_u128(201), Box::new(ClusterSpec::named("app")));
@@ -172,7 +172,7 @@ fn later_changes() -> Vec<Command> {
         ClusterChange::FetchLog { fetch },
         ClusterChange::SetUpstreams {
             epoch: Epoch(3),
-            upstreams: [(life(member), life(MemberId::from_u128(300)))].into(),
+            upstreams: [(first_incarnation(member), first_incarnation(MemberId::from_u128(300)))].into(),
         },
         ClusterChange::UpdateSpec { operation, spec: logical, consumer_password },
         ClusterChange::MoveMember { operation, member: MemberId::from_u128(300), added },
