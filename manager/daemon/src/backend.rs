@@ -1,4 +1,4 @@
-//! Where the API meets the daemon. Each call is answered from the record or the controller's view, or goes to `operator`.
+//! Implements the API's `Backend` trait. Reads are answered from the record or the controller's view. Most changes go to `operator`.
 
 use crate::backups::status;
 use crate::controller::raft_membership;
@@ -103,7 +103,7 @@ impl Backend for NodeBackend {
         crate::operator::settings_change::refuse_apply_delay(&Default::default(), &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, PlacementRequest::New).refused.is_none()).await;
         let mut new = self.new_cluster(spec, PlacementRequest::New)?;
-        // pgstead's own choice needs no check, which would take a second.
+        // Only settings and memory that the user gave are checked. The check takes a second, and pgstead's own default needs none.
         let asks = new.spec.memory.or(new.spec.memory_default).is_some() || !new.spec.settings.is_empty();
         new.spec.memory_default = new.spec.memory_default.or_else(|| self.default_memory(&new));
         let accepted = Accepted { operation: new.operation, cluster: new.id };

@@ -1,6 +1,5 @@
-//! An error with all its causes, in one line.
+//! Formats an error with all its causes as one line, for the daemon's log or a report.
 
-/// An error with its causes, for one line of a log or a report.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

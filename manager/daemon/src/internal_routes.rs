@@ -1,4 +1,5 @@
-//! The nodes' own routes, for connections that showed a node's certificate: Raft's messages and reports.
+//! The HTTP routes under `/internal` that nodes call on each other: Raft messages, reports, and requests about members, volumes and
+//! backups. The caller must present a node's certificate.
 
 use crate::backups::{self, Backups, calls};
 use crate::controller::lease_grants::GRANT_TIME_MAX;
@@ -29,7 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The leader that asks does not wait longer.
+/// How long a member gets to answer a leader's request to refuse elections. The leader would not wait much longer.
 const REFUSAL_TIME_MAX: Duration = Duration::from_millis(1200);
 
 #[derive(Clone)]
@@ -64,13 +65,13 @@ pub fn router(internal: Internal) -> Router {
         .with_state(internal)
 }
 
-/// Refuses before a byte of the body is read: who shows no node's certificate, and nodes that were removed. A node that the
-/// record does not know yet is let in: this node may be behind, and must hear from whoever leads by now.
+/// Rejects callers without a node's certificate, and removed nodes, before the request's body is read. A node that is not in the record is
+/// admitted: this node's record may be stale, and the current Raft leader must be able to reach it.
 async fn nodes_only(State(consensus): State<Consensus<TokioRuntime>>, request: Request, next: Next) -> Response {
     let peer = request.extensions().get::<Arc<Connection>>().and_then(|connection| connection.peer);
     match peer {
         Some(node) if consensus.record().removed_nodes.contains(&node) => {
-            // So that its daemon ends.
+            // The header tells the removed node's daemon to exit.
             (StatusCode::FORBIDDEN, [(REMOVED, "true")], "this node was removed from the deployment").into_response()
         }
         Some(_) => next.run(request).await,
@@ -78,7 +79,7 @@ async fn nodes_only(State(consensus): State<Consensus<TokioRuntime>>, request: R
     }
 }
 
-/// Only nodes may speak here, and only for themselves.
+/// Whether the connection's certificate belongs to `node`. A node may send Raft messages and reports only in its own name.
 fn is_from(connection: &Connection, node: pgstead_types::NodeId) -> bool {
     connection.peer == Some(node)
 }
@@ -99,10 +100,9 @@ async fn raft(
     Json(internal.consensus.handle(rpc).await).into_response()
 }
 
-/// What a report may ask for.
 #[derive(serde::Deserialize)]
 struct ReportQuery {
-    /// The answer is to bring a lease.
+    /// The node asks for a lease in the response.
     #[serde(default)]
     lease: bool,
 }
@@ -131,7 +131,7 @@ async fn report(
             internal.controller.arrived(Arrived { grant, ..arrived });
             match lease_grants::granted(answer, GRANT_TIME_MAX).await {
                 Some(grant) => Json(grant).into_response(),
-                // The report has arrived; only the quorum did not answer in time.
+                // The report was accepted, but the Raft quorum did not confirm the lease in time.
                 None => StatusCode::NO_CONTENT.into_response(),
             }
         }
@@ -142,7 +142,7 @@ async fn report(
     answer
 }
 
-/// A leader that hears no controller asks a member of this node to obey no election for a while.
+/// Handles a leader that cannot reach a controller and asks a member on this node to refuse elections for a limited time.
 async fn refusal(
     State(internal): State<Internal>,
     Extension(connection): Extension<Arc<Connection>>,
@@ -160,8 +160,8 @@ async fn refusal(
     Json(internal.asks.ask(request, REFUSAL_TIME_MAX).await).into_response()
 }
 
-/// Log of a member of this node, for the one that the record has fetch it in the open election. It does not change there: its
-/// member has promised that election.
+/// Sends a WAL segment to the member that the record has ordered to fetch it in the current election. The segment cannot change during the
+/// read, because the local member has promised and receives no WAL.
 async fn log(
     State(internal): State<Internal>,
     Extension(connection): Extension<Arc<Connection>>,
@@ -183,7 +183,7 @@ async fn log(
     }
 }
 
-/// What the clients of a member of this node are at.
+/// Returns the client sessions of a member on this node.
 async fn sessions(State(internal): State<Internal>, Path(member): Path<MemberId>) -> Response {
     match internal.instances.sessions(member).await {
         Ok(seen) => Json(seen).into_response(),
@@ -191,7 +191,7 @@ async fn sessions(State(internal): State<Internal>, Path(member): Path<MemberId>
     }
 }
 
-/// The controller passes on what a person asks of the leader's Postgres.
+/// Runs an operator's request about roles and databases on the leader's Postgres. The controller forwards the request.
 async fn objects(
     State(internal): State<Internal>,
     Path(member): Path<MemberId>,
@@ -203,7 +203,7 @@ async fn objects(
     }
 }
 
-/// The controller passes on that a person has a volume removed that no member has.
+/// Removes an orphaned volume at an operator's request, which the controller forwards.
 async fn remove_volume(State(internal): State<Internal>, Path(volume): Path<VolumeId>) -> Response {
     match internal.storage.remove(volume).await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
@@ -212,7 +212,7 @@ async fn remove_volume(State(internal): State<Internal>, Path(volume): Path<Volu
     }
 }
 
-/// The controller passes on that a person wants a snapshot of a member of this node.
+/// Takes a snapshot of a member on this node at an operator's request, which the controller forwards.
 async fn snapshot(State(internal): State<Internal>, Json(asked): Json<SnapshotRequest>) -> Response {
     match internal.storage.snapshot(asked).await {
         Ok(snapshot) => Json(snapshot).into_response(),
@@ -220,7 +220,7 @@ async fn snapshot(State(internal): State<Internal>, Json(asked): Json<SnapshotRe
     }
 }
 
-/// The controller asks whether Postgres would start with some settings here.
+/// Tells the controller whether Postgres on this node would start with the given settings.
 async fn check_settings(State(internal): State<Internal>, Json(asked): Json<SettingsQuestion>) -> Response {
     match internal.settings.check(&asked).await {
         Ok(answer) => Json(answer).into_response(),
@@ -243,7 +243,7 @@ async fn remove_snapshot(State(internal): State<Internal>, Path(snapshot): Path<
     }
 }
 
-/// A node says where it is now. From daemons that know no greeting.
+/// Records a node's new address. Only older daemons call this route, because they do not know `/internal/greeting`.
 async fn node(
     State(internal): State<Internal>,
     Extension(connection): Extension<Arc<Connection>>,
@@ -258,7 +258,8 @@ async fn node(
     }
 }
 
-/// The same to any node, which looks for it there from now on: without that the two may be too few to record anything.
+/// Receives a node's announcement of its address. Any node accepts it and uses the new address at once, because without each other the two
+/// nodes may have no quorum to record it. The controller also records it.
 async fn greeting(
     State(internal): State<Internal>,
     Extension(connection): Extension<Arc<Connection>>,
@@ -290,7 +291,7 @@ async fn greeting(
 }
 
 async fn record_node(internal: &Internal, mut node: NodeRecord) -> Result<(), (StatusCode, String)> {
-    // One that has no record yet does not know when it joined.
+    // Keep the recorded join time. A node that has not received the record yet does not know it.
     if let Some(held) = internal.consensus.record().nodes.get(&node.id) {
         node.joined_at = held.joined_at;
     }

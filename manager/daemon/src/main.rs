@@ -1,6 +1,6 @@
 //! The `pgstead` binary: the daemon of a node, its guard and gateway, and the operator's commands.
 
-// First, so that its macros reach all other modules.
+// This module comes first, so that its `println!` and related macros apply in all other modules.
 #[macro_use]
 mod printing;
 
@@ -149,13 +149,13 @@ struct GatewayArgs {
     detach: bool,
 }
 
-/// `EX_CONFIG` of `sysexits.h`; the unit file names it in `RestartPreventExitStatus`.
+/// The exit code of a removed node: `EX_CONFIG` from `sysexits.h`. The systemd unit lists it in `RestartPreventExitStatus`.
 const EXIT_REMOVED: u8 = 78;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let result = match cli.command {
-        // Small processes of their own, without a runtime that the daemon would need.
+        // The guard and the gateway are small processes that do not need the daemon's async runtime.
         Top::Guard(args) => return guard(args),
         Top::Gateway(args) => return gateway(args),
         Top::Operator(command) => return pgstead_cli::run(&command, &cli.global),
@@ -186,7 +186,7 @@ fn main() -> ExitCode {
                 Output::Table => eprintln!("pgstead: {text}"),
                 Output::Json => _ = Failure::failed(text).report(Output::Json),
             }
-            // By this the service manager knows that starting it again is of no use.
+            // The special exit code tells systemd not to restart the daemon of a removed node.
             if error.is::<node::Removed>() { ExitCode::from(EXIT_REMOVED) } else { ExitCode::FAILURE }
         }
     }
@@ -234,7 +234,7 @@ fn init(args: &ConfigArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// That has something on it. Whoever pastes a token need not end the input.
+/// Reads the first line that is not blank, so that a user who pastes a token does not have to close standard input.
 fn first_line(input: impl BufRead) -> std::io::Result<String> {
     let mut lines = input.lines().filter(|line| line.as_ref().map_or(true, |text| !text.trim().is_empty()));
     lines.next().unwrap_or_else(|| Ok(String::new()))
@@ -272,8 +272,8 @@ fn run_node(args: &ConfigArgs) -> anyhow::Result<()> {
     runtime.block_on(node::run(config))
 }
 
-/// INFO and above for our own crates unless `PGSTEAD_LOG` says otherwise, as plain text. openraft warns of each
-/// heartbeat that a node does not answer; `presence` says once that it is gone.
+/// Logs plain text at level INFO, unless `PGSTEAD_LOG` sets another filter. openraft is limited to errors, because it warns of every
+/// unanswered heartbeat. `network::reachability` logs an unreachable node once instead.
 fn log_to_stderr() {
     let filter = EnvFilter::try_from_env("PGSTEAD_LOG")
         .unwrap_or_else(|_| EnvFilter::new("info,openraft=error,object_store=warn"));

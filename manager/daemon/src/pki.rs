@@ -1,4 +1,5 @@
-//! Certificates: one CA for the deployment (nodes among themselves, the API), one per cluster (Postgres and its clients).
+//! Creates and inspects certificates. The deployment's CA covers connections between nodes and the API. Each cluster has its own CA for
+//! Postgres and its clients.
 
 use pgstead_types::{DeploymentId, Epoch, Incarnation, NodeId, Secret};
 use rcgen::{
@@ -12,7 +13,7 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The scheme of the URI by which a node's certificate names it.
+/// The prefix of the URI in a node's certificate. The node's id follows it.
 const NODE_URI: &str = "pgstead:node:";
 
 #[derive(Debug, thiserror::Error)]
@@ -35,14 +36,14 @@ fn named(common_name: &str) -> Result<CertificateParams, PkiError> {
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, common_name);
     params.distinguished_name = name;
-    // Certificates live as long as what they belong to; leaving is done by the record, not by expiry.
+    // Certificates practically never expire. A node or member loses its access through the record instead.
     params.not_before = rcgen::date_time_ymd(2024, 1, 1);
     params.not_after = rcgen::date_time_ymd(2124, 1, 1);
     params.use_authority_key_identifier_extension = true;
     Ok(params)
 }
 
-/// A new CA.
+/// Creates a key and a self-signed CA certificate.
 pub fn make_ca(common_name: &str) -> Result<Pair, PkiError> {
     let mut params = named(common_name)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -80,7 +81,7 @@ fn node_params<'a>(
     Ok(())
 }
 
-/// A key and certificate for a node, made where the CA's key is.
+/// Creates a key and a certificate for a node, on a host that has the CA's key.
 pub fn make_node<'a>(ca: &Pair, node: NodeId, hosts: impl IntoIterator<Item = &'a str>) -> Result<Pair, PkiError> {
     let mut params = named("node")?;
     node_params(&mut params, node, hosts)?;
@@ -89,7 +90,8 @@ pub fn make_node<'a>(ca: &Pair, node: NodeId, hosts: impl IntoIterator<Item = &'
     Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
 }
 
-/// A node's own key, and the request to sign it. Only the key in the request counts; its names are given by the signer.
+/// Creates a joining node's key and its certificate signing request. The signer takes only the key from the request, and sets the names
+/// itself.
 pub fn make_request() -> Result<(String, Secret), PkiError> {
     let key = KeyPair::generate()?;
     let request = CertificateParams::new(Vec::new())?.serialize_request(&key)?;
@@ -105,8 +107,8 @@ pub fn sign_node(ca: &Pair, request_pem: &str, node: NodeId, host: &str) -> Resu
     Ok(request.signed_by(&issuer(&ca.cert_pem, &ca.key_pem)?)?.pem())
 }
 
-/// For clients that check an address as if it were a host's name: libpq before 15 compares it with DNS names only, and older
-/// versions of node-postgres look for `localhost` then. Others ignore these names.
+/// Repeats IP addresses as DNS names for old clients. libpq before 15 compares an address only with DNS names, and older versions of
+/// node-postgres look for `localhost` instead. Other clients ignore these names.
 fn names_for_old_clients(hosts: &BTreeSet<String>) -> Result<Vec<SanType>, PkiError> {
     let addresses = hosts.iter().map(String::as_str).filter(|host| host.parse::<IpAddr>().is_ok());
     let mut names: Vec<&str> = addresses.collect();
@@ -116,7 +118,7 @@ fn names_for_old_clients(hosts: &BTreeSet<String>) -> Result<Vec<SanType>, PkiEr
     names.into_iter().map(|name| Ok(SanType::DnsName(name.try_into()?))).collect()
 }
 
-/// The server certificate that a cluster's members and gateways present alike.
+/// Creates the server certificate that both the members of a cluster and the gateways present.
 pub fn make_server(ca: &Pair, cluster: &str, hosts: &BTreeSet<String>) -> Result<Pair, PkiError> {
     let mut params = named(cluster)?;
     params.subject_alt_names = hosts.iter().map(|host| host_name(host)).collect::<Result<_, _>>()?;
@@ -129,7 +131,7 @@ pub fn make_server(ca: &Pair, cluster: &str, hosts: &BTreeSet<String>) -> Result
     Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
 }
 
-/// A replication certificate, good for one incarnation in one epoch: its common name is what the leader's ident map admits.
+/// Creates a replication certificate for one incarnation in one epoch. The leader's `pg_ident.conf` admits it by its common name.
 pub fn make_replica(ca: &Pair, incarnation: Incarnation, epoch: Epoch) -> Result<Pair, PkiError> {
     let mut params = named(&format!("{incarnation}.e{epoch}"))?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -140,7 +142,7 @@ pub fn make_replica(ca: &Pair, incarnation: Incarnation, epoch: Epoch) -> Result
     Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
 }
 
-/// Which node a certificate, already verified against the deployment's CA, was issued to.
+/// The id of the node that a certificate was issued to. The caller must have verified the certificate against the deployment's CA.
 pub fn node_of(cert_der: &[u8]) -> Result<NodeId, PkiError> {
     use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
     let bad = |why: &str| PkiError::NotANode(why.to_string());
@@ -154,7 +156,8 @@ pub fn node_of(cert_der: &[u8]) -> Result<NodeId, PkiError> {
     uri.ok_or_else(|| bad("it names no node"))?.parse().map_err(|error| bad(&format!("{error}")))
 }
 
-/// Whether a node's certificate is good for a host name or address. Commands check that; nodes among themselves go by the node's id.
+/// Whether a node's certificate is valid for a host name or address. The operator's commands check that, whereas nodes check each other's
+/// ids.
 pub fn names_host(cert_pem: &str, host: &str) -> Result<bool, PkiError> {
     use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
     let bad = |why: &dyn std::fmt::Display| PkiError::NotANode(why.to_string());
@@ -181,7 +184,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// 256 random bits from the system in hexadecimal: admin tokens, join secrets, passwords.
+/// 256 random bits from the kernel in hexadecimal, for admin tokens, join secrets and passwords.
 pub fn random_secret() -> Secret {
     let mut bytes = [0u8; 32];
     let filled = getrandom(&mut bytes[..], GetRandomFlags::empty()).expect("the system's random source answers");

@@ -14,12 +14,13 @@ pub fn to_stdout(text: Arguments<'_>) {
     }
 }
 
-/// A failure has no other place to be reported.
+/// Writes to standard error and ignores a failure, because there is nowhere else to report it.
 pub fn to_stderr(text: Arguments<'_>) {
     let _ = io::stderr().write_fmt(text);
 }
 
-/// Of a command that has done its work. Like the operator's commands, it fails if output was lost, and silently for a closed pipe.
+/// The exit code of a command that has succeeded. It is a failure if output was lost, as for the operator's commands. A closed pipe gives
+/// no message.
 pub fn exit_code() -> ExitCode {
     let Some(error) = FIRST_FAILURE.get() else { return ExitCode::SUCCESS };
     if error.kind() != ErrorKind::BrokenPipe {

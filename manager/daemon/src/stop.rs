@@ -2,7 +2,7 @@
 
 use tokio::sync::watch;
 
-/// Returns when the daemon is to stop, or when nobody is left to say so.
+/// Returns when the daemon is told to stop, or when the sender of that signal has been dropped.
 pub async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }

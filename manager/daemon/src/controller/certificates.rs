@@ -1,5 +1,5 @@
-//! Renews clusters' server certificates when nodes have come or moved: each node has a gateway, and the certificate names them all.
-//! Runs on the controller.
+//! Renews each cluster's server certificate when a node joins or changes its address. Every node has a gateway, so the certificate must
+//! name every node. Runs on the controller.
 
 use crate::pki;
 use crate::pki::Pair;
@@ -24,14 +24,14 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
         }
         tokio::select! {
             () = crate::stop::stopped(&mut stop) => return,
-            // A node that has moved is reached by other members only under a name that the certificate has.
+            // Renew at once when a node's address changes: other members cannot connect to it until the certificate has the new name.
             changed = changes.wait_until(|next| server_hosts(next) != server_hosts(&record)) => if changed.is_err() { return },
             () = tokio::time::sleep(LOOK_EVERY) => {}
         }
     }
 }
 
-/// Hosts that are not named yet. One that has left stays named: that harms nobody, and a renewal would.
+/// The hosts that the cluster's certificate lacks. A removed host stays in the certificate: that is harmless, and a renewal is not.
 fn missing(record: &Record, cluster: &ClusterRecord) -> BTreeSet<String> {
     server_hosts(record).difference(&cluster.secrets.server_hosts).cloned().collect()
 }
@@ -60,7 +60,7 @@ async fn renew(consensus: &Consensus<TokioRuntime>, record: &Record, cluster: &C
     let change = ClusterChange::ReplaceSecrets { secrets };
     let command =
         Command::ChangeCluster { at: WallTime::now(), cluster: cluster.id, revision: cluster.revision, change };
-    // Refused when the cluster changed meanwhile; the next look tries again.
+    // The record refuses the change if the cluster has changed in the meantime. The next pass tries again.
     if let Err(error) = consensus.propose(command, PROPOSE_TIMEOUT).await {
         tracing::info!(cluster = %cluster.spec.name, %error, "the server certificate is not renewed yet");
     }

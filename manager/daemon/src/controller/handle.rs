@@ -1,4 +1,4 @@
-//! How the rest of the node reaches the controller: it hands in reports, and reads the controller's view.
+//! The handle through which the rest of the daemon passes reports to the controller and reads the controller's view.
 
 use pgstead_core::Observed;
 use pgstead_types::lease::LeaseGrant;
@@ -8,25 +8,24 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, oneshot};
 
-/// A node's report, as it came in.
+/// A node's report, with the time and the connection of its arrival.
 #[derive(Debug)]
 pub struct Arrived {
     pub report: NodeReport,
     pub at: Tick,
-    /// The connection that carried it; 0 for the controller's own node.
+    /// The id of the connection that carried the report; 0 for the controller's own node.
     pub connection: u64,
-    /// Where the lease goes that the report asks for.
+    /// The channel for the lease grant, if the report asks for a lease.
     pub grant: Option<oneshot::Sender<LeaseGrant>>,
 }
 
-/// For whoever hands reports to the controller.
 #[derive(Clone)]
 pub struct ControllerHandle {
     pub(super) reports: mpsc::Sender<Arrived>,
     pub(super) view: Arc<Mutex<Option<View>>>,
 }
 
-/// What the API shows of the controller's knowledge; there only while this node is the controller.
+/// The controller's observations and findings, for the API. A view exists only while this node is the controller.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     pub observed: Observed,
@@ -35,7 +34,7 @@ pub struct View {
 
 impl ControllerHandle {
     pub fn arrived(&self, report: Arrived) {
-        // A full queue means that the controller is behind; the next report says everything again.
+        // A full queue means that the controller is behind. Dropping the report is safe, because the node's next report repeats it.
         let _ = self.reports.try_send(report);
     }
     pub fn view(&self) -> Option<View> {

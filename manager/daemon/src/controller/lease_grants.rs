@@ -1,5 +1,5 @@
-//! Leases, as the controller grants them: after a quorum has confirmed, in a round that began when the reports had arrived,
-//! that this node still leads. One round serves all that have arrived before it.
+//! Grants leases on the controller. Before a grant, a Raft quorum must confirm that this node still leads, in a round that began after the
+//! request arrived. One round serves all requests that arrived before it began.
 
 use super::ControllerHandle;
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -8,20 +8,20 @@ use pgstead_types::lease::LeaseGrant;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// A quorum that takes longer is as good as lost; whoever waits asks again.
+/// A confirmation round fails if the Raft quorum takes longer than this. The waiting nodes then ask for their leases again.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(2);
-/// So many wait at most: more nodes than a deployment has, and whoever is refused asks again.
+/// The limit of queued lease requests. It exceeds the size of any deployment, and a node whose request is dropped asks again.
 const WAITING_MAX: usize = 8192;
 
-/// A node that waits for its grant.
+/// A node's pending request for a lease.
 pub struct Asked {
     pub node: NodeId,
     pub answer: oneshot::Sender<LeaseGrant>,
 }
 
-/// A round that has ended.
+/// The result of one round in which the controller asked the Raft quorum to confirm its leadership.
 pub struct Round {
-    /// The term in which it was begun.
+    /// The Raft term in which the round began.
     pub term: u64,
     pub asked: Vec<Asked>,
     pub confirmed: bool,
@@ -34,7 +34,7 @@ pub struct Granting {
 }
 
 impl Granting {
-    /// With where the rounds come when they have ended; at most one is under way.
+    /// Also returns the channel that receives each finished round. At most one round runs at a time.
     pub fn new() -> (Self, mpsc::UnboundedReceiver<Round>) {
         let (ended, rounds) = mpsc::unbounded_channel();
         (Self { waiting: Vec::new(), running: false, ended }, rounds)
@@ -46,12 +46,12 @@ impl Granting {
         }
     }
 
-    /// Whoever waits is of no use to an older or later term.
+    /// Drops the queued lease requests. A request is valid only in the Raft term in which it arrived.
     pub fn forget(&mut self) {
         self.waiting.clear();
     }
 
-    /// Begins a round for all that wait, unless one is under way: those have arrived after it began.
+    /// Starts a confirmation round for all queued requests. If a round is running, they wait for the next: they arrived after it began.
     pub fn begin(&mut self, consensus: &Consensus<TokioRuntime>, term: u64) {
         if self.running || self.waiting.is_empty() {
             return;
@@ -70,21 +70,21 @@ impl Granting {
     }
 }
 
-/// Waits for the grant that goes with a report, for at most `limit`. The report itself has been handed over.
+/// Waits up to `limit` for the lease grant that answers a report. The caller has already passed the report to the controller.
 pub async fn granted(answer: oneshot::Receiver<LeaseGrant>, limit: Duration) -> Option<LeaseGrant> {
     tokio::time::timeout(limit, answer).await.ok()?.ok()
 }
 
-/// As [`ControllerHandle::arrived`] has it: a report, and where its grant goes.
+/// Creates the channel for a lease grant. The sender goes with the report to [`ControllerHandle::arrived`].
 pub fn asking() -> (Option<oneshot::Sender<LeaseGrant>>, oneshot::Receiver<LeaseGrant>) {
     let (answer, granted) = oneshot::channel();
     (Some(answer), granted)
 }
 
-/// How long whoever carries a report waits for the grant.
+/// How long the task that delivers a report to the controller waits for the lease grant.
 pub const GRANT_TIME_MAX: Duration = Duration::from_millis(2500);
 
-/// Hands a report of the controller's own node over and waits for its grant.
+/// Passes a report of the controller's own node to the controller, and waits for the lease grant.
 pub async fn of_own_node(controller: &ControllerHandle, arrived: crate::controller::Arrived) -> Option<LeaseGrant> {
     let (grant, answer) = asking();
     controller.arrived(crate::controller::Arrived { grant, ..arrived });

@@ -1,4 +1,4 @@
-//! What runs on the node that leads Raft.
+//! The tasks that act only on the node that leads Raft: the controller's loop, lease grants, voter changes and certificate renewal.
 
 pub mod certificates;
 mod handle;

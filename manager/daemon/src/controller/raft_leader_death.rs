@@ -1,9 +1,8 @@
-//! The death of the node that leads Raft, told by its closed connections instead of by a timer.
+//! Detects the death of the Raft leader from its closed connections, which is faster than Raft's election timeout.
 //!
-//! When a process ends, its host closes its connections at once and refuses new ones. Both together are a word about that
-//! process; a silent host gives neither, and is left to Raft's own timeout. The first of the voters that are left then
-//! asks for votes, and each of the others only where the ones before it have not come to lead. A controller that begins
-//! like this need not wait for the dead node's first report either.
+//! When a daemon exits, its host closes the daemon's connections and refuses new ones. Both signs together show that the process is gone. A
+//! silent host gives neither, and is left to Raft's timeout. The first remaining voter then starts an election. Each further voter does so
+//! only if those before it have not won. The new controller does not wait for a report from the dead node.
 
 use crate::network::round_trips::RoundTrips;
 use crate::network::server::Closed;
@@ -16,14 +15,14 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
-/// A host that is there refuses in much less, after a round trip.
+/// The time limit for the test connection to the Raft leader's port. A running host refuses it much sooner, after one round trip.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Each voter lets those before it have so long: a round of votes with its writes to disk. Two round trips are added.
+/// How long a voter waits for each voter before it to win the election: one round of votes with its disk writes. Two round trips are added.
 const TURN: Duration = Duration::from_millis(200);
-/// For so long a refusal is news to a new controller.
+/// How long after a refused connection a new controller still assumes that the node's daemon is down.
 const FRESH: Duration = Duration::from_secs(2);
 
-/// Nodes whose daemon was seen to have ended, and when. All clones are the same. At most one entry per node.
+/// The nodes whose daemon is known to have exited, with the time at which that was seen. Clones share the map.
 #[derive(Clone, Default)]
 pub struct Ended {
     nodes: Arc<Mutex<BTreeMap<NodeId, Tick>>>,
@@ -33,7 +32,7 @@ impl Ended {
     fn note(&self, node: NodeId, at: Tick) {
         self.nodes.lock().expect("nothing panics while it holds the nodes").insert(node, at);
     }
-    /// Those of which that is still news.
+    /// The nodes whose daemon was seen to exit within the last `FRESH`.
     pub fn lately(&self, now: Tick) -> BTreeSet<NodeId> {
         let mut nodes = self.nodes.lock().expect("nothing panics while it holds the nodes");
         nodes.retain(|_, at| now.since(*at) < FRESH);
@@ -67,7 +66,7 @@ pub async fn run(
     }
 }
 
-/// Whether the host of a node is there and says that nobody listens.
+/// Whether the node's host is up and refuses connections to the daemon's port.
 async fn refuses(consensus: &Consensus<TokioRuntime>, node: NodeId, limit: Duration) -> bool {
     let record = consensus.record();
     let Some(at) = record.nodes.get(&node) else { return false };
@@ -75,7 +74,7 @@ async fn refuses(consensus: &Consensus<TokioRuntime>, node: NodeId, limit: Durat
     matches!(attempt, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
-/// How many voters come before this one; `None` where it has no vote.
+/// How many voters may start an election before this node does. `None` if this node is not a voter.
 fn turn(voters: &BTreeSet<NodeId>, dead: NodeId, me: NodeId) -> Option<u32> {
     let place = voters.iter().filter(|voter| **voter != dead).position(|voter| *voter == me)?;
     u32::try_from(place).ok()

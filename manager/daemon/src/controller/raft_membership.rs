@@ -1,5 +1,5 @@
-//! Keeps Raft's membership in step with the recorded nodes: every node listens, and those that placement names vote.
-//! Runs on the controller.
+//! Keeps Raft's membership in line with the nodes in the record. Every node is at least a learner, and placement chooses the voters. Runs
+//! on the controller.
 
 use pgstead_consensus::{Consensus, MembershipError, RaftAddress, TokioRuntime};
 use pgstead_core::{voters_to_survive, wanted_voters};
@@ -11,20 +11,20 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two looks when nothing is recorded: a learner may have caught up, or a change may have failed.
+/// How often the membership is checked while the record does not change. A learner may have caught up, or a change may have failed.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// While a node that should vote does not: until it does, the record survives less than it should.
+/// The shorter interval while a node that should be a voter is not one yet. Until it is, Raft tolerates fewer node failures.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
-/// Between two hand-overs by the same node, so that they cannot chase each other.
+/// The minimum time between two transfers of Raft leadership by one node, so that nodes cannot pass it around without end.
 const MOVE_EVERY: Duration = Duration::from_secs(5);
-/// A voter that has answered within this is there.
+/// Raft leadership is transferred only to a voter that has answered within this time.
 const HEARD_LATELY: Duration = Duration::from_secs(1);
-/// A learner that has been silent for so long is not waited for while voters are to be spread.
+/// A learner that has been silent for this long is passed over when voters are spread across zones or regions.
 const LEARNER_AWAY: Duration = Duration::from_secs(10);
 
-/// Nodes that should vote and do not.
+/// The nodes that should be Raft voters but are not.
 pub fn not_voting(record: &Record, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     wanted_voters(record).difference(voters).copied().collect()
 }
@@ -59,12 +59,12 @@ pub fn absent(record: &Record, node: &NodeRecord) -> Finding {
     finding.on_node(node.id)
 }
 
-/// A better place for the controller: a voter that leads no cluster, when this node leads some. One host's death then
-/// costs one wait, for a new leader of the cluster, and not another before it, for a new controller.
+/// Chooses a voter that hosts no cluster leader to be the controller, if this node hosts a leader. The loss of one host then needs only a
+/// Postgres failover, and no Raft election before it.
 pub fn better_controller(record: &Record, me: NodeId, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
     let settled = |cluster: &ClusterRecord| cluster.is_confirmed() && cluster.switchover.is_none();
     if !record.clusters.values().all(settled) {
-        // Whatever is under way goes on faster with the controller that knows of it.
+        // A running failover or switchover finishes sooner under the controller that already has its reports.
         return None;
     }
     let led: BTreeSet<NodeId> =
@@ -77,11 +77,11 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
     let mut moved: Option<Tick> = None;
     let mut said = String::new();
     loop {
-        // Before anything is adjusted to it: a node that joins meanwhile is seen at once.
+        // Read the nodes before adjusting the membership, so that a node that joins in the meantime wakes this loop at once.
         let (nodes, survives) = (record.get().nodes.clone(), record.get().survives());
         if consensus.leadership().am_leader {
             let adjusted = adjust(&consensus).await.map_err(|why| why.to_string());
-            // Once for each reason: it is looked at again all the time.
+            // Log each reason only once, because the loop retries constantly.
             if let Err(why) = adjusted.as_ref()
                 && *why != said
             {
@@ -103,11 +103,11 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
     }
 }
 
-/// Whether a hand-over was begun.
+/// Transfers Raft leadership to a better node, if there is one. Returns whether a transfer was started.
 async fn hand_over(consensus: &Consensus<TokioRuntime>) -> bool {
     let voters = consensus.membership().voters;
     let Some(to) = better_controller(&consensus.record(), consensus.node(), &voters) else { return false };
-    // Only to one that answers and has everything: until it leads, nothing can be recorded.
+    // The target must be reachable and have the whole Raft log, because nothing can be recorded until it has taken over.
     let ready = consensus
         .peers()
         .get(&to)
@@ -148,8 +148,8 @@ async fn adjust(consensus: &Consensus<TokioRuntime>) -> Result<(), MembershipErr
     Ok(())
 }
 
-/// A learner that does not answer would hold up every change. One that never did may have given up joining. One that is away must not
-/// keep the majority in one zone.
+/// Chooses the voters among the nodes that answer, because a silent learner would block every membership change. A learner that has never
+/// answered may have abandoned its join. A learner that is down must not keep the majority of voters in one zone.
 fn possible_voters(
     record: &Record,
     survive: Survive,

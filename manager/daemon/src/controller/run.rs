@@ -1,5 +1,5 @@
-//! The controller's loop: it takes in reports, decides about the clusters that they touch, records, and looks again. A slow
-//! proposal for one cluster never delays another. Without a quorum it waits.
+//! The controller's loop: receives reports, decides about the affected clusters, and proposes the changes to Raft. A slow proposal for one
+//! cluster never delays another cluster. Without a quorum the loop waits.
 
 use super::handle::{Arrived, ControllerHandle, View};
 use super::lease_grants::{Asked, Granting, Round};
@@ -16,39 +16,38 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// A tick of our own that comes so much too late means that this process did not run: its evidence of others' silence
-/// is worth nothing.
+/// If the controller's own timer fires this late, its process was not running. The silence of other nodes in that time proves nothing.
 const STALL: Duration = Duration::from_millis(400);
-/// Between two looks when nothing happens. Silence is noticed by this clock, so it is well below the suspicion time.
+/// The longest sleep of the controller's loop. Silent nodes are noticed on this timer, so it is well below the suspicion time.
 const TICK: Duration = Duration::from_millis(250);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Controller {
     consensus: Consensus<TokioRuntime>,
-    /// As configured, and with the time that the measured round trips add.
+    /// `near_policy` has the configured time limits. `policy` adds the measured round trips between nodes to them.
     near_policy: Policy,
     policy: Policy,
     round_trips: RoundTrips,
     view: Arc<Mutex<Option<View>>>,
     observed: Observed,
-    /// What this node has seen of others' ends before it became the controller.
+    /// The daemons that this node saw exit before it became the controller.
     ended: Ended,
-    /// Which connection each node's reports come on.
+    /// The id of the connection on which each node sends its reports.
     connections: BTreeMap<NodeId, u64>,
     memories: BTreeMap<ClusterId, Memory>,
     wake: BTreeMap<ClusterId, Tick>,
     findings: BTreeMap<ClusterId, Vec<Finding>>,
-    /// Clusters to decide about.
+    /// The clusters that need a new decision.
     dirty: BTreeSet<ClusterId>,
-    /// Clusters with a proposal under way.
+    /// The clusters for which a Raft proposal is in flight.
     proposing: BTreeSet<ClusterId>,
     proposed: mpsc::UnboundedSender<ClusterId>,
-    /// Revisions of the clusters as last decided on.
+    /// The revision of each cluster at the controller's last decision about it.
     decided: BTreeMap<ClusterId, u64>,
     granting: Granting,
 }
 
-/// Starts the controller's task; it acts whenever this node leads.
+/// Starts the controller's task. The task acts only while this node leads Raft.
 pub fn start(
     consensus: Consensus<TokioRuntime>,
     policy: Policy,
@@ -57,7 +56,7 @@ pub fn start(
     ended: Ended,
     stop: watch::Receiver<bool>,
 ) -> ControllerHandle {
-    // Bounded: a report per node and heartbeat, with room for bursts of a thousand nodes.
+    // Each node sends one report per heartbeat. The bound leaves room for bursts from a thousand nodes.
     let (reports, arrivals) = mpsc::channel(4096);
     let view = Arc::new(Mutex::new(None));
     let (proposed, finished) = mpsc::unbounded_channel();
@@ -95,11 +94,11 @@ impl Controller {
     ) {
         let mut record = self.consensus.watch_record();
         let mut leadership = self.consensus.watch_leadership();
-        // The term in which this node is the controller. Another one may have been in between.
+        // The Raft term in which this node is the controller. A new term means that another node may have been the controller in between.
         let mut leading: Option<u64> = None;
         loop {
             let now = Tick::now();
-            // A cluster with a proposal under way is looked at when that has ended.
+            // Ignore the timer of a cluster with a proposal in flight. The end of the proposal triggers its next decision.
             let due = self.wake.iter().filter(|(cluster, _)| !self.proposing.contains(*cluster)).map(|(_, at)| *at);
             let next = due.min().map_or(TICK, |at| at.since(now)).min(TICK);
             let asked = now + next;
@@ -118,7 +117,7 @@ impl Controller {
                 Some(round) = rounds.recv() => self.on_round(round, leading),
                 () = tokio::time::sleep(next) => {}
             }
-            // Whatever else is waiting belongs to the same look at the world.
+            // Take all other queued reports too, so that one decision sees them together.
             reports.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
             let leadership = self.consensus.leadership();
             let term = leadership.am_leader.then_some(leadership.term);
@@ -132,9 +131,10 @@ impl Controller {
                 self.observed.since = now;
             }
             leading = term;
-            // After `begin`, which forgets every report: a node names its snapshots and software only in its first one of a term.
+            // Apply the reports after `begin`, which forgets all reports: a node lists its snapshots and software only in its first report
+            // of a term.
             reports.into_iter().for_each(|arrived| self.on_report(arrived));
-            // After the reports that this connection brought.
+            // Handle a closed connection after the reports that arrived on it.
             if let Some(closed) = just_closed {
                 self.on_closed(closed);
             }
@@ -145,7 +145,7 @@ impl Controller {
         }
     }
 
-    /// Every node is unknown now, which is neither healthy nor dead.
+    /// Resets all observations when this node becomes the controller. Every node starts as unknown, which is neither healthy nor dead.
     fn begin(&mut self, now: Tick) {
         tracing::info!(node = %self.consensus.node(), "this node is the controller now");
         let ended = self.ended.lately(now);
@@ -164,8 +164,8 @@ impl Controller {
         *self.view.lock().expect("nothing panics while it holds the view") = None;
     }
 
-    /// A quorum has confirmed, after these reports arrived, that this node leads. Each grant is noted before it is answered,
-    /// and names the record that it is for, in one go with the look at that record.
+    /// Grants the requested leases if a quorum has confirmed, after the requests arrived, that this node leads Raft. The controller notes
+    /// each grant before it answers. The grant names the revision of the record, which is read in the same step.
     fn on_round(&mut self, round: Round, leading: Option<u64>) {
         self.granting.on_ended();
         let still = self.consensus.leadership();
@@ -181,7 +181,7 @@ impl Controller {
         };
         for Asked { node, answer } in round.asked {
             self.observed.grant(node, now, lease);
-            // Whoever has gone meanwhile does not know of it; that is on the safe side.
+            // If the requester has stopped waiting, the controller counts a lease that the node does not use. That errs on the safe side.
             let _ = answer.send(grant);
         }
     }
@@ -209,7 +209,7 @@ impl Controller {
 
     fn on_closed(&mut self, closed: Closed) {
         if self.connections.get(&closed.node) != Some(&closed.connection) {
-            // An older one; the node reports on another by now.
+            // An old connection has closed. The node already reports on a newer one.
             return;
         }
         let at = Tick::now();
@@ -224,7 +224,7 @@ impl Controller {
         }
     }
 
-    /// One snapshot, one decision per touched cluster, then record and act.
+    /// Reads the record once, and decides about each cluster that has changed or whose timer is due.
     fn look(&mut self, now: Tick) {
         self.observed.now = now;
         self.observed.wall = WallTime::now();
@@ -253,12 +253,12 @@ impl Controller {
         *self.view.lock().expect("nothing panics while it holds the view") = Some(view);
     }
 
-    /// A node that has become silent makes no event; its clusters are looked at when its silence becomes suspicious.
+    /// Marks the clusters of silent nodes for a decision. Silence causes no event, so the loop has to check for it.
     fn note_silence(&mut self, now: Tick, record: &Record) {
         for node in record.nodes.keys() {
             let heard = self.observed.nodes.get(node).map_or(self.observed.since, |seen| seen.reported_at);
             let silent = now.since(heard);
-            // Unknown nodes become suspicious earlier than silent ones, so look from that time on.
+            // A node that has never reported is suspected sooner than one that fell silent, so use the shorter limit.
             if silent >= self.policy.first_report.min(self.policy.suspicion) {
                 self.dirty.extend(record.clusters_on(*node).map(|(cluster, _)| cluster.id));
             }
@@ -296,10 +296,10 @@ impl Controller {
                 Ok(Ok(_)) => {}
                 Ok(Err(refusal)) => tracing::info!(cluster = %name, %refusal, "a change was refused; deciding again"),
                 Err(why @ ProposeError::NotLeader { .. }) => tracing::info!(cluster = %name, %why, "not recorded"),
-                // It lasts, and `presence` has said it once.
+                // A lost quorum can last long, and `network::reachability` has already logged it.
                 Err(ProposeError::NoQuorum) => tokio::time::sleep(TICK).await,
                 Err(why) => {
-                    // A lost quorum is a state, not the end of the loop. Wait before asking again.
+                    // The controller outlives a lost quorum. Wait before proposing again.
                     tracing::warn!(cluster = %name, %why, "not recorded");
                     tokio::time::sleep(TICK).await;
                 }
@@ -308,7 +308,7 @@ impl Controller {
         });
     }
 
-    /// Findings are logged when they appear, not each time they are found again.
+    /// Logs a finding only when it first appears for the cluster.
     fn log_new(&self, cluster: &ClusterRecord, findings: &[Finding]) {
         let known = self.findings.get(&cluster.id).map_or(&[][..], Vec::as_slice);
         for finding in findings.iter().filter(|finding| known.iter().all(|held| held.code != finding.code)) {

@@ -1,4 +1,4 @@
-//! The daemon's side of the gateway: its process, and the routes that it gets.
+//! Starts this node's gateway process and sends it the routes to the clusters' members.
 
 pub mod process;
 pub mod routes;

@@ -1,5 +1,5 @@
-//! This node's gateway: a process of its own that outlives the daemon. The daemon starts it when none runs, and feeds it
-//! the routes over a socket, whole at every change.
+//! Supervises this node's gateway, a separate process that outlives the daemon. The daemon starts a gateway if none is running, and sends
+//! it the complete routing table over a Unix socket after every change.
 
 use super::routes;
 use crate::host::command;
@@ -18,10 +18,10 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 
-/// A gateway connects within this after it was started, or another is tried.
+/// A newly started gateway must connect to the daemon within this time. Otherwise the daemon starts another.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
 
-/// What the gateway says of itself after each change of routes.
+/// The gateway's reply to each routing table: the addresses on which it cannot listen.
 #[derive(Debug, Default, Deserialize)]
 struct Said {
     #[serde(default)]
@@ -34,7 +34,7 @@ struct ListenError {
     why: String,
 }
 
-/// What is wrong with this node's gateway, for the node's reports.
+/// The findings about this node's gateway, for the node's reports, and the id of its process.
 #[derive(Clone, Default)]
 pub struct GatewayHealth {
     findings: Arc<Mutex<Vec<Finding>>>,
@@ -49,12 +49,13 @@ impl GatewayHealth {
         *self.findings.lock().expect("nothing panics while it holds the findings") = findings;
     }
 
-    /// The gateway that was connected last.
+    /// The gateway process that most recently connected to the daemon.
     pub fn process(&self) -> Option<ProcessId> {
         *self.process.borrow()
     }
 
-    /// Ends the gateway of a node that was removed, which learns of no change any more. One that was started a moment ago is waited for.
+    /// Stops the gateway of a removed node, because that gateway would get no more route changes. Waits for a gateway that is just
+    /// starting.
     pub async fn end(&self) {
         let mut process = self.process.subscribe();
         let there = tokio::time::timeout(CONNECT_TIME, process.wait_for(Option::is_some)).await;
@@ -75,10 +76,10 @@ pub struct GatewayFeed {
 }
 
 impl GatewayFeed {
-    /// Serves the socket and keeps a gateway running until `stop`. The gateway itself goes on after that.
+    /// Keeps a gateway running and supplied with routes until `stop`. The gateway process continues after that.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let socket = self.layout.routes_socket();
-        // Left by an earlier daemon, which is gone: the folder's lock is ours.
+        // An existing socket file is stale: this daemon holds the lock on the data directory, so the previous daemon is gone.
         let _ = std::fs::remove_file(&socket);
         let listener = match UnixListener::bind(&socket) {
             Ok(listener) => listener,
@@ -88,8 +89,8 @@ impl GatewayFeed {
             }
         };
         let _ = std::fs::set_permissions(&socket, std::fs::Permissions::from_mode(0o600));
-        // One that survived the last daemon holds its lock, and dials within a moment. Where there is none, clients of the
-        // clusters here would be refused until one runs.
+        // A gateway that outlived the previous daemon holds its lock file and will reconnect soon. Without one, start a gateway at once,
+        // because clients are refused until it runs.
         let survives = matches!(FolderLock::take(&self.layout.gateway().join("gateway.lock")), Ok(None));
         let mut patience = if survives { CONNECT_TIME } else { Duration::ZERO };
         loop {
@@ -103,7 +104,7 @@ impl GatewayFeed {
                         () = crate::stop::stopped(&mut stop) => return,
                         why = self.feed(stream) => tracing::warn!(why, "the gateway's connection ended"),
                     }
-                    // It may have been killed. A living one dials again within a moment.
+                    // The gateway may have been killed. If it is alive, it reconnects within this time.
                     patience = Duration::from_millis(500);
                 }
                 Ok(Err(error)) => tracing::warn!(%error, "cannot accept the gateway's connection"),
@@ -119,7 +120,7 @@ impl GatewayFeed {
         }
     }
 
-    /// Sends routes until the connection breaks; returns why.
+    /// Sends routes to the gateway until the connection breaks, and returns the reason.
     async fn feed(&self, stream: UnixStream) -> &'static str {
         let process = stream.peer_cred().ok().and_then(|peer| peer.pid()).and_then(ProcessId::of);
         self.health.process.send_replace(process);
@@ -149,7 +150,7 @@ impl GatewayFeed {
         }
     }
 
-    /// The routes of this record as a line, unless they say what was sent last.
+    /// The record's routes as one line of JSON. `None` if they equal the routes that were sent last.
     fn line(&self, record: &Record, sent: &mut Option<Vec<pgstead_types::routes::ClusterRoute>>) -> Option<Vec<u8>> {
         let here: &NodeRecord = record.nodes.get(&self.node)?;
         let routes = routes::routes(record, here, self.listen);

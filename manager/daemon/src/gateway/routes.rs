@@ -1,4 +1,4 @@
-//! What this node's gateway must know, derived from the record: the published leader of each confirmed epoch.
+//! Derives the gateway's routing table from the record: each cluster's ports, published leader, readable standbys and certificate.
 
 use crate::host::config::dialled_locally;
 use pgstead_api::servers::authority;
@@ -6,10 +6,10 @@ use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, 
 use pgstead_types::routes::{ClusterRoute, Endpoint, Routes};
 use std::net::IpAddr;
 
-/// The structure's version; see `Routes`.
+/// The version of the routing table's format; see `Routes`.
 const VERSION: u32 = 1;
 
-/// The routes for a gateway on `here`, whose configuration has this `listen`.
+/// The routes for the gateway on the node `here`. `listen` is that node's setting from `node.toml`.
 pub fn routes(record: &Record, here: &NodeRecord, listen: Option<IpAddr>) -> Routes {
     let clusters = record.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
     Routes {
@@ -27,14 +27,14 @@ fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, listen: Op
         Some(Endpoint { member: member.id, host, port: cluster.ports.postgres, local_address })
     };
     let leader = published(cluster).and_then(endpoint);
-    // Members of the sync set follow the leader closely; others may be catching up or being made.
+    // Read-only clients go to the sync set, which follows the leader closely. Other standbys may be catching up or being rebuilt.
     let config = cluster.config();
     let replicas = cluster
         .members
         .values()
         .filter(|_| takes_clients(cluster))
         .filter(|member| {
-            // In an asynchronous cluster nobody is counted, and everyone but the leader may be read from.
+            // An asynchronous cluster has no sync set, so all of its standbys serve reads.
             config.is_some_and(|config| match config.asynchronous {
                 true => config.leader.member != member.id,
                 false => config.sync_set.members.contains(&member.current()),
@@ -60,12 +60,12 @@ fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, listen: Op
     }
 }
 
-/// Neither kept aside nor deleted.
+/// Whether the cluster accepts clients: it is neither deleted nor kept aside by a rollback.
 fn takes_clients(cluster: &ClusterRecord) -> bool {
     cluster.lifecycle == Lifecycle::Active && cluster.aside.is_none()
 }
 
-/// The leader that clients may reach: of a confirmed epoch, not about to hand over.
+/// The leader to which gateways may route clients. Its epoch must be confirmed, and no switchover may be draining its clients.
 fn published(cluster: &ClusterRecord) -> Option<&MemberRecord> {
     let Leadership::Confirmed { leader } = cluster.leadership else { return None };
     let draining =

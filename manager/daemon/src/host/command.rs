@@ -1,5 +1,5 @@
-//! The one place where this crate starts other processes: this binary's own guard and gateway go by the path of the
-//! running daemon, so that all three are of one version when they start.
+//! The only module of this crate that starts other processes. Guards and the gateway are started from the path of the running daemon, so
+//! that all three have the same version when they start.
 
 use super::config::GatewayConfig;
 use super::files::Layout;
@@ -11,8 +11,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// The path of this binary. After an upgrade in place the kernel marks the old one as deleted; the new one is at the
-/// same path.
+/// The path of this binary. After an upgrade the kernel appends " (deleted)" to the old binary's path, and the new binary is at the path
+/// without that suffix.
 pub fn own_binary() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     let text = path.to_string_lossy();
@@ -22,7 +22,7 @@ pub fn own_binary() -> io::Result<PathBuf> {
     })
 }
 
-/// Starts the node's gateway so that it outlives the daemon: through a short-lived parent, in a session of its own.
+/// Starts the node's gateway through a short-lived parent process and in a new session, so that the gateway outlives the daemon.
 #[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
 pub fn spawn_gateway(layout: &Layout, config: &GatewayConfig) -> io::Result<()> {
     let log = OpenOptions::new().create(true).append(true).mode(0o600).open(layout.gateway().join("gateway.log"))?;
@@ -41,21 +41,21 @@ pub fn spawn_gateway(layout: &Layout, config: &GatewayConfig) -> io::Result<()> 
         .stdout(log.try_clone()?)
         .stderr(log)
         .spawn()?;
-    // The parent ends as soon as it has started the gateway proper, so this does not wait for long.
+    // The intermediate process exits as soon as it has started the real gateway, so this wait is short.
     let status = child.wait()?;
     if status.success() { Ok(()) } else { Err(io::Error::other(format!("it ended with {status}"))) }
 }
 
-/// What `--detach` does: start the same again without it, in a new session, and leave.
+/// Implements `--detach`: starts this binary with `arguments` in a new session, and returns the child's pid without waiting.
 #[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
 pub fn detach(arguments: impl Iterator<Item = std::ffi::OsString>) -> io::Result<u32> {
-    // The child inherits the session that is made here.
+    // The child inherits the new session.
     rustix::process::setsid()?;
     let child = Command::new(own_binary()?).args(arguments).stdin(Stdio::null()).spawn()?;
     Ok(child.id())
 }
 
-/// The major version of the Postgres in a folder of programs, by its own word.
+/// The major version that `postgres --version` prints for the installation in the directory `bin`.
 pub fn postgres_major(bin: &std::path::Path) -> Result<u16, String> {
     let programs = PostgresPrograms::new(bin, None);
     let program = programs.file_of(Program::Postgres);
@@ -66,7 +66,7 @@ pub fn postgres_major(bin: &std::path::Path) -> Result<u16, String> {
     version.ok_or_else(|| format!("{} --version printed {text:?}, which contains no version", program.display()))
 }
 
-/// Where the installation in a folder of programs has its shared files, and its libraries.
+/// The share directory and the library directory of a Postgres installation, according to its `pg_config`.
 pub fn postgres_folders(bin: &std::path::Path) -> Option<(PathBuf, PathBuf)> {
     let ask = |what: &str| {
         let output = PostgresPrograms::new(bin, None).query_blocking(Program::PgConfig, what).ok()?;
@@ -76,19 +76,19 @@ pub fn postgres_folders(bin: &std::path::Path) -> Option<(PathBuf, PathBuf)> {
     Some((ask("--sharedir")?, ask("--pkglibdir")?))
 }
 
-/// The locales of this host's C library, one a line.
+/// The output of `locale -a`: the locales of this host's C library, one per line.
 #[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
 pub fn locales() -> Option<String> {
     let output = Command::new("locale").arg("-a").stdin(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Whether a process runs another file than this one: guards and gateways outlive an upgrade.
+/// Whether a process runs a different executable file than this daemon. Guards and gateways keep running the old file after an upgrade.
 pub fn runs_another_build(process: ProcessId) -> bool {
     let file = |of: &str| std::fs::metadata(format!("/proc/{of}/exe")).map(|file| (file.dev(), file.ino()));
     match (file(&process.pid.to_string()), file("self")) {
         (Ok(its), Ok(own)) => its != own,
-        // It is gone, or another user's.
+        // The process has exited, or belongs to another user.
         _ => false,
     }
 }

@@ -1,4 +1,4 @@
-//! The node's configuration file: read whole, checked whole, refused with one sentence per mistake.
+//! Reads and validates the node's configuration file, `node.toml`. Each kind of mistake has a one-sentence error.
 
 use pgstead_lvm::BadName;
 use pgstead_replication::{PostgresPrograms, Program};
@@ -14,14 +14,14 @@ use std::path::{Path, PathBuf};
 
 /// A real configuration has a few hundred bytes. The limit keeps a wrong path, such as a device, from using up the memory.
 const BYTES_MAX: u64 = 1 << 20;
-/// More pools than that on one host are a slip.
+/// More pools than this on one host are taken to be a mistake in the configuration.
 const POOLS_MAX: usize = 32;
 
-/// `node.toml`. Unknown keys are refused.
+/// The contents of `node.toml`. Unknown keys are refused.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
-    /// A label, unique in the deployment.
+    /// The node's name. It must be unique in the deployment.
     pub name: String,
     /// The host name or IP address by which clients and other nodes reach this one.
     pub host: String,
@@ -35,19 +35,19 @@ pub struct NodeConfig {
     pub region: String,
     #[serde(default = "default_zone")]
     pub zone: String,
-    /// Where the node keeps its state, keys, and (unless pools say otherwise) its volumes.
+    /// The directory for the node's state and keys. It also holds the volumes, unless a pool names another path.
     pub data_dir: PathBuf,
     /// The user that Postgres and its guard run as. Needed when the daemon runs as root, and only then.
     #[serde(default)]
     pub run_as: Option<String>,
-    /// Folders with Postgres' programs, one per major version. Default: what Debian's packages install.
+    /// Directories with Postgres' programs, one per major version. Default: those that Debian's packages install.
     #[serde(default)]
     pub postgres_bin: Vec<PathBuf>,
-    /// The control group below which members have theirs, such as `/sys/fs/cgroup/pgstead`; made if it is not there. Default:
-    /// `/sys/fs/cgroup/pgstead-members` for the packaged unit; else, where the daemon's own is called `daemon`, the one above that.
+    /// The parent cgroup of the members' cgroups, such as `/sys/fs/cgroup/pgstead`. It is created if it is missing. Default:
+    /// `/sys/fs/cgroup/pgstead-members` for the packaged unit; otherwise the parent of the daemon's cgroup, if that is named `daemon`.
     #[serde(default)]
     pub cgroup: Option<PathBuf>,
-    /// Storage pools. Default: one of driver `dir` under `data_dir`.
+    /// Storage pools. Default: one pool with the driver `dir` under `data_dir`.
     #[serde(default)]
     pub pool: Vec<PoolConfig>,
     #[serde(default)]
@@ -63,30 +63,30 @@ pub struct NodeConfig {
 pub struct PoolConfig {
     pub name: String,
     pub driver: PoolDriver,
-    /// A label that several pools may have, such as `nvme`: clusters ask for one. Default: `default`.
+    /// The storage class, such as `nvme`, by which a cluster's spec selects pools. Several pools may share it. Default: `default`.
     #[serde(default)]
     pub class: Option<String>,
-    /// Of `dir`: the directory. Of `lvm`: where volumes are mounted; default: under `data_dir`.
+    /// For `dir`: the pool's directory. For `lvm`: the directory where volumes are mounted, by default under `data_dir`.
     #[serde(default)]
     pub path: Option<PathBuf>,
-    /// Of `lvm`: the volume group and the thin pool in it.
+    /// For `lvm`: the volume group that contains `thin_pool`.
     #[serde(default)]
     pub volume_group: Option<String>,
     #[serde(default)]
     pub thin_pool: Option<String>,
-    /// Of `lvm`: files that stand for the group's disks, for trying it out.
+    /// For `lvm`: files that back the volume group as loop devices, for trying LVM without a spare disk.
     #[serde(default)]
     pub loop_files: Vec<PathBuf>,
-    /// Of `lvm`: `ext4` (the default) or `xfs`, for new volumes.
+    /// For `lvm`: the file system of new volumes, `ext4` (the default) or `xfs`.
     #[serde(default)]
     pub file_system: Option<String>,
-    /// Of `lvm`: how large new volumes look; default: as large as the pool.
+    /// For `lvm`: the virtual size of new thin volumes. Default: the size of the pool.
     #[serde(default)]
     pub volume_size_gib: Option<u64>,
-    /// Of `lvm`: whether new volumes are encrypted.
+    /// For `lvm`: whether new volumes are encrypted.
     #[serde(default)]
     pub encrypt: bool,
-    /// Of `lvm`: the folder of the keys of what is encrypted; default: under `data_dir`.
+    /// For `lvm`: the directory for the keys of encrypted volumes. Default: under `data_dir`.
     #[serde(default)]
     pub key_dir: Option<PathBuf>,
 }
@@ -98,7 +98,7 @@ pub enum PoolDriver {
     Lvm,
 }
 
-/// A pool as its driver is opened with it.
+/// A pool's validated configuration, in the form that its volume driver takes.
 #[derive(Clone, Debug)]
 pub enum Pool {
     Dir(DirConfig),
@@ -106,7 +106,7 @@ pub enum Pool {
 }
 
 impl Pool {
-    /// What no two pools may share: their inventories would be one.
+    /// The directories and the volume group that this pool uses. Two pools that shared any of them would list each other's volumes.
     fn places(&self) -> Vec<String> {
         match self {
             Pool::Dir(dir) => vec![dir.path.display().to_string()],
@@ -123,12 +123,12 @@ impl PoolConfig {
         self.class.as_deref().unwrap_or(CLASS_DEFAULT)
     }
 
-    /// Where the keys are of what is encrypted in it.
+    /// The directory with the keys of this pool's encrypted volumes.
     pub fn key_dir(&self, data_dir: &Path) -> PathBuf {
         self.key_dir.clone().unwrap_or_else(|| data_dir.join("volume-keys").join(&self.name))
     }
 
-    /// What the driver needs, or one sentence about what is wrong.
+    /// Converts this section of `node.toml` to the volume driver's configuration. The error is one sentence for the operator.
     pub fn pool(&self, data_dir: &Path) -> Result<Pool, String> {
         let of = |text: String| format!("pool {}: {text}", self.name);
         match self.driver {
@@ -169,7 +169,7 @@ impl PoolConfig {
                         Some(text) => text.parse().map_err(of)?,
                     },
                     loop_files: self.loop_files.clone(),
-                    // Known once the node has joined: whoever opens the pool says it.
+                    // The node's id is not in `node.toml`. The code that opens the pool fills it in.
                     node: None,
                     size_default: size.flatten().map(Bytes),
                     encrypts: self.encrypt,
@@ -180,7 +180,7 @@ impl PoolConfig {
     }
 }
 
-/// Ports that clusters take theirs from, three each. Read by `pgstead init` and recorded for the deployment.
+/// The range from which each cluster gets its three ports. `pgstead init` reads it and records it for the deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PortRange {
@@ -197,7 +197,7 @@ impl Default for PortRange {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct GatewayConfig {
-    /// A new connection waits so long for a leader before it is refused.
+    /// How long a new client connection waits for a leader before the gateway refuses it.
     pub hold_ms: u64,
     pub connections_max: usize,
 }
@@ -218,7 +218,6 @@ fn default_zone() -> String {
     "default".to_string()
 }
 
-/// What is wrong with a configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("cannot read the configuration {path}; write one as the README shows, or give its path with --config")]
@@ -252,17 +251,17 @@ impl NodeConfig {
         self.listen.map_or_else(|| self.host.clone(), |address| address.to_string())
     }
 
-    /// How this host reaches its own listeners; `None` if that is by `host`.
+    /// The address at which this host reaches its own listeners. `None` if it uses `host`.
     pub fn local_address(&self) -> Option<IpAddr> {
         self.listen.map(dialled_locally)
     }
 
-    /// The names in the node's certificate.
+    /// The host names and addresses that the node's certificate must contain.
     pub fn certified_hosts(&self) -> BTreeSet<String> {
         self.local_address().map(|address| address.to_string()).into_iter().chain([self.host.clone()]).collect()
     }
 
-    /// Whether the address is this host's. The port is not tried: it may be free by the time the daemon starts.
+    /// Checks that the listen address belongs to this host. The port is not tried, because it may be free by the time the daemon starts.
     pub fn check_can_listen(&self) -> Result<(), String> {
         let Err(error) = std::net::TcpListener::bind((self.listen_host(), 0)) else { return Ok(()) };
         Err(match self.listen {
@@ -326,7 +325,7 @@ impl NodeConfig {
         if !self.data_dir.is_absolute() {
             return Err(format!("data_dir = {:?} must be an absolute path", self.data_dir));
         }
-        // Sockets of guards live under it, and the system allows 107 bytes for their paths.
+        // The guards' Unix sockets are below `data_dir`, and Linux limits a socket's path to 107 bytes.
         if self.data_dir.as_os_str().len() > 60 {
             return Err(format!(
                 "data_dir = {:?} is too long; expected at most 60 bytes, for the sockets in it",
@@ -394,7 +393,7 @@ pub fn dialled_locally(listen: IpAddr) -> IpAddr {
     }
 }
 
-/// An entry of the user database.
+/// An entry of `/etc/passwd`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct User {
     pub name: String,
@@ -487,7 +486,7 @@ mod tests {
         assert!(shared.contains("pools a and b are both in /x"), "{shared}");
         let shared = load(&[lvm("a", "g"), lvm("b", "g")].concat()).unwrap_err();
         assert!(shared.contains("both in volume group g"), "{shared}");
-        // Each says by itself which keys nothing needs any more.
+        // Two pools cannot share a key directory, because each pool decides alone which keys are unused.
         let keys = "key_dir = \"/k\"\n".to_string();
         let shared = load(&[lvm("a", "g"), keys.clone(), lvm("b", "h"), keys].concat()).unwrap_err();
         assert!(shared.contains("both in /k"), "{shared}");

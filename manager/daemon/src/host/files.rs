@@ -1,5 +1,5 @@
-//! Where things are in a node's data directory, and how they get there: written whole, synced, then renamed into place, with
-//! secrets readable by their owner only.
+//! The paths in a node's data directory, and crash-safe writes to them. A file is written whole, synced, and then renamed into place. Only
+//! the owner can read it.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -8,8 +8,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// The layout of a data directory. The folder itself may be entered by others (Postgres runs as another user); what they
-/// may not read is in folders of mode 0700.
+/// The layout of a node's data directory. Other users may enter the directory, because Postgres runs as another user. Private files are in
+/// subdirectories with mode 0700.
 #[derive(Clone, Debug)]
 pub struct Layout {
     root: PathBuf,
@@ -26,27 +26,28 @@ impl Layout {
     pub fn identity(&self) -> PathBuf {
         self.secrets().join("node.json")
     }
-    /// What `init` has prepared and the first start records.
+    /// The deployment's initial state. `pgstead init` writes this file, and the daemon's first start moves it into the record.
     pub fn founding(&self) -> PathBuf {
         self.secrets().join("founding.json")
     }
-    /// What the operator's commands need to reach the deployment.
+    /// The addresses and credentials with which the operator's commands reach the deployment.
     pub fn admin_profile(&self) -> PathBuf {
         self.secrets().join("admin.json")
     }
-    /// The replicated log and record.
+    /// The directory of Raft's store, which holds the Raft log and the record.
     pub fn record(&self) -> PathBuf {
         self.root.join("record")
     }
-    /// Says that the record was made, outside the folder that holds it: its absence is a loss from then on.
+    /// A marker that Raft's store was created. It is outside the store's directory, so that the daemon can tell a lost store from a first
+    /// start.
     pub fn record_made(&self) -> PathBuf {
         self.secrets().join("record-made")
     }
-    /// Promises and notes, one file per member; outside every volume.
+    /// The directory of the members' notes, such as their promises. It has one file per member, and is outside every volume.
     pub fn members(&self) -> PathBuf {
         self.root.join("members")
     }
-    /// Run folders of the members: sockets, logs, certificates. Owned by Postgres' user.
+    /// The parent of the members' run directories, which hold sockets, server logs and certificates. Postgres' user owns them.
     pub fn run(&self) -> PathBuf {
         self.root.join("run")
     }
@@ -56,7 +57,7 @@ impl Layout {
     pub fn routes_socket(&self) -> PathBuf {
         self.gateway().join("routes.sock")
     }
-    /// Copies of what a pool knows of itself; made by its driver, which sees to the mode.
+    /// The directory for backups of a pool's metadata. The pool's driver creates it and sets its mode.
     pub fn pool_backups(&self, pool: &str) -> PathBuf {
         self.root.join("pool-backups").join(pool)
     }
@@ -64,7 +65,7 @@ impl Layout {
         self.root.join("lock")
     }
 
-    /// Makes the folders that are not there yet.
+    /// Creates the data directory and its subdirectories if they are missing.
     pub fn ensure(&self) -> io::Result<()> {
         ensure_dir(&self.root, 0o711)?;
         for (dir, mode) in [
@@ -80,7 +81,7 @@ impl Layout {
     }
 }
 
-/// A folder with exactly this mode; its parents are made as needed.
+/// Creates a directory and its parents if they are missing, and gives the directory exactly this mode.
 pub fn ensure_dir(dir: &Path, mode: u32) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     if fs::metadata(dir)?.permissions().mode() & 0o777 != mode {
@@ -89,8 +90,8 @@ pub fn ensure_dir(dir: &Path, mode: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes a file so that after a crash it is the old one or the new one: a temporary file of mode 0600 beside it is
-/// synced, renamed, and the folder is synced.
+/// Replaces a file atomically, so that a crash leaves either the old or the new contents. It writes and syncs a temporary file with mode
+/// 0600, renames it, and syncs the directory.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = path.parent().ok_or_else(|| io::Error::other("a path without a folder"))?;
     let temporary = path.with_extension("new");
@@ -106,7 +107,7 @@ pub fn write_json<T: Serialize>(path: &Path, value: &T) -> io::Result<()> {
     write_durably(path, &serde_json::to_vec_pretty(value)?)
 }
 
-/// `None` when there is no such file.
+/// Reads a JSON file. Returns `None` if the file does not exist.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
@@ -115,14 +116,14 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     }
 }
 
-/// Held while the daemon runs; a second one on the same folder is refused.
+/// An exclusive `flock`. The daemon holds one while it runs, which keeps a second daemon out of the same data directory.
 #[derive(Debug)]
 pub struct FolderLock {
     _file: File,
 }
 
 impl FolderLock {
-    /// `Ok(None)` when another process holds it.
+    /// Takes the lock without waiting. Returns `Ok(None)` if another process holds it.
     pub fn take(path: &Path) -> io::Result<Option<Self>> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
         match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {

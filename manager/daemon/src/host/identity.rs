@@ -1,4 +1,4 @@
-//! A node's identity on disk, and how the node describes itself to the record.
+//! The node's identity file, and the description of the node that goes into the record.
 
 use super::command;
 use super::config::NodeConfig;
@@ -8,7 +8,7 @@ use pgstead_types::record::{Deployment, NodeRecord, NodeService};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId, Secret, WallTime};
 use serde::{Deserialize, Serialize};
 
-/// Who this node is; in `secrets/`, because it holds the key.
+/// The node's id and certificate. The file is in `secrets/`, because it contains the private key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeIdentity {
@@ -17,9 +17,9 @@ pub struct NodeIdentity {
     pub ca_pem: String,
     pub cert_pem: String,
     pub key_pem: Secret,
-    /// Nodes that were there when this one joined.
+    /// The nodes that the deployment had when this node joined.
     pub peers: Vec<Peer>,
-    /// The recovery that the group came from which this node has joined, if any. Its store begins under that id.
+    /// The id of the last quorum recovery before this node joined, if there was one. The node's Raft store is created with that id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryId>,
 }
@@ -30,14 +30,14 @@ impl NodeIdentity {
     }
 }
 
-/// What the first node records at its first start.
+/// The deployment's initial state, which the first node puts into the record at its first start.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Founding {
     pub deployment: Deployment,
 }
 
-/// What a node says of itself in the record.
+/// Builds this node's entry for the record from its configuration and its installed Postgres versions.
 pub fn describe(config: &NodeConfig, node: NodeId, joined_at: WallTime) -> anyhow::Result<NodeRecord> {
     let mut majors = Vec::new();
     for bin in &config.postgres_bin {

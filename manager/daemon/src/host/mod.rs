@@ -1,4 +1,4 @@
-//! This host: its configuration, its files, its identity, and the programs that it runs.
+//! The local host: the node's configuration, its data directory, its identity, and the external programs that the daemon runs.
 
 pub mod command;
 pub mod config;

@@ -1,5 +1,5 @@
-//! Has a leading member's guard count the node's lease, and where that runs out because no controller is heard, asks the
-//! other members to obey no election for a while.
+//! Passes the node's lease to the guard of a leader, which stops Postgres when the lease expires. If the lease is about to expire because
+//! no controller is reachable, asks the other members to refuse elections for a limited time.
 
 use super::{Held, Leases, times};
 use crate::member_state::reports::Reports;
@@ -18,9 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Between two looks when nothing happens: a Postgres that was started late, or a lease that runs out.
+/// How often the lease is checked without an event. Postgres may have started after the grant, or the lease may be about to expire.
 const PAUSE: Duration = Duration::from_millis(500);
-/// A member that needs longer for its answer is busy, or cannot be reached.
+/// How long the leader waits for a member to agree to refuse elections. A slower member is busy or unreachable.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(1500);
 
 pub struct Keeper {
@@ -33,7 +33,7 @@ pub struct Keeper {
     pub leases: Leases,
 }
 
-/// What was said last, so that it is said once.
+/// The conditions that have already been logged, so that each is logged only once.
 #[derive(Default)]
 struct Said {
     not_counted: Option<String>,
@@ -41,7 +41,7 @@ struct Said {
 }
 
 impl Keeper {
-    /// Runs until the record knows the member no more, or `stop`.
+    /// Runs until the member leaves the record, or until `stop`.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut held = self.leases.watch();
         let mut record = self.consensus.watch_record();
@@ -87,7 +87,7 @@ impl Keeper {
         }
         let alone = cluster.config().is_some_and(EpochConfig::commits_without_standby);
         let counted = self.instance.lease_end();
-        // A grant for a record that this node has not seen may be one in which it leads no more.
+        // Ignore a grant for a newer record than this node has: in that record, the member may no longer be the leader.
         if held.revision <= record.revision && held.end > Tick::now() && counted.is_none_or(|end| end < held.end) {
             self.count(cluster, held.end, alone, said).await;
         }
@@ -99,7 +99,7 @@ impl Keeper {
             said.alone = false;
             return;
         }
-        // Once a second or so, while the lease runs out.
+        // While the lease is about to expire, ask the other members about once per second.
         if asked_at.is_some_and(|at| now.since(at) < times.refusal() / 6) {
             return;
         }
@@ -127,7 +127,8 @@ impl Keeper {
         }
     }
 
-    /// No controller has answered for most of a lease. The leader may go on while nobody could be elected.
+    /// Extends the lease when no controller has answered for most of it. The leader may continue as long as enough members refuse
+    /// elections, because no other leader can be elected then.
     async fn go_on_by_refusals(
         &self,
         record: &Record,
@@ -164,7 +165,7 @@ impl Keeper {
         }
     }
 
-    /// The member, if it refuses.
+    /// Asks one member to refuse elections. Returns its id if it agrees.
     async fn ask(
         &self,
         record: &Record,

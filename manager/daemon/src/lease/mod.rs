@@ -1,5 +1,5 @@
-//! Leases, as a node holds them: what it was granted, and for each member that leads, a task of its own that has the guard
-//! count it. Apart from the member's steps, of which some take long, so that no lease runs out behind one.
+//! The node's side of leases: the latest grant from the controller, and a task per member that passes it to a leader's guard. That task is
+//! separate from the member's steps, so that a slow step cannot let the lease expire.
 
 mod keeper;
 mod refusals;
@@ -13,19 +13,19 @@ use pgstead_types::record::Record;
 use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 
-/// A grant, counted from the moment at which the report was sent that it answers.
+/// A lease that this node holds. It runs from the moment when the node sent the report that asked for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Held {
     pub end: Tick,
-    /// Good for what the record says at this revision or later.
+    /// The lease applies only once this node's record has reached this revision.
     pub revision: u64,
 }
 
-/// What this node was granted. All clones are the same.
+/// This node's latest lease. Clones share it.
 #[derive(Clone)]
 pub struct Leases {
     held: Arc<watch::Sender<Held>>,
-    /// When the last grant was asked for.
+    /// When the node last asked the controller for a lease.
     asked: Arc<Mutex<Option<Tick>>>,
 }
 
@@ -34,7 +34,7 @@ impl Leases {
         Self { held: Arc::new(watch::Sender::new(Held::default())), asked: Arc::default() }
     }
 
-    /// Takes in a grant, unless a later one is held.
+    /// Stores a granted lease, unless the current lease ends later.
     pub fn granted(&self, held: Held) {
         self.held.send_if_modified(|now| {
             let later = held.end > now.end;
@@ -49,7 +49,7 @@ impl Leases {
         self.held.subscribe()
     }
 
-    /// Whether the next report is to ask for a grant; if so, it counts as asked for.
+    /// Whether the next report should ask for a lease. A `true` result also notes that the request was made.
     pub fn is_due(&self, now: Tick, times: LeaseTimes) -> bool {
         let mut asked = self.asked.lock().expect("nothing panics while it holds this");
         let due = asked.is_none_or(|at| now.since(at) >= times.renew_after());
@@ -59,13 +59,13 @@ impl Leases {
         due
     }
 
-    /// It was not answered: the next report asks again.
+    /// Notes that a request for a lease got no grant, so that the next report asks again.
     pub fn was_not_granted(&self) {
         *self.asked.lock().expect("nothing panics while it holds this") = None;
     }
 }
 
-/// The lease's length, as the deployment was founded with it.
+/// The lease duration that was configured when the deployment was created.
 pub fn times(record: &Record) -> LeaseTimes {
     record.deployment.as_ref().map_or_else(LeaseTimes::default, |deployment| LeaseTimes::of_ms(deployment.lease_ms))
 }

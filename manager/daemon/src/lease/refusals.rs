@@ -1,5 +1,5 @@
-//! A member's word to a leader to obey no election for a while: durable before it is given, and counted anew in full by a
-//! daemon that was restarted.
+//! A member's guarantee to its leader that it will take part in no election for a limited time. The refusal is on disk before the leader
+//! gets the answer. After a restart of the daemon, its full duration starts again.
 
 use crate::member_state::notes::NotedRefusal;
 use crate::member_state::notes::Notes;
@@ -12,18 +12,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// A leader asks, and waits for the answer.
+/// A leader's request that a member refuse elections, with the channel for the answer.
 pub struct Ask {
     pub request: RefusalRequest,
     pub answer: oneshot::Sender<RefusalAnswer>,
 }
 
-/// Where each member's task takes such questions. All clones are the same.
+/// The queues that carry leaders' requests for a refusal to each member's task. Clones share them.
 #[derive(Clone, Default)]
 pub struct Asks(Arc<Mutex<BTreeMap<MemberId, mpsc::Sender<Ask>>>>);
 
 impl Asks {
-    /// For a member's task; a later one takes an earlier one's place.
+    /// Creates the queue for a member's task. It replaces the queue of any earlier task for that member.
     pub fn of(&self, member: MemberId) -> mpsc::Receiver<Ask> {
         // A leader asks each member about once a second.
         let (sender, asks) = mpsc::channel(4);
@@ -31,7 +31,7 @@ impl Asks {
         asks
     }
 
-    /// Passes a question on and waits for the answer, for at most `limit`: a member in the middle of a step gives none.
+    /// Passes a request to the member's task and waits up to `limit` for the answer. A task that is executing a step does not answer.
     pub async fn ask(&self, request: RefusalRequest, limit: Duration) -> RefusalAnswer {
         let no = |why: &str| RefusalAnswer::DoesNot { why: why.to_string() };
         let task = self.0.lock().expect("nothing panics while it holds this").get(&request.member).cloned();
@@ -47,7 +47,7 @@ impl Asks {
     }
 }
 
-/// A refusal under way.
+/// A refusal of elections that is in force.
 #[derive(Clone, Copy, Debug)]
 pub struct Refusing {
     epoch: Epoch,
@@ -55,15 +55,15 @@ pub struct Refusing {
 }
 
 impl Refusing {
-    /// What the notes say of one that may be under way. Nobody knows how much of it has passed.
+    /// Restores a refusal from the member's notes after a restart. The elapsed time is unknown, so the full duration starts again.
     pub fn found(notes: &Notes, now: Tick) -> Option<Self> {
         let noted = notes.get().refusing?;
         Some(Self { epoch: noted.epoch, until: now + Duration::from_millis(noted.for_ms) })
     }
 
-    /// Begins one, durably. Counted from when it is on disk.
+    /// Saves a new refusal to disk. Its time runs from the end of the write.
     pub fn begin(notes: &mut Notes, request: &RefusalRequest, times: LeaseTimes) -> io::Result<Self> {
-        // Never longer than one of ours, whoever asks.
+        // Limit the requested time to this deployment's own refusal time.
         let time = Duration::from_millis(request.for_ms).min(times.refusal()) + times.refusal_margin();
         let noted = NotedRefusal { epoch: request.epoch, for_ms: u64::try_from(time.as_millis()).unwrap_or(u64::MAX) };
         notes.change(|held| held.refusing = Some(noted))?;

@@ -1,4 +1,4 @@
-//! What all members on this node share.
+//! The node's configuration and services that the tasks of all its members share.
 
 use crate::backups::Backups;
 use crate::host::config::NodeConfig;
@@ -15,27 +15,26 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A volume gets so long to be there before its member's task begins without it.
+/// How long a member's task waits for its volume to open before it continues without the volume.
 pub const OPEN_PATIENCE: Duration = Duration::from_secs(3);
 
-/// What every member's task needs of its node.
 pub struct NodeContext {
     pub config: NodeConfig,
     pub layout: Layout,
     pub deployment: DeploymentId,
     pub consensus: Consensus<TokioRuntime>,
-    /// Where their volumes are.
+    /// The pools that hold the members' volumes.
     pub storage: Pools,
-    /// Folders of programs by major version.
+    /// The directory of Postgres' programs for each major version.
     pub postgres: BTreeMap<u16, PathBuf>,
-    /// `None` for the daemon's own user.
+    /// The user that Postgres runs as. `None` means the daemon's own user.
     pub run_as: Option<RunAs>,
-    /// Of members' control groups.
+    /// The cgroups of the members.
     pub groups: Groups,
     pub instances: Instances,
-    /// This binary.
+    /// The path of the `pgstead` binary, from which guards are started.
     pub binary: PathBuf,
-    /// Random per start of the daemon.
+    /// A random number that identifies this run of the daemon.
     pub session: u64,
     pub peers: Peers,
     pub leases: Leases,

@@ -1,4 +1,4 @@
-//! From the record to an instance's configuration: where it is, who it is, what it presents.
+//! Derives the configuration of a member's Postgres from the record: directories, port, settings, certificates and upstream.
 
 use super::context::NodeContext;
 use super::killpoint::{self, When};
@@ -36,10 +36,10 @@ pub fn instance_config(
 ) -> Result<InstanceConfig, SetupError> {
     let major = cluster.postgres_major;
     let bin_dir = context.postgres.get(&major).cloned().ok_or(SetupError::NoPostgres { major })?;
-    // The whole id would make the sockets' paths too long; the random end of a v7 id is unique enough on one node, and
-    // the guard's own checks catch the rest.
+    // The full member id would make the socket paths too long. The random end of a UUIDv7 is unique enough on one node, and the guard's own
+    // checks catch a collision.
     let run_dir = context.layout.run().join(member.id.short());
-    // Without a volume there is no data, at a path where none can be.
+    // Without a volume, point the data directory at a path that never holds data.
     let data_dir = volume.map_or_else(|| run_dir.join("no-volume"), |volume| volume.path.join("pgdata"));
     Ok(InstanceConfig {
         bin_dir,
@@ -67,7 +67,7 @@ pub fn instance_config(
     })
 }
 
-/// Takes what has changed in the record, or in `settings`, into the instance.
+/// Updates the instance's configuration if the record, the volume or `settings` have changed.
 pub fn refresh(
     context: &NodeContext,
     instance: &Instance,
@@ -88,7 +88,7 @@ pub fn refresh(
     Ok(())
 }
 
-/// Brings changed settings and certificates to a Postgres that runs. Whether it did anything.
+/// Reloads a running Postgres if it has not loaded the current settings and certificates. Returns whether it reloaded.
 pub async fn ensure_loaded(context: &NodeContext, instance: &Instance) -> Result<bool, SetupError> {
     let runs = async || Ok::<_, InstanceError>(instance.guard_status().await?.is_some_and(|s| s.postmaster.is_some()));
     if instance.has_loaded_config() || !runs().await? {
@@ -100,7 +100,7 @@ pub async fn ensure_loaded(context: &NodeContext, instance: &Instance) -> Result
     Ok(true)
 }
 
-/// How to reach an upstream, with a certificate that is good for this incarnation and the upstream's epoch only.
+/// The address of an upstream, with a replication certificate that is valid only for this incarnation and the upstream's epoch.
 pub fn upstream(
     record: &Record,
     cluster: &ClusterRecord,
@@ -113,7 +113,7 @@ pub fn upstream(
     let node = record.nodes.get(&sends.node).ok_or_else(|| unknown("node of member"))?;
     let ca = Pair { cert_pem: cluster.secrets.ca_cert_pem.clone(), key_pem: cluster.secrets.ca_key_pem.clone() };
     let pair = pki::make_replica(&ca, member.current(), of.epoch)?;
-    // A guess by the regions, for callers that have no measurement.
+    // Estimate the round trip from the nodes' regions, for callers that have no measurement.
     let is_near = record.nodes.get(&member.node).is_none_or(|here| here.region == node.region);
     let round_trip = if is_near { Default::default() } else { TimingConfig::default().round_trip_max() };
     Ok(UpstreamSource {

@@ -1,10 +1,10 @@
-//! Places where a test can end the daemon as a crash would: before and after each step, each once per data directory.
-//! Nothing happens unless the environment names steps.
+//! Points before and after each step at which a test can abort the daemon, to simulate a crash. Each point fires once per data directory,
+//! and only if the environment names it.
 
 use pgstead_types::Step;
 use std::path::Path;
 
-/// `before:<step>` or `after:<step>`; several with commas between them.
+/// The environment variable that lists the kill points, separated by commas: `before:<step>` or `after:<step>`.
 const VARIABLE: &str = "PGSTEAD_TEST_ABORT";
 
 pub enum When {
@@ -12,7 +12,7 @@ pub enum When {
     After,
 }
 
-/// Ends the process here if the environment asks for it and it has not been done in this folder before.
+/// Aborts the process if the environment names this kill point and the directory `state` has no marker that it fired before.
 pub fn pass(when: When, step: Step, state: &Path) {
     let Ok(wanted) = std::env::var(VARIABLE) else { return };
     let here = match when {

@@ -1,4 +1,5 @@
-//! The members on this node. `supervise` starts a `task` for each; the other files are what a task observes and does.
+//! Runs the members on this node. `supervise` starts a `task` for each member, which observes its Postgres and executes `steps`. Between
+//! steps, the task runs `checks` and `upkeep`.
 
 mod checks;
 mod context;
@@ -18,7 +19,7 @@ pub use task::MemberTask;
 
 use pgstead_types::report::{MemberReport, PostgresSeen};
 
-/// What is plainly at rest needs a look only now and then.
+/// Whether Postgres is in a steady state: a primary, or a standby that streams. Such a member is probed less often.
 fn at_rest(seen: &MemberReport) -> bool {
     match &seen.postgres {
         PostgresSeen::Primary(_) => true,

@@ -1,4 +1,4 @@
-//! One look at a member: its volume, its data, its Postgres, and the node's notes. Nothing else is remembered.
+//! Builds a member's report from the current state of its volume, data directory, Postgres and notes. Earlier reports are not used.
 
 use super::at_rest;
 use super::steps::abandoned_data;
@@ -12,7 +12,7 @@ use pgstead_types::{MemberId, Tick};
 pub struct Observer {
     member: MemberId,
     session: u64,
-    /// The WAL receiver to watch for its end.
+    /// The pid of the standby's WAL receiver, whose exit wakes the member's task.
     receiver: Option<i32>,
     unsettled: bool,
 }
@@ -36,7 +36,7 @@ impl Observer {
             }
             Default::default()
         });
-        // Before the probe, which then reports no sync set if the set was overridden.
+        // Check for `ALTER SYSTEM` before the probe, so that the probe reports no sync set if the set was overridden.
         let overrides = setting_overrides::observe(instance, cluster, self.member, &data, notes).await;
         let postgres = instance.probe().await;
         let receiving = matches!(&postgres, PostgresSeen::Standby(standby) if standby.receiver.is_some());
@@ -59,7 +59,7 @@ impl Observer {
             wal_volume_size: None,
             data,
             promised: noted.promised,
-            // An answer holds only while nothing was received since.
+            // A promise's WAL position is valid only for the promised epoch, in which the standby has received no further WAL.
             answer: noted.answer.filter(|answer| answer.epoch == noted.promised),
             fetched: noted.fetch.filter(|fetch| fetch.done).map(|fetch| fetch.epoch),
             postgres,
@@ -100,7 +100,8 @@ impl Observer {
         match (&seen, notes.get().complete) {
             (DataSeen::Present(identity), noted) if noted != Some(identity.incarnation) => {
                 let incarnation = identity.incarnation;
-                // Before it can acknowledge anything: a later absence is then known to be a loss.
+                // Note the complete data before the member can acknowledge commits. If the data is missing later, it is then known to be
+                // lost.
                 if let Err(error) = notes.change(|noted| noted.complete = Some(incarnation)) {
                     tracing::error!(%error, member = %self.member, "cannot save the member's state; is the disk of data_dir full?");
                     return DataSeen::Foreign { why: format!("the node cannot save the member's state: {error}") };
@@ -115,12 +116,12 @@ impl Observer {
     pub fn receiver_pid(&self) -> Option<i32> {
         self.receiver
     }
-    /// The watched receiver is gone; the next look says what is there now.
+    /// Notes that the WAL receiver has exited. The next probe finds its successor, if there is one.
     pub fn receiver_ended(&mut self) {
         self.receiver = None;
         self.unsettled = true;
     }
-    /// Something was done; look again soon.
+    /// Notes that a step has changed the member, so that the next probe comes soon.
     pub fn forget_probe(&mut self) {
         self.unsettled = true;
     }

@@ -1,4 +1,4 @@
-//! Postgres settings are asked of the Postgres that is to run with them, on its own node, before they are recorded.
+//! Tests new Postgres settings before they are recorded. The test runs on a member's node, with the Postgres installed there.
 
 use crate::member_state::instances::Instances;
 use crate::pki;
@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// What a node is asked.
+/// The controller's request that a node test these Postgres settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SettingsQuestion {
     pub major: u16,
-    /// On that node, if the cluster is there already.
+    /// The cluster's member on that node, if the cluster already exists.
     pub member: Option<MemberId>,
     pub settings: Settings,
     /// The database in which `member` tries the settings in a session. Earlier builds do not send it.
@@ -24,12 +24,12 @@ pub struct SettingsQuestion {
     pub database: Option<String>,
 }
 
-/// A Postgres starts with them.
+/// The node's answer if Postgres accepts the settings.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SettingsAnswer {
-    /// Names of all settings that take effect only when it is restarted, but for those of libraries.
+    /// The names of all settings that need a restart of Postgres, except those defined by libraries.
     pub at_start: BTreeSet<String>,
-    /// What it would ask for. Nodes of an earlier version do not say.
+    /// The shared memory that Postgres would allocate with these settings. Nodes of an earlier version do not send it.
     #[serde(default)]
     pub shared_memory: Option<Bytes>,
     /// For each setting of a library that the running member has loaded: whether it needs a restart. `None` if no member was asked.
@@ -37,14 +37,14 @@ pub struct SettingsAnswer {
     pub of_libraries: Option<BTreeMap<String, bool>>,
 }
 
-/// The Postgres installations of this node.
+/// Tests settings with the Postgres installations of this node.
 #[derive(Clone)]
 pub struct SettingsCheck {
     postgres: Arc<BTreeMap<u16, PathBuf>>,
     run_as: Option<RunAs>,
     scratch: Arc<Path>,
     instances: Instances,
-    /// One check at a time: each takes a folder of that name.
+    /// Allows one check at a time, because all checks use the same scratch directory.
     turn: Arc<Mutex<()>>,
 }
 
@@ -54,12 +54,12 @@ impl SettingsCheck {
         Self { postgres, run_as, scratch, instances, turn: Arc::default() }
     }
 
-    /// Whether this node has that Postgres.
+    /// Whether this major version of Postgres is installed on this node.
     pub fn has(&self, major: u16) -> bool {
         self.postgres.contains_key(&major)
     }
 
-    /// The error is for the person who wrote the settings.
+    /// Tests whether Postgres would start with the settings. The error is a message for the operator who wrote them.
     pub async fn check(&self, asked: &SettingsQuestion) -> Result<SettingsAnswer, String> {
         let major = asked.major;
         let bin_dir = self.postgres.get(&major).cloned().ok_or_else(|| format!("this node has no Postgres {major}"))?;
@@ -90,7 +90,8 @@ impl SettingsCheck {
         }
     }
 
-    /// Gives [`SettingsAnswer::of_libraries`]. A member that is down refuses nothing: the change may be its repair.
+    /// Tries the settings in a session, and returns [`SettingsAnswer::of_libraries`]. If the member is down, the settings pass: the change
+    /// may be its repair.
     async fn check_in_session(&self, asked: &SettingsQuestion) -> Result<Option<BTreeMap<String, bool>>, String> {
         let Some(instance) = asked.member.and_then(|member| self.instances.get(member).ok()) else { return Ok(None) };
         let Ok(contexts) = instance.setting_contexts().await else { return Ok(None) };

@@ -22,10 +22,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// A member whose task could not be started is tried again after this.
+/// How long to wait before trying again to start a member's task.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Runs until `stop`. Guards and Postgres go on without it.
+/// Starts the members' tasks until `stop`. Guards and Postgres keep running after that.
 pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: watch::Receiver<bool>) {
     let mut tasks: BTreeMap<MemberId, JoinHandle<()>> = BTreeMap::new();
     let mut record = context.consensus.watch_record();
@@ -86,10 +86,10 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
     }
 }
 
-/// Groups of members that are gone.
+/// Removes the cgroups of members that are no longer on this node.
 async fn sweep(groups: &Groups, record: &Record, node: NodeId) {
     let (groups, known) = (groups.clone(), record.held_on(node).map(|(_, member)| member.id).collect());
-    // Files of the kernel's: there is nothing to go wrong that somebody could mend.
+    // Errors are ignored: these are the kernel's files, and an operator could not repair anything.
     let _ = tokio::task::spawn_blocking(move || groups.sweep(&known)).await;
 }
 
@@ -99,8 +99,8 @@ async fn task(
     cluster: &ClusterRecord,
     member: &MemberRecord,
 ) -> anyhow::Result<MemberTask> {
-    // A check after a crash may take long, and goes on by itself; and a pool may be gone. The member's own task looks again, and
-    // tells: only of a leader that is told of another one can be elected.
+    // Start the task even without the volume. A file system check after a crash may take long and continues in the background, or the pool
+    // may be missing. The task retries and reports the problem, and only that report lets the controller replace a leader.
     let opened = tokio::time::timeout(OPEN_PATIENCE, context.storage.open(member.volume)).await;
     let volume = opened.ok().and_then(Result::ok).flatten();
     let growth = Growth::default();

@@ -1,5 +1,5 @@
-//! One task per member of this node: observe, decide, do one step, look again. Everything that it knows it either sees or
-//! keeps in its notes on disk, so that a daemon killed at any point goes on where it was.
+//! The loop for one member of this node: observe, decide, execute one step, repeat. The task observes all state or keeps it in notes on
+//! disk, so a daemon that is killed at any point continues where it was.
 
 use super::checks::{collations, false_wal_sender, health_watch, process_exit, refused_symlinks, stalled_replay};
 use super::context::NodeContext;
@@ -28,7 +28,7 @@ use std::time::Duration;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinHandle;
 
-/// Between two looks while something is on its way: short against a failover, long against a probe's cost.
+/// How often a member is probed while it is changing state. The interval is short compared with a failover, and long compared with a probe.
 const BUSY_PROBE: Duration = Duration::from_millis(20);
 
 pub struct MemberTask {
@@ -36,18 +36,18 @@ pub struct MemberTask {
     pub(super) member: MemberId,
     pub(super) context: Arc<NodeContext>,
     pub(super) instance: Arc<Instance>,
-    /// Where the member's volume is, once it is there.
+    /// The member's volume, once it has been opened.
     pub(super) volume: Option<Volume>,
-    /// An opening that was not waited for to its end. It is looked at again, and no other begun: on a host that is slow each would be
-    /// given up like the one before.
+    /// An attempt to open the volume that outlasted its time limit. The task waits for it again instead of starting another, which on a
+    /// slow host would time out too.
     pub(super) opening: Option<JoinHandle<Result<Option<Volume>, VolumeError>>>,
-    /// Why nobody can say now whether it is there, and what is in it.
+    /// Why the volume cannot be opened now. While this is set, its existence and contents are unknown.
     pub(super) unseen: Option<String>,
     pub(super) notes: Notes,
     pub(super) observer: Observer,
     pub(super) reports: Reports,
     pub(super) pace: Pace,
-    /// A reload that failed is tried again after this.
+    /// The earliest time for retrying a failed reload of Postgres' configuration.
     pub(super) reload_after: Option<Tick>,
     pub(super) watch: health_watch::Watch,
     pub(super) slots: replication_slots::SlotWatch,
@@ -59,14 +59,14 @@ pub struct MemberTask {
     pub(super) growth: volume_growth::Growth,
     pub(super) limiter: Limiter,
     pub(super) memory: MemoryStatus,
-    /// Leaders that ask this member to obey no election for a while.
+    /// Requests from leaders that this member refuse elections for a limited time.
     pub(super) asks: mpsc::Receiver<Ask>,
-    /// Its word to one of them.
+    /// The refusal of elections that this member has granted, if one is in force.
     pub(super) refusing: Option<Refusing>,
 }
 
 impl MemberTask {
-    /// Runs until the record knows the cluster no more, or `stop`.
+    /// Runs until the record no longer has the member, or until `stop`.
     pub(super) async fn run(mut self, mut stop: watch::Receiver<bool>) {
         let mut record = self.context.consensus.watch_record();
         let mut events = self.instance.guard_events();
@@ -111,7 +111,7 @@ impl MemberTask {
         }
     }
 
-    /// Settings and certificates that the running Postgres has not loaded yet. Beside the other steps: nothing waits for it.
+    /// Reloads Postgres if it has not loaded the current settings and certificates. A failure does not block the member's other steps.
     async fn ensure_loaded(&mut self, cluster: &ClusterRecord) {
         if self.reload_after.is_some_and(|after| Tick::now() < after) {
             return;
@@ -130,7 +130,7 @@ impl MemberTask {
         }
     }
 
-    /// A standby whose upstream's node has another address.
+    /// Points a standby at its upstream's new address, if the upstream's node has moved.
     async fn ensure_upstream_found(&mut self, cluster: &ClusterRecord) {
         if self.reload_after.is_some_and(|after| Tick::now() < after) {
             return;
@@ -144,7 +144,7 @@ impl MemberTask {
         }
     }
 
-    /// What the Postgres may read and write. Before each step: one that is about to start finds its limits in force.
+    /// Applies the spec's I/O limits. This runs before each step, so that the limits are in force when Postgres starts.
     async fn ensure_limited(&mut self, cluster: &ClusterRecord) {
         let guard = self.instance.guard_if_any().await.map(|guard| guard.process());
         let limits = cluster.spec.io_limits;
@@ -154,7 +154,7 @@ impl MemberTask {
         self.limiter.look(Wanted { limits, folders: folders.chain(wal).collect(), guard }).await;
     }
 
-    /// Finds the volume and brings the instance's configuration up to the record.
+    /// Opens the member's volume if necessary, and updates the instance's configuration from the record.
     async fn refresh(&mut self, cluster: &ClusterRecord) -> Result<(), instance_config::SetupError> {
         let is_there =
             |volume: &Volume| volume.path.is_dir() && volume.wal.as_ref().is_none_or(|wal| wal.path.is_dir());
@@ -166,7 +166,7 @@ impl MemberTask {
             let mut opening = self.opening.take().unwrap_or_else(begin);
             let opened = match tokio::time::timeout(context::OPEN_PATIENCE, &mut opening).await {
                 Ok(opened) => match opened.map_err(VolumeError::Stopped).and_then(|opened| opened) {
-                    // It may have ended a while ago. What is not mounted now would pass for data that was lost.
+                    // The open may have finished long ago, so check the mount again. An unmounted volume would look like lost data.
                     Ok(Some(volume)) if !is_there(&volume) => {
                         Err(VolumeError::Unusable { id, why: "it was opened, and is not mounted any more".to_string() })
                     }
@@ -201,7 +201,7 @@ impl MemberTask {
             }
             Ok(GuardEvent::LeaseOver { why }) => {
                 tracing::warn!(cluster, %why, "the guard ends Postgres");
-                // No crash: nothing is wrong with this Postgres.
+                // The guard stopped Postgres because the lease expired. That must not count as a crash.
                 self.watch.note_ordered_end();
             }
             Ok(GuardEvent::GuardLost) => tracing::warn!(cluster, "the guard is gone, and its Postgres with it"),
@@ -209,7 +209,7 @@ impl MemberTask {
         }
     }
 
-    /// Looks once and does at most one step. Whether it did one.
+    /// Observes the member once and executes at most one step. Returns whether it executed one.
     async fn step(&mut self, cluster: &ClusterRecord) -> bool {
         let leaves = cluster.lifecycle.is_deleting() || cluster.departed.contains_key(&self.member);
         let looks_inside =
@@ -223,13 +223,13 @@ impl MemberTask {
         let mut seen = self.observer.observe(&self.instance, cluster, &mut self.notes, volume_present).await;
         false_wal_sender::note(&self.instance, &mut self.notes, cluster.epoch);
         if leaves && !looks_inside && matches!(left, None | Some(Left::Whole)) {
-            // Nobody has looked into it: nothing is removed before the next look has.
+            // The volume's contents have not been inspected yet. Report them as foreign, so that the agent does not remove the volume.
             seen.data = DataSeen::Foreign {
                 why: "its volume cannot be read, or has only just appeared; is the pool's file system mounted?".into(),
             };
         }
         if let Some(why) = &self.unseen {
-            // What cannot be read is not lost.
+            // Report an unreadable volume as foreign data, because it must not count as lost.
             seen.data = DataSeen::Foreign { why: format!("its volume cannot be used: {why}") };
         }
         self.growth.note_copying(seen.data == DataSeen::Partial);
@@ -241,7 +241,7 @@ impl MemberTask {
         seen.troubles = self.watch.look(&self.instance, &seen, &mut self.notes, source).await;
         let volume = cluster.held(self.member).map(|member| member.volume);
         seen.troubles.extend(volume.and_then(|volume| self.context.storage.trouble(volume, &seen.postgres)));
-        // A volume may say that it has room which its pool does not.
+        // A thin volume may report free space that its pool does not have.
         let in_pool = volume.and_then(|volume| self.context.storage.free(volume));
         let free = self.watch.free().map(|free| in_pool.map_or(free, |in_pool| free.min(in_pool)));
         seen.slots = self.slots.look(&self.context, &self.instance, cluster, &seen, free, &mut self.notes).await;
@@ -290,7 +290,7 @@ impl MemberTask {
             let gone = leaves && !seen.volume_present && matches!(seen.postgres, PostgresSeen::Down { .. });
             if gone && let Err(error) = self.forget_member() {
                 tracing::warn!(%error, cluster = %cluster.spec.name, member = %self.member, "cannot clean up after a removed member");
-                // Told only when nothing is left: from then on nobody looks here.
+                // Keep reporting the volume until the cleanup succeeds. Once it is reported as gone, this task ends and nothing retries.
                 seen.volume_present = true;
             }
             self.discard_previous(cluster, &seen).await;
@@ -309,7 +309,7 @@ impl MemberTask {
         true
     }
 
-    /// What is down is started next.
+    /// Stops a standby whose replay needs a restart. The agent's next decision starts it again.
     async fn end_to_replay(&mut self, cluster: &ClusterRecord) {
         let cluster = &cluster.spec.name;
         tracing::info!(%cluster, member = %self.member, "restarts Postgres: it has stopped replaying, because max_connections or a similar setting is lower than on its leader");
@@ -320,7 +320,8 @@ impl MemberTask {
         self.observer.forget_probe();
     }
 
-    /// The member's word that is still good. One that is over is forgotten on disk as well, so that no restart counts it anew.
+    /// The member's refusal of elections, if it is still in force. An expired refusal is also removed from disk, so that a restart does not
+    /// renew it.
     fn refusing(&mut self) -> Option<RefusalSeen> {
         let now = Tick::now();
         let refusing = self.refusing?;
@@ -334,7 +335,7 @@ impl MemberTask {
         None
     }
 
-    /// Between two steps: nothing is under way that could make the answer untrue.
+    /// Answers a leader's request to refuse elections. This runs between steps, so no running step can make the answer untrue.
     async fn on_ask(&mut self, cluster: &ClusterRecord, ask: Ask) {
         let seen = self.observer.observe(&self.instance, cluster, &mut self.notes, self.volume.is_some()).await;
         let record = self.context.consensus.record();
@@ -348,12 +349,12 @@ impl MemberTask {
                 Err(error) => RefusalAnswer::DoesNot { why: format!("it cannot save the refusal: {error}") },
             },
         };
-        // A leader that has stopped waiting does not go on by it.
+        // The send fails if the leader has stopped waiting. That is safe, because the leader then does not rely on the refusal.
         let _ = ask.answer.send(answer);
     }
 
-    /// Data that was kept for a copy or a rewind goes when the member streams in a confirmed epoch: all that was acknowledged is
-    /// then on this disk and on others.
+    /// Removes the old data that was kept during a rebuild or rewind, once the member streams in a confirmed epoch. All acknowledged
+    /// commits are then on this disk and on others.
     async fn discard_previous(&self, cluster: &ClusterRecord, seen: &MemberReport) {
         let streams = seen.as_standby().is_some_and(|s| s.receiver.is_some_and(|receiver| receiver.streaming));
         let leads = cluster.leadership.leader() == Some(self.member);
@@ -373,7 +374,7 @@ impl MemberTask {
         self.instance.config().data_dir.clone()
     }
 
-    /// What the pool has of a volume that is to go and was not found. `None`: it cannot be read now.
+    /// Asks the pool what remains of a volume that is due for removal and could not be opened. `None` if the pool cannot be read now.
     async fn left(&self, cluster: &ClusterRecord) -> Option<Left> {
         let volume = cluster.held(self.member)?.volume;
         let left = self.context.storage.left_of(volume).await;
@@ -383,9 +384,8 @@ impl MemberTask {
         .ok()
     }
 
-    /// The volume of a deleted cluster, or of a member that has left, is gone, and it was the data: the rest is of no use to
-    /// anyone. Before that is reported: from then on the record may no longer know the member, and a daemon started then would
-    /// not look here.
+    /// Removes the run directory and the notes of a member whose volume has been removed. This must precede the report that the volume is
+    /// gone: the record may then drop the member, and a restarted daemon would never clean up.
     fn forget_member(&self) -> std::io::Result<()> {
         match pgstead_nofollow::remove_dir_all(&self.instance.config().run_dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -420,7 +420,7 @@ impl MemberTask {
             let (id, epoch, lifecycle) = (cluster.id, cluster.epoch, cluster.lifecycle);
             tokio::select! {
                 result = executor.execute(&action) => result,
-                // Another epoch: its leader may be another, and this copy may be of the wrong history.
+                // Cancel the step when the epoch changes. The new epoch may have another leader, and this copy may be of the wrong history.
                 _ = record.wait_until(|next| {
                     let held = next.clusters.get(&id);
                     held.is_none_or(|held| held.epoch != epoch || held.lifecycle != lifecycle)
@@ -438,7 +438,7 @@ impl MemberTask {
                 self.pace.succeeded(step);
             }
             Err(error) if error.goes_on() => self.pace.succeeded(step),
-            // The record asks for something else by now.
+            // The step was cancelled because the record has changed. That is not a failure.
             Err(execute::ExecuteError::Overtaken) => {
                 tracing::info!(cluster = %cluster.spec.name, member = %self.member, action = %step, "not wanted any more");
                 self.pace.succeeded(step);
@@ -447,7 +447,7 @@ impl MemberTask {
                 let error = chain(&error);
                 tracing::warn!(cluster = %cluster.spec.name, member = %self.member, epoch = %cluster.epoch, action = %step, attempt, %error, "failed");
                 self.pace.failed(step, error, Tick::now());
-                // Its file system may have become read-only after an error: while nothing uses it, opening mounts it anew.
+                // The file system may have become read-only after an I/O error. With Postgres down, opening the volume again remounts it.
                 if down {
                     self.volume = None;
                 }

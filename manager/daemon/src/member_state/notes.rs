@@ -1,4 +1,4 @@
-//! What a node must not forget of a member, on its own disk and outside every volume: the promise above all.
+//! A member's durable notes, above all its promise in an election. They are on the node's own disk, outside every volume.
 
 use crate::host::files;
 use pgstead_types::report::{PromiseAnswer, SetBy};
@@ -15,39 +15,39 @@ pub struct Noted {
     pub promised: Epoch,
     #[serde(default)]
     pub answer: Option<PromiseAnswer>,
-    /// The last incarnation whose data was complete here. If the data is gone, it was lost.
+    /// The last incarnation whose data was complete on this node. If the data directory is missing now, the data was lost.
     #[serde(default)]
     pub complete: Option<Incarnation>,
-    /// The restart that Postgres was last started for.
+    /// The number of the requested restart for which Postgres was last started.
     #[serde(default)]
     pub restarts: u32,
-    /// The record by which a sync set was loaded last.
+    /// The version of the record from which Postgres last loaded a sync set.
     #[serde(default)]
     pub set_by: Option<SetBy>,
     #[serde(default)]
     pub checkpointed: Option<OperationId>,
-    /// The incarnation in whose data pages with wrong checksums were found, and how many reads found them.
+    /// The incarnation that had checksum failures, and the number of failed page reads.
     #[serde(default)]
     pub corrupted: Option<(Incarnation, u64)>,
-    /// A word given to a leader, which holds in full after a restart.
+    /// A refusal of elections that the member granted to its leader. After a restart of the daemon, its full duration starts again.
     #[serde(default)]
     pub refusing: Option<NotedRefusal>,
-    /// What was kept of the data before it was last rewound.
+    /// The snapshot of the data from before the last rewind.
     #[serde(default)]
     pub kept: Option<NotedSnapshot>,
-    /// The log that it was last to fetch from another promiser.
+    /// The last fetch of WAL from another member during an election.
     #[serde(default)]
     pub fetch: Option<NotedFetch>,
-    /// While it led.
+    /// A WAL sender that used another member's name while this member was the leader.
     #[serde(default)]
     pub false_sender: Option<FalseSender>,
-    /// How much log a slot may keep, by the room that was measured last.
+    /// How much WAL a replication slot may retain, calculated from the last measured free space.
     #[serde(default)]
     pub slot_share: Option<Bytes>,
     /// The spec's settings with which Postgres last started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_with: Option<Settings>,
-    /// Settings with which it did not start, though it did with the ones before.
+    /// New settings with which Postgres failed to start, although it started with the previous ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<RefusedSettings>,
     /// The last settings from outside the spec that were removed.
@@ -59,30 +59,31 @@ pub struct Noted {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RefusedSettings {
     pub settings: Settings,
-    /// Postgres' own words.
+    /// The error message from Postgres.
     pub why: String,
 }
 
-/// A fetch of log, from before the first change of it.
+/// A fetch of WAL during an election. It is noted before the member's own WAL is changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NotedFetch {
     pub epoch: Epoch,
-    /// Where the member's own log ended, by the answer that was dropped.
+    /// The end of the member's own WAL before the fetch, from the promise that was withdrawn.
     pub own: Position,
-    /// Fetched, or given up.
+    /// Whether the fetch has ended, successfully or not.
     pub done: bool,
 }
 
-/// A snapshot of a member's volume before its data is rewritten.
+/// The snapshot of a member's volume that is taken before `pg_rewind` changes the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NotedSnapshot {
-    /// Of the data that is in it.
+    /// The incarnation whose data is in the snapshot.
     pub incarnation: Incarnation,
     pub id: SnapshotId,
     pub state: Keeping,
 }
 
-/// Once it is known whether there is a snapshot, the data may no longer be what it was, and no other one is taken of it.
+/// The state of the snapshot before a rewind. After `Taken` or `Refused`, the rewind may have changed the data, so no further snapshot is
+/// taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Keeping {
@@ -91,7 +92,7 @@ pub enum Keeping {
     Refused,
 }
 
-/// The notes of one member; every change is on disk before it counts.
+/// The notes file of one member. Every change is on disk before it takes effect.
 pub struct Notes {
     path: PathBuf,
     held: Noted,
@@ -106,7 +107,7 @@ impl Notes {
     pub fn get(&self) -> &Noted {
         &self.held
     }
-    /// Changes the notes, durably, before it returns. On an error they are as before.
+    /// Changes the notes and syncs them to disk before it returns. After an error the notes are unchanged.
     pub fn change(&mut self, change: impl FnOnce(&mut Noted)) -> io::Result<()> {
         let mut next = self.held.clone();
         change(&mut next);
@@ -116,7 +117,7 @@ impl Notes {
         }
         Ok(())
     }
-    /// The member is gone from the record.
+    /// Deletes the notes file of a member that is being removed from the record.
     pub fn remove(&self) -> io::Result<()> {
         match std::fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -125,18 +126,18 @@ impl Notes {
     }
 }
 
-/// In the member's notes.
+/// A refusal of elections, as it is saved in the member's notes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NotedRefusal {
     pub epoch: Epoch,
-    /// In full, margin included.
+    /// The refusal's full duration, including the safety margin.
     pub for_ms: u64,
 }
 
-/// In a member's notes: a daemon that was restarted since still says so.
+/// A WAL sender that used a member's name without its certificate. It is saved, so that the finding survives a restart of the daemon.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FalseSender {
-    /// In which it was seen first.
+    /// The epoch in which the sender was first seen.
     pub epoch: Epoch,
     pub name: String,
 }

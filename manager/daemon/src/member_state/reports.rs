@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
-/// The latest report of each member. Cheap to clone; all clones are the same.
+/// The latest report of each member. Clones share the reports.
 #[derive(Clone, Default)]
 pub struct Reports {
     members: Arc<Mutex<BTreeMap<MemberId, MemberReport>>>,
     pub changed: Arc<Notify>,
-    /// Wakes a member's task for another look.
+    /// For each member, the signal that wakes its task to observe it again.
     looks: Arc<Mutex<BTreeMap<MemberId, Arc<Notify>>>>,
 }
 
 impl Reports {
-    /// Replaces a member's report; wakes the sender when it says something new.
+    /// Replaces a member's report. If the report has changed, wakes the task that sends reports to the controller.
     pub fn put(&self, report: MemberReport) {
         let mut members = self.members.lock().expect("nothing panics while it holds the reports");
         let news = members.get(&report.member).is_none_or(|held| timeless(held) != timeless(&report));
@@ -25,18 +25,17 @@ impl Reports {
             self.changed.notify_one();
         }
     }
-    /// Progress of the step in flight.
+    /// Updates the progress of the member's running step.
     pub fn progress(&self, member: MemberId, percent: u8) {
         let mut members = self.members.lock().expect("nothing panics while it holds the reports");
         if let Some(working) = members.get_mut(&member).and_then(|report| report.working.as_mut()) {
             working.percent = Some(percent);
         }
     }
-    /// The latest of a member.
     pub fn get(&self, member: MemberId) -> Option<MemberReport> {
         self.members.lock().expect("nothing panics while it holds the reports").get(&member).cloned()
     }
-    /// Something about the member changed beside its task.
+    /// Wakes the member's task, because another task has changed the member's state.
     pub fn look_again(&self, member: MemberId) {
         self.look_of(member).notify_one();
     }
@@ -52,7 +51,7 @@ impl Reports {
     }
 }
 
-/// The report without what only time changes.
+/// The report without the fields that change merely with time, for deciding whether it must be sent at once.
 fn timeless(report: &MemberReport) -> MemberReport {
     let mut report = report.clone();
     if let PostgresSeen::Standby(standby) = &mut report.postgres
@@ -63,7 +62,7 @@ fn timeless(report: &MemberReport) -> MemberReport {
     if let Some(working) = &mut report.working {
         working.elapsed_ms = 0;
     }
-    // It only ever grows, and matters to those who are away: the next heartbeat is early enough.
+    // The oldest retained WAL only advances, and matters only for members that are down. The next heartbeat reports it soon enough.
     report.oldest_log = None;
     report.slots = None;
     if let Some(lease) = &mut report.lease {

@@ -1,4 +1,4 @@
-//! Checks a node's address: where its name leads, and whether another node has it.
+//! Checks a node's address: that it does not resolve to loopback, and that no other node uses it.
 
 use super::peers::{PeerAddress, Peers};
 use futures::future::{join, join_all};
@@ -9,22 +9,22 @@ use std::net::IpAddr;
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
-/// A name server that is gone must not hold up who asks.
+/// The time limit for a DNS lookup, so that an unreachable name server cannot block a request.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same where nothing can be awaited.
+/// Resolves a host name with a blocking call, for code that is not async. The result is empty if the lookup fails.
 pub fn resolve_here(host: &str) -> Vec<IpAddr> {
     (host, 0).to_socket_addrs().map(|all| all.map(|at| at.ip()).collect()).unwrap_or_default()
 }
 
-/// Where a host name leads from here; empty if nowhere, or if nobody says so in time.
+/// Resolves a host name on this host. The result is empty if the lookup fails or times out.
 pub async fn resolve(host: &str) -> Vec<IpAddr> {
     let found = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
     found.ok().and_then(Result::ok).map(|all| all.map(|at| at.ip()).collect()).unwrap_or_default()
 }
 
-/// Why other hosts cannot reach a node at this address; `None` if they may. A deployment whose other nodes are on loopback too is on one
-/// machine, where each has an address of its own.
+/// Explains why other hosts cannot reach a node at this address, or returns `None` if they may. A loopback address is accepted if the other
+/// nodes use loopback too: all then run on one machine, each with its own address.
 pub fn only_here(host: &str, leads_to: &[IpAddr], others_on_loopback: bool) -> Option<String> {
     let is_here = !leads_to.is_empty() && leads_to.iter().all(|address| address.to_canonical().is_loopback());
     let why = if host.eq_ignore_ascii_case("localhost") {
@@ -39,7 +39,7 @@ pub fn only_here(host: &str, leads_to: &[IpAddr], others_on_loopback: bool) -> O
     ))
 }
 
-/// Another node that answers at this address, in a sentence. One that is gone may be replaced under its address.
+/// Returns an error message if another node answers at this address. A new node may take over the address of a node that is down.
 pub async fn taken_by(
     me: NodeId,
     peers: &Peers,
@@ -67,16 +67,16 @@ pub async fn taken_by(
     None
 }
 
-/// Whether every address of a host is for that host alone.
+/// Whether the host name resolves only to loopback addresses.
 pub async fn is_loopback(host: &str) -> bool {
     let leads_to = resolve(host).await;
     !leads_to.is_empty() && leads_to.iter().all(|address| address.to_canonical().is_loopback())
 }
 
-/// What becomes of a node's word about where it is.
+/// The response to a node that has announced its address.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Greeted {
     pub recorded: bool,
-    /// Who can record it, where this node cannot.
+    /// The controller's address, if the answering node is not the controller and so cannot record the announcement.
     pub controller: Option<PeerAddress>,
 }

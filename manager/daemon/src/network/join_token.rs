@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 
-/// What a join token says besides its secret: whom to ask, and by which CA to know them.
+/// The contents of a join token: its secret, the addresses of nodes to contact, and the fingerprint of the deployment's CA.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TokenBody {
@@ -21,13 +21,13 @@ pub struct TokenBody {
 
 const TOKEN_PREFIX: &str = "pgstead1_";
 
-/// The sum by which a joining host knows the deployment.
+/// The SHA-256 fingerprint of the CA's certificate, by which a joining host recognizes the deployment.
 pub fn ca_sha256(ca_pem: &str) -> anyhow::Result<String> {
     let der = CertificateDer::from_pem_slice(ca_pem.as_bytes()).context("the CA's certificate is not PEM")?;
     Ok(pki::sha256_hex(&der))
 }
 
-/// The text of a join token.
+/// Encodes a join token as the text that `pgstead token create` prints.
 pub fn token_text(id: TokenId, secret: &Secret, ca_sha256: String, servers: Vec<String>) -> Secret {
     let body = TokenBody { id, secret: secret.clone(), ca_sha256, servers };
     let json = serde_json::to_vec(&body).expect("a token is plain data");
@@ -40,7 +40,7 @@ pub(crate) fn parse_token(text: &str) -> anyhow::Result<TokenBody> {
     body.context("this is not a join token; expected the whole text that `pgstead token create` printed")
 }
 
-/// The id and secret inside a token's text, for the side that checks it.
+/// The id and the secret in a join token's text, for the node that verifies the token.
 pub fn token_parts(text: &Secret) -> Option<(TokenId, Secret)> {
     parse_token(text.expose()).ok().map(|body| (body.id, body.secret))
 }

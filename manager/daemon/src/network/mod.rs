@@ -1,4 +1,4 @@
-//! How nodes reach each other: the daemon's port, connections, certificates and addresses.
+//! Communication between nodes: the daemon's port, TLS, connections to peers, their addresses and their reachability.
 
 pub mod address_check;
 pub mod join_token;

@@ -1,8 +1,8 @@
-//! Where this node is. When `node.toml` names another host or port than the record, the address changes whole: the node signs
-//! itself a certificate for it, and tells every node that it knows, until the record has it. Raft's membership, clusters'
-//! certificates and connection strings follow the record.
+//! Keeps this node's address in the record up to date. If `node.toml` names another host or port than the record, the node signs a
+//! certificate for the new address, and announces it to all known nodes until it is recorded. Raft's membership, the clusters' certificates
+//! and connection strings then follow the record.
 //!
-//! It announces itself as well while it hears no controller: the others may look for it where it was.
+//! The node also announces its address while it cannot reach a controller, because the other nodes may still use an old one.
 
 use super::address_check::Greeted;
 use super::peers::{Lane, PeerAddress, Peers};
@@ -41,12 +41,13 @@ pub struct Address {
 
 impl Address {
     pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
-        // Looking at the versions of Postgres takes a process each, and they do not change while the daemon runs.
+        // Cache the node's description. Reading each Postgres version starts a process, and the versions do not change while the daemon
+        // runs.
         let mut about = None;
         let mut said = String::new();
         loop {
             let told = self.keep(&mut about).await;
-            // Once for each reason: it may last for days.
+            // Log each reason only once, because it may last for days.
             let why = told.err().map(|error| format!("{error:#}")).unwrap_or_default();
             if why != said && !why.is_empty() {
                 tracing::warn!("the deployment does not know this node's address yet: {why}");
@@ -68,13 +69,14 @@ impl Address {
             Some(now) => now,
             None => about.insert(identity::describe(&self.config, self.identity.node, WallTime(0))?),
         };
-        // What the node itself does not know: since when it is one, and what a person has said of it.
+        // Take two fields from the record, because the node cannot know them: its join time, and the service state that an operator has
+        // set.
         let now = held.map_or_else(
             || now.clone(),
             |held| NodeRecord { joined_at: held.joined_at, service: held.service, ..now.clone() },
         );
         let is_recorded = held == Some(&now);
-        // One that has just joined is told of itself first.
+        // A node that has just joined is not in its own copy of the record yet. It waits for the controller to replicate the entry.
         if (is_recorded || held.is_none()) && self.presence.hears_controller() {
             return Ok(());
         }
@@ -84,7 +86,7 @@ impl Address {
         self.tell(&record, now, is_recorded).await
     }
 
-    /// A certificate that names the present host. Every node holds the deployment's CA, so none has to be asked, and it works without a
+    /// Issues this node a certificate for its current host, if necessary. Every node has the deployment's CA key, so this works without a
     /// quorum.
     pub fn certify(&mut self) -> anyhow::Result<()> {
         let record = self.consensus.record();
@@ -93,7 +95,7 @@ impl Address {
             return Ok(());
         }
         let ca = Pair { cert_pem: deployment.ca_cert_pem.clone(), key_pem: deployment.ca_key_pem.clone() };
-        // An older daemon looks for the recorded name until the record has the new one.
+        // Keep the old host in the certificate. An older daemon verifies the recorded name until the record has the new one.
         let before = record.nodes.get(&self.identity.node).map(|held| held.host.as_str());
         let present = self.config.certified_hosts();
         let hosts: BTreeSet<&str> = before.into_iter().chain(present.iter().map(String::as_str)).collect();
@@ -107,7 +109,7 @@ impl Address {
         Ok(())
     }
 
-    /// The operator's credentials on the first node name it by its address.
+    /// Replaces this node's old address in the operator's profile, `admin.json`, which exists on the first node.
     fn correct_profile(&self, held: &NodeRecord) -> anyhow::Result<()> {
         let url = |host: &str, port| format!("https://{}", authority(host, port));
         let (before, now) = (url(&held.host, held.port), url(&self.config.host, self.config.port));
@@ -134,17 +136,17 @@ impl Address {
             .chain(record.nodes.values().map(|node| (node.id, PeerAddress::from(node))))
             .collect();
         known.remove(&self.identity.node);
-        // Where it is recorded, only those may look elsewhere who could elect a controller.
+        // If the address is already recorded, announce it only to the voters, which can elect a controller.
         let voters = self.consensus.membership().voters;
         known.retain(|node, _| !record.removed_nodes.contains(node) && (!is_recorded || voters.contains(node)));
-        // All at once: some may be gone, and any may know the controller.
+        // Contact all nodes in parallel. Some may be down, and any of them may know the controller.
         let answers = join_all(known.values().map(|peer| self.greet(peer, &now))).await;
         let mut failures = Vec::new();
         for answer in answers {
             match answer {
                 Ok(Greeted { recorded: true, .. }) => return Ok(()),
                 Ok(Greeted { controller: Some(controller), .. }) if !known.values().any(|peer| *peer == controller) => {
-                    // It has moved as well.
+                    // The controller's address has changed too, so contact it at the new one.
                     match self.greet(&controller, &now).await {
                         Ok(Greeted { recorded: true, .. }) => return Ok(()),
                         Ok(_) => {}
@@ -165,7 +167,7 @@ impl Address {
             anyhow::Ok(answer)
         };
         let mut answer = post("/internal/greeting").await?;
-        // An older daemon, which takes the date of joining from here as well.
+        // An older daemon has only `/internal/node`. It records the join time from the request, so that time must be known.
         if answer.status() == http::StatusCode::NOT_FOUND && now.joined_at != WallTime(0) {
             answer = post("/internal/node").await?;
         }
@@ -179,7 +181,7 @@ impl Address {
         }
     }
 
-    /// Where others were said to be, once the record and Raft's membership say so too.
+    /// Forgets the addresses that other nodes have announced, once the record and Raft's membership both have them.
     fn forget_moves(&self, record: &Record) {
         let members = self.consensus.membership().addresses;
         self.peers.forget_moved(|to| {

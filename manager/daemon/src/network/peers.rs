@@ -1,7 +1,7 @@
 //! Connections to other nodes: HTTP/2 over mutual TLS, one per peer and lane, opened when needed and kept.
 //!
-//! What their answers say of this node beside the matter is kept here: that it was removed. And where a node has said that it is now:
-//! the record may not be able to say so before that node is reached.
+//! This module also remembers two facts that the record may lack: that a peer has declared this node removed, and the new address that a
+//! peer has announced. Recording that address may need the vote of that very peer.
 
 use super::round_trips::RoundTrips;
 use bytes::Bytes;
@@ -21,26 +21,27 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-/// For TCP's handshake, and again for that of TLS, which also gets the measured round trips. A lost SYN is sent again no sooner.
+/// The time limit for the TCP handshake, and again for the TLS handshake, which also gets the measured round trips. A lost SYN is not
+/// retransmitted sooner.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
-/// No answer between nodes is larger: a snapshot of the record travels in requests, not in answers.
+/// The size limit for a response from another node. Raft's snapshots travel in requests, so this limit does not affect them.
 const ANSWER_MAX: usize = 64 << 20;
 
-/// In answers to a node that was removed from the deployment.
+/// The response header that tells a node that it was removed from the deployment.
 pub const REMOVED: http::HeaderName = http::HeaderName::from_static("pgstead-removed");
 
-/// What a connection is used for. Raft's heartbeats never wait behind anything else, and the closing of the report lane
-/// is a sign of a node's death.
+/// The purpose of a connection to a peer. With separate connections, Raft's heartbeats never wait behind other traffic, and a closed report
+/// connection is a sign that the node has died.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Lane {
     Raft,
     Report,
     Api,
-    /// Segments of a log.
+    /// WAL segments that a member fetches during an election.
     Log,
 }
 
-/// Where a node is now.
+/// The host and port of a node's daemon.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct PeerAddress {
     pub node: NodeId,
@@ -56,10 +57,10 @@ impl From<&NodeRecord> for PeerAddress {
 
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
-    /// Nothing was sent.
+    /// The connection failed, so the request was not sent.
     #[error("cannot connect to {host}:{port}: {why}")]
     Connect { host: String, port: u16, why: String },
-    /// It may or may not have been done.
+    /// The peer may or may not have executed the request.
     #[error("no answer within {0:?}")]
     Timeout(Duration),
     #[error("the connection broke: {0}")]
@@ -72,7 +73,7 @@ type Slot = Arc<tokio::sync::Mutex<Option<Sender>>>;
 /// A node that has announced another address.
 struct Moved {
     to: PeerAddress,
-    /// Where others still look for it.
+    /// The node's old addresses, which the record or Raft's membership still has.
     from: BTreeSet<PeerAddress>,
 }
 
@@ -82,7 +83,7 @@ pub struct Peers {
     tls: Arc<ClientConfig>,
     slots: Arc<Mutex<BTreeMap<(NodeId, Lane), Slot>>>,
     moved: Arc<Mutex<BTreeMap<NodeId, Moved>>>,
-    /// Why Raft's last message to a node got no answer. None of those that answer.
+    /// For each node that did not answer the last Raft message: the error.
     troubles: Arc<Mutex<BTreeMap<NodeId, String>>>,
     removed: watch::Sender<bool>,
     round_trips: RoundTrips,
@@ -96,7 +97,7 @@ impl Peers {
         Self { tls, slots, moved, troubles, removed: watch::Sender::new(false), round_trips, local: None }
     }
 
-    /// Calls to this node itself go to `listen`: a NAT may not lead back from its `host`.
+    /// Makes this node's calls to itself use `listen`. Behind NAT, a host may not be able to reach its own public address.
     pub fn listening_on(self, me: NodeId, listen: Option<IpAddr>) -> Self {
         Self { local: listen.map(|address| (me, address)), ..self }
     }
@@ -105,17 +106,17 @@ impl Peers {
         &self.round_trips
     }
 
-    /// `limit`, and the time of `count` round trips to the node.
+    /// Adds the time of `count` measured round trips to the node to `limit`.
     pub fn with_round_trips(&self, limit: Duration, count: u32, node: NodeId) -> Duration {
         limit + count * self.round_trips.to(node).unwrap_or_default()
     }
 
-    /// Turns true when another node has said that this one was removed.
+    /// A flag that turns true when another node has answered that this node was removed.
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.removed.subscribe()
     }
 
-    /// A node has said that it is at `to`, and not at any of `from` any more.
+    /// Redirects calls for the old addresses `from` to the address `to`, which the node has announced.
     pub fn note_moved(&self, to: PeerAddress, from: impl IntoIterator<Item = PeerAddress>) {
         let from: BTreeSet<PeerAddress> = from.into_iter().filter(|old| *old != to).collect();
         let mut moved = self.moved.lock().expect("nothing panics while it holds the addresses");
@@ -125,18 +126,18 @@ impl Peers {
         }
     }
 
-    /// Forgets what everybody knows by now: a later move must not lead back here.
+    /// Drops the redirections to addresses that are now recorded. A stale redirection would mislead calls after the node's next move.
     pub fn forget_moved(&self, is_known: impl Fn(&PeerAddress) -> bool) {
         self.moved.lock().expect("nothing panics while it holds the addresses").retain(|_, moved| !is_known(&moved.to));
     }
 
-    /// Where a node is looked for now.
+    /// The address to use for a node: its announced address if `to` is outdated, and otherwise `to`.
     pub fn present(&self, to: &PeerAddress) -> PeerAddress {
         let moved = self.moved.lock().expect("nothing panics while it holds the addresses");
         moved.get(&to.node).filter(|moved| moved.from.contains(to)).map_or(to, |moved| &moved.to).clone()
     }
 
-    /// Why Raft gets no answer from a node.
+    /// The error of the last Raft message to this node, if it got no answer.
     pub fn trouble(&self, node: NodeId) -> Option<String> {
         self.troubles.lock().expect("nothing panics while it holds the troubles").get(&node).cloned()
     }
@@ -170,18 +171,18 @@ impl Peers {
         answer
     }
 
-    /// Whether that very node's daemon answers there.
+    /// Whether the daemon of exactly this node answers at the address.
     pub async fn answers(&self, to: &PeerAddress) -> bool {
         self.ping(to, Lane::Api).await
     }
 
-    /// The same on any lane, which is opened if need be.
+    /// Sends a health check on the given lane, and opens the lane's connection if necessary. Returns whether the node answered.
     pub async fn ping(&self, to: &PeerAddress, lane: Lane) -> bool {
         let request = http::Request::get("/healthz").body(Bytes::new()).expect("a request made of constants is valid");
         self.call(to, lane, request, self.with_round_trips(CONNECT_TIMEOUT, 3, to.node)).await.is_ok()
     }
 
-    /// The same for JSON, which is what nodes speak among themselves.
+    /// Posts a JSON body to another node and reads the whole response, within `timeout`.
     pub async fn post_json(
         &self,
         to: &PeerAddress,
@@ -205,7 +206,7 @@ impl Peers {
     ) -> Result<http::Response<Bytes>, PeerError> {
         let mut sender = self.sender(to, lane).await?;
         let (mut parts, body) = request.into_parts();
-        // HTTP/2 wants the whole address in the request line.
+        // HTTP/2 needs the scheme and the authority in the request's URI.
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_string();
         parts.uri = http::Uri::builder()
             .scheme("https")
@@ -219,7 +220,7 @@ impl Peers {
         let request = http::Request::from_parts(parts, Full::new(body));
         let sent = Tick::now();
         let answer = sender.send_request(request).await.map_err(|error| PeerError::Broken(error.to_string()))?;
-        // Requests on the other lanes may all be slow to answer.
+        // Measure round trips only on these two lanes. On the others, every request may take long to process.
         if matches!(lane, Lane::Raft | Lane::Report) {
             self.round_trips.note(to.node, sent, Tick::now());
         }
@@ -237,7 +238,8 @@ impl Peers {
         if let Some(sender) = slot.as_ref().filter(|sender| !sender.is_closed()) {
             return Ok(sender.clone());
         }
-        // The attempt outlives its caller. On a long line it takes longer than a heartbeat may, and the next heartbeat uses it.
+        // Connect in a task that outlives the caller. On a slow link, connecting takes longer than a heartbeat's time limit, and the next
+        // heartbeat uses the connection.
         let (peers, address) = (self.clone(), to.clone());
         let attempt = tokio::spawn(async move {
             let connected = peers.connect(&address).await;
@@ -258,7 +260,7 @@ impl Peers {
         self.round_trips.note(to.node, begun, Tick::now());
         let connect = async {
             tcp.set_nodelay(true).map_err(|error| error.to_string())?;
-            // Unanswered data for so long ends the connection, well before any retransmission timer would.
+            // Close the connection if data stays unacknowledged for 5 s, long before TCP's retransmissions would give up.
             rustix::net::sockopt::set_tcp_user_timeout(&tcp, 5000).map_err(|error| error.to_string())?;
             let name = ServerName::try_from(to.host.clone()).map_err(|error| error.to_string())?;
             let tls = tokio_rustls::TlsConnector::from(self.tls.clone());
@@ -271,7 +273,7 @@ impl Peers {
             }
             let handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
             let (sender, connection) = handshake.handshake(TokioIo::new(tls)).await.map_err(|e| e.to_string())?;
-            // The end of the connection shows in the sender.
+            // The result is not needed, because `sender.is_closed()` shows when the connection has ended.
             tokio::spawn(async move { drop(connection.await) });
             Ok(sender)
         };
@@ -283,7 +285,7 @@ impl Peers {
     }
 }
 
-/// In answers to reports: why the controller can record nothing now.
+/// The header in a response to a report that says why the controller has no Raft quorum.
 pub const NO_QUORUM: http::HeaderName = http::HeaderName::from_static("pgstead-no-quorum");
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Raft's messages over the nodes' own connections. The answer is computed by the peer's `consensus`, behind
-//! `POST /internal/raft`.
+//! Sends Raft's messages to other nodes as `POST /internal/raft`. The peer's `consensus` computes the reply.
 
 use super::peers::{Lane, PeerAddress, Peers};
 use futures::FutureExt;

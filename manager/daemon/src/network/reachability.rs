@@ -1,7 +1,6 @@
-//! Whether the control plane is whole: which nodes the controller reaches by Raft, and whether enough voters answer for anything to be
-//! recorded. Each change is logged once.
+//! Tracks which nodes the controller reaches with Raft messages, and whether enough voters answer for a quorum. Logs each change once.
 //!
-//! A node that reports is not reached by that: its reports come on connections that it makes itself.
+//! A report does not prove that its node is reachable, because the node opens the connection for its reports itself.
 
 use super::peers::{PeerAddress, Peers};
 use futures::future::join_all;
@@ -14,26 +13,26 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// An answer so old is none. Longer than several heartbeats and a slow disk, and an election of Raft's is over by then.
+/// A node counts as silent if its last answer is older than this. It covers several heartbeats, a slow disk, and a Raft election.
 const SILENCE: Duration = Duration::from_secs(1);
-/// Silence for so long counts, beyond `SILENCE`. Less, and a busy host would come and go in the log.
+/// A silent node counts as unreachable after this further time. With less, a busy host would fill the log with changes of state.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two questions to the voters, by each node that hears no controller.
+/// How often a node that cannot reach a controller probes the voters.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 
-/// The latest look. All clones are the same.
+/// The latest result of the reachability check. Clones share it.
 #[derive(Clone, Default)]
 pub struct Presence(Arc<Mutex<Seen>>);
 
 #[derive(Clone, Default)]
 struct Seen {
-    /// On the controller: nodes that do not answer it, and why.
+    /// On the controller: the nodes that do not answer its Raft messages, with the reason.
     unreached: BTreeMap<NodeId, String>,
-    /// Nobody leads Raft, or not this node.
+    /// Whether Raft has no leader, or none that reaches this node.
     leaderless: bool,
-    /// Why nothing can be recorded, as this node sees it.
+    /// Why there is no quorum, according to this node's own check.
     lost: Option<String>,
-    /// The same, as the controller has said with its last answer.
+    /// Why there is no quorum, according to the controller's last response to a report.
     told: Option<String>,
 }
 
@@ -44,7 +43,7 @@ impl Presence {
     pub fn hears_controller(&self) -> bool {
         self.seen(|seen| !seen.leaderless)
     }
-    /// Why nothing can be recorded now, with whom it takes.
+    /// Why the record cannot be changed now, with the names of the missing voters. `None` if there is a quorum.
     pub fn no_quorum(&self) -> Option<String> {
         self.seen(|seen| seen.lost.clone().or_else(|| seen.told.clone()))
     }
@@ -117,7 +116,7 @@ impl Presence {
             return;
         }
         if record.deployment.is_none() {
-            // It has just joined, and knows no voter yet.
+            // This node has just joined, and does not know the voters yet.
             return self.note(Seen { leaderless: true, ..Seen::default() });
         }
         if silence.probed.is_some_and(|at| now.since(at) < PROBE_EVERY) {
@@ -145,17 +144,17 @@ impl Presence {
     }
 }
 
-/// Since when nothing was heard.
+/// The times since which other nodes, or the controller, have been silent.
 #[derive(Default)]
 struct Silence {
     of_nodes: BTreeMap<NodeId, Tick>,
     of_controller: Option<Tick>,
-    /// When the voters were asked last, for want of a controller.
+    /// When this node last probed the voters because no controller was reachable.
     probed: Option<Tick>,
 }
 
 impl Silence {
-    /// Those that have been silent for long enough to count.
+    /// Updates the times of silence, and returns the nodes that have been silent for at least `PATIENCE`.
     fn look<'a>(
         &mut self,
         nodes: impl Iterator<Item = &'a NodeId>,

@@ -1,5 +1,5 @@
-//! The lines to nodes in other regions. The connections that an election needs are kept open, since opening one takes two round trips.
-//! Their pings also measure lines that carry nothing before a failover. A deployment in one region has no such line, and sends nothing.
+//! Keeps the connections to other regions open that an election needs, because opening one takes two round trips. The pings also measure
+//! links that are idle until a failover. A deployment in a single region sends no pings.
 
 use super::peers::{Lane, PeerAddress, Peers};
 use futures::future::join_all;
@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A round trip is known well enough after three pings, and a connection is back so long after a node's restart.
+/// How often nodes in other regions are pinged. Three pings measure a round trip well enough, and a connection reopens this soon after a
+/// node's restart.
 const PING_EVERY: Duration = Duration::from_secs(2);
 
 pub async fn keep_open(consensus: Consensus<TokioRuntime>, peers: Peers, mut stop: watch::Receiver<bool>) {
@@ -36,7 +37,7 @@ fn needed_lanes(record: &Record, me: NodeId, voters: &BTreeSet<NodeId>) -> Vec<(
     record.nodes.values().filter(|node| node.region != here.region).flat_map(lanes).flatten().collect()
 }
 
-/// About the farthest node, if the configured times do not allow for it.
+/// The finding about the farthest node, if its round trip is too long for the configured time limits.
 pub fn too_far(
     record: &Record,
     me: NodeId,
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
     use pgstead_types::WallTime;
 
-    /// Node 1 is in the first region, and so on.
+    /// A record with one node per character of `regions`. The character is the node's region.
     fn record(regions: &str) -> Record {
         let node = |(number, region): (u128, char)| NodeRecord {
             id: NodeId::from_u128(number),

@@ -1,24 +1,25 @@
-//! Measured round trips to other nodes. The shortest of the last samples counts: a longer one was a busy host, a lost packet or a queue.
+//! Measures round trips to other nodes. The shortest recent sample counts, because longer ones come from a busy host, a lost packet or a
+//! queue.
 
 use pgstead_types::{NodeId, Tick};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// A line that has become longer shows after so many samples.
+/// The number of samples kept per node. A link that has become slower shows only after this many samples.
 const KEPT: usize = 16;
-/// Fewer samples may all come from one busy moment.
+/// The number of samples after which a round trip is trusted. Fewer samples may all come from one busy moment.
 const SETTLED: usize = 4;
-/// A node without a sample for so long is forgotten. Its round trip is still needed during the failover after its loss.
+/// A node's samples are dropped after this long without a new one. The failover after the node's loss still needs its round trip.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
-/// All clones are the same.
+/// The recent round trip times to each node. Clones share them.
 #[derive(Clone, Default)]
 pub struct RoundTrips(Arc<Mutex<BTreeMap<NodeId, Samples>>>);
 
 #[derive(Default)]
 struct Samples {
-    /// Oldest first.
+    /// The measured round trips, oldest first.
     took: VecDeque<Duration>,
     last: Tick,
 }
@@ -38,12 +39,12 @@ impl RoundTrips {
         samples.last = answered;
     }
 
-    /// Even from a single sample.
+    /// The shortest recent round trip to the node, even if there is only one sample.
     pub fn to(&self, node: NodeId) -> Option<Duration> {
         self.nodes().get(&node)?.took.iter().min().copied()
     }
 
-    /// Of the nodes with enough recent samples.
+    /// The round trip to each node that has enough recent samples.
     pub fn settled(&self, now: Tick) -> BTreeMap<NodeId, Duration> {
         let mut nodes = self.nodes();
         nodes.retain(|_, samples| now.since(samples.last) < FORGET_AFTER);
@@ -51,7 +52,7 @@ impl RoundTrips {
         settled.filter_map(|(node, samples)| Some((*node, *samples.took.iter().min()?))).collect()
     }
 
-    /// The longest settled one; zero without any.
+    /// The longest round trip among the nodes with enough recent samples. Zero if there are none.
     pub fn longest(&self, now: Tick) -> Duration {
         self.settled(now).into_values().max().unwrap_or_default()
     }

@@ -1,5 +1,5 @@
-//! The daemon's one port: accepts, ends TLS, and serves the public API and the nodes' own routes over HTTP/1.1 and 2.
-//! Who connected is known to every request, and the end of a node's report connection is told to the controller.
+//! Serves the daemon's only port: accepts connections, terminates TLS, and serves the public API and the internal routes over HTTP/1.1 and
+//! HTTP/2. Each request knows which node sent it. The controller is told when a node's report connection closes.
 
 use crate::pki;
 use crate::stop::stopped;
@@ -16,48 +16,48 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_rustls::server::TlsStream;
 
-/// Connections that show no node's certificate; more are closed at once. A bound on memory, far above what operators need,
-/// and apart from the nodes' own, which nobody without a certificate can crowd out.
+/// The limit of connections without a node's certificate; further ones are closed at once. It bounds memory, and is far above what
+/// operators need. Connections between nodes are not counted, so anonymous clients cannot crowd them out.
 const ANONYMOUS_MAX: usize = 500;
-/// Handshakes under way; further connections wait in the kernel's queue for the few milliseconds that one takes.
+/// The limit of concurrent TLS handshakes. Further connections wait in the kernel's queue, and a handshake takes a few milliseconds.
 const HANDSHAKES_MAX: usize = 500;
-/// A client that has sent no whole request head for so long is closed.
+/// A connection is closed if the client has not sent complete request headers within this time.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// Requests at once on one HTTP/2 connection.
+/// The limit of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 
-/// One accepted connection, as requests on it see it.
+/// An accepted connection. The request handlers get it as an axum extension.
 #[derive(Debug)]
 pub struct Connection {
     pub id: u64,
-    /// The node that showed its certificate, if any.
+    /// The node whose certificate the client presented, if any.
     pub peer: Option<NodeId>,
-    /// Set by the first report that arrives on it.
+    /// Whether a node's report has arrived on this connection.
     pub reports: AtomicBool,
-    /// Set by the first message of Raft's that arrives on it.
+    /// Whether a Raft message has arrived on this connection.
     pub raft: AtomicBool,
 }
 
-/// Who hears of connections that have ended.
+/// The channels on which the server announces that a node's connection has closed.
 #[derive(Clone)]
 pub struct Ends {
-    /// Of those on which reports arrived.
+    /// For connections that carried reports.
     pub reports: mpsc::UnboundedSender<Closed>,
-    /// Of those on which Raft's messages arrived.
+    /// For connections that carried Raft messages.
     pub raft: mpsc::UnboundedSender<Closed>,
 }
 
-/// A node's connection has ended.
+/// The notice that a connection from another node has closed.
 #[derive(Clone, Copy, Debug)]
 pub struct Closed {
     pub node: NodeId,
     pub connection: u64,
 }
 
-/// Serves until `stop` turns true, then ends what is open after a short grace.
+/// Serves until `stop` turns true. Open connections then get a short grace period before they are closed.
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<ServerConfig>,
@@ -68,7 +68,7 @@ pub async fn serve(
     let acceptor = tokio_rustls::TlsAcceptor::from(tls);
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let anonymous = Arc::new(Semaphore::new(ANONYMOUS_MAX));
-    // Snapshots of the record are the largest bodies between nodes; the API has its own, smaller limit.
+    // Raft's snapshots of the record are the largest request bodies between nodes. The public API has its own, smaller limit.
     let router = router.layer(DefaultBodyLimit::max(64 << 20));
     loop {
         let accepted = tokio::select! {
@@ -78,7 +78,7 @@ pub async fn serve(
         let tcp = match accepted {
             Ok((tcp, _)) => tcp,
             Err(error) => {
-                // Out of descriptors, most likely: give others a moment to close.
+                // The process has probably run out of file descriptors. Wait briefly, so that other connections can close.
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
@@ -139,7 +139,7 @@ async fn connection(
     }
     let Some(node) = peer else { return };
     let closed = Closed { node, connection: id };
-    // Whoever listened has ended with the daemon.
+    // A send fails only if the daemon is stopping and the receiver is gone.
     if connection.reports.load(Ordering::Relaxed) {
         let _ = ends.reports.send(closed);
     }

@@ -1,8 +1,8 @@
-//! TLS between nodes and for the API: one server that takes client certificates where they are offered, one client that
-//! always shows its own. Both trust the deployment's CA and nothing else.
+//! TLS between nodes and for the API. The server accepts an optional client certificate, and the client always presents the node's
+//! certificate. Both trust only the deployment's CA.
 //!
-//! A node's certificate says which node it is. Nodes check that, and not the address: an address may change at any time, and the
-//! others must reach the node to learn of it. The commands check the address as any HTTPS client does.
+//! Nodes verify the node id in each other's certificates, not the address. An address may change at any time, and the others must reach the
+//! node to learn of that. The operator's commands verify the address, like any HTTPS client.
 
 use crate::pki::Pair;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -25,9 +25,9 @@ pub enum TlsError {
     Verifier(#[from] rustls::server::VerifierBuilderError),
 }
 
-/// Names ring as the provider, once per process.
+/// Installs `ring` as rustls' crypto provider for this process.
 pub fn install_provider() {
-    // A second call finds it installed, which is what is wanted.
+    // The only error is that a provider is already installed, which is fine.
     let _ = ring::default_provider().install_default();
 }
 
@@ -48,7 +48,7 @@ fn chain(pair: &Pair) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'st
     Ok((certificates(&pair.cert_pem)?, key))
 }
 
-/// The certificate that this node shows. Replaced while the daemon runs, it counts from the next handshake on.
+/// The server certificate that this node presents. It can be replaced while the daemon runs, and then applies from the next handshake.
 #[derive(Debug)]
 pub struct Shown {
     ca: Vec<CertificateDer<'static>>,
@@ -68,7 +68,7 @@ impl Shown {
     }
     fn certified(ca: &[CertificateDer<'static>], pair: &Pair) -> Result<Arc<CertifiedKey>, TlsError> {
         let (mut certs, key) = chain(pair)?;
-        // The CA goes along: a joining host knows it only by its sum.
+        // Send the CA's certificate too, because a joining host knows only its fingerprint.
         certs.extend_from_slice(ca);
         Ok(Arc::new(CertifiedKey::from_der(certs, key, &ring::default_provider())?))
     }
@@ -80,7 +80,8 @@ impl ResolvesServerCert for Shown {
     }
 }
 
-/// For the daemon's port. A client certificate is checked when shown; who shows none can reach the API only.
+/// The TLS configuration for the daemon's port. A client certificate is verified if one is presented. A client without one can use only the
+/// public API.
 pub fn server(ca_pem: &str, shown: Arc<Shown>) -> Result<Arc<ServerConfig>, TlsError> {
     let verifier = WebPkiClientVerifier::builder(roots(ca_pem)?).allow_unauthenticated().build()?;
     let mut config = ServerConfig::builder().with_client_cert_verifier(verifier).with_cert_resolver(shown);
@@ -88,7 +89,8 @@ pub fn server(ca_pem: &str, shown: Arc<Shown>) -> Result<Arc<ServerConfig>, TlsE
     Ok(Arc::new(config))
 }
 
-/// For connections to other nodes. Whoever connects checks which node has answered.
+/// The TLS configuration for connections to other nodes. It accepts any node of the deployment, so the caller must check which node
+/// answered.
 pub fn client(ca_pem: &str, pair: &Pair) -> Result<Arc<ClientConfig>, TlsError> {
     let (certs, key) = chain(pair)?;
     let verifier = AnyNode { trusts: Trusts::Roots(roots(ca_pem)?), provider: ring::default_provider() };
@@ -100,8 +102,8 @@ pub fn client(ca_pem: &str, pair: &Pair) -> Result<Arc<ClientConfig>, TlsError> 
     Ok(Arc::new(config))
 }
 
-/// For a host that has no certificate yet: any certificate chain that ends in a CA with this SHA-256 is the deployment.
-/// The join token carries the sum, so nobody in between can stand in for the deployment.
+/// The TLS configuration for a joining host, which has no certificate yet. It trusts the CA with this SHA-256 fingerprint. The join token
+/// carries the fingerprint, so a man in the middle cannot pose as the deployment.
 pub fn pinned_client(ca_sha256: &str) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier = AnyNode { trusts: Trusts::Sum(ca_sha256.to_string()), provider: ring::default_provider() };
     let mut config =
@@ -110,7 +112,7 @@ pub fn pinned_client(ca_sha256: &str) -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(config))
 }
 
-/// Takes any node of the deployment, at whatever address.
+/// A verifier that accepts every certificate signed by the deployment's CA, and ignores the host name.
 #[derive(Debug)]
 struct AnyNode {
     trusts: Trusts,
@@ -120,7 +122,7 @@ struct AnyNode {
 #[derive(Debug)]
 enum Trusts {
     Roots(Arc<RootCertStore>),
-    /// The CA that the server itself sends, by its SHA-256.
+    /// Trusts the CA certificate that the server sends, if it has this SHA-256 fingerprint.
     Sum(String),
 }
 

@@ -5,7 +5,7 @@ use pgstead_types::record::{ClusterRecord, Lifecycle};
 use pgstead_types::{Severity, settings};
 use std::collections::BTreeMap;
 
-/// The name, the help text, and the labels and value of each series.
+/// A Prometheus metric family: its name, its help text, and the labels and value of each series.
 type Family = (&'static str, &'static str, Vec<(String, f64)>);
 
 const HEALTHS: [(Health, &str); 7] = [
@@ -18,7 +18,7 @@ const HEALTHS: [(Health, &str); 7] = [
     (Health::Deleting, "deleting"),
 ];
 
-/// Empty unless `world` has the controller's observations.
+/// The health metrics of these clusters. They have no series unless `world` has the controller's observations.
 pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a ClusterRecord>) -> [Family; 6] {
     let [mut health, mut writable, mut rpo_zero, mut findings, mut replay_lag, mut versions] =
         [const { Vec::new() }; 6];

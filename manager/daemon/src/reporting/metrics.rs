@@ -1,5 +1,5 @@
-//! Prometheus' text format, made when it is asked for, from the record and the controller's view: a deleted cluster leaves
-//! no series behind, and nothing is counted twice.
+//! Renders the Prometheus metrics on each request, from the record and the controller's view. No metric state is kept, so a deleted cluster
+//! leaves no series behind, and nothing is counted twice.
 
 use super::health_metrics;
 use crate::controller::View;
@@ -13,12 +13,12 @@ use pgstead_types::storage::PoolState;
 use pgstead_types::{NodeId, Tick};
 use std::fmt::Write;
 
-/// Labels and a value for each line of a family.
+/// The labels and the value of each series in a Prometheus metric family.
 type Series = Vec<(String, f64)>;
 
 type OfArchive = fn(&ArchiveSeen, Option<&Drilled>) -> Option<f64>;
 
-/// For each cluster and repository.
+/// The backup metrics. Each has one series per cluster and repository.
 const BACKUPS: [(&str, &str, OfArchive); 7] = [
     ("pgstead_backup_wal_age_seconds", "Time since the repository last had all WAL.", |seen, _| {
         Some(seen.wal_age_ms as f64 / 1e3)
@@ -43,7 +43,7 @@ const BACKUPS: [(&str, &str, OfArchive); 7] = [
     }),
 ];
 
-/// One line per series, families together, as the format wants.
+/// Renders Prometheus' text format, which has one line per series and keeps each metric family together.
 pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Option<&View>, now: Tick) -> String {
     let (node, record) = (world.answering, world.record);
     let mut text = String::new();
@@ -70,9 +70,9 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
     );
     family("pgstead_raft_term", "Raft's term.", vec![(here.clone(), raft.term as f64)]);
     family("pgstead_record_revision", "Revision of the record on this node.", vec![(here, record.revision as f64)]);
-    // The cluster of a drill never has a leader, which must not raise an alert.
+    // Leave out the temporary cluster of a restore drill. It never has a leader, and that must not raise an alert.
     let clusters = || record.clusters.values().filter(|cluster| !cluster.is_drill());
-    // Nor is a leader or a streaming standby expected of a cluster that is deleted or still being restored.
+    // A cluster that is deleted or still being restored is not expected to have a leader or streaming standbys.
     let in_service = || clusters().filter(|c| c.lifecycle == Lifecycle::Active && c.restoring().is_none());
     let label = |cluster: &ClusterRecord| format!("cluster=\"{}\"", cluster.spec.name);
     family("pgstead_cluster_epoch", "The cluster's epoch.", clusters().map(|c| (label(c), c.epoch.0 as f64)).collect());
@@ -117,7 +117,7 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
 
     let mut streaming = Vec::new();
     for cluster in in_service() {
-        // The last report of a node that is gone no longer holds.
+        // A standby counts as streaming only while its node is connected. The last report of a lost node is stale.
         let streams = |member| {
             let receiver = |report: &MemberReport| report.as_standby()?.receiver;
             reports(cluster, view).any(|(_, report, is_here)| {
@@ -160,7 +160,7 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
     text
 }
 
-/// A node's pools: what may still be written, and whether they take new volumes.
+/// Two series per pool of each node: its free space, and whether it refuses new volumes.
 fn pools(view: &View) -> (Series, Series) {
     let of = |(node, seen): (&NodeId, &pgstead_core::NodeSeen)| {
         let pools = seen.report.storage.iter().flat_map(|storage| storage.pools());
@@ -174,7 +174,7 @@ fn pools(view: &View) -> (Series, Series) {
     view.observed.nodes.iter().flat_map(of).unzip()
 }
 
-/// Each with the member's name, and whether its node is connected.
+/// The latest report of each of the cluster's members, with the member's name and whether its node is connected.
 fn reports<'a>(cluster: &'a ClusterRecord, view: &'a View) -> impl Iterator<Item = (&'a str, &'a MemberReport, bool)> {
     cluster.members.values().filter_map(|member| {
         let seen = view.observed.nodes.get(&member.node)?;

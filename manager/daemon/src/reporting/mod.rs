@@ -1,4 +1,4 @@
-//! What this node tells the controller and Prometheus.
+//! Reports this node's state to the controller, and renders the Prometheus metrics.
 
 mod health_metrics;
 pub mod metrics;

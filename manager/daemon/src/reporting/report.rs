@@ -1,4 +1,4 @@
-//! Sends this node's report to the controller: at once on a change, briefly every heartbeat.
+//! Sends this node's report to the controller: at once after a change, and otherwise at every heartbeat.
 
 use super::software::Software;
 use crate::backups::{Backups, status};
@@ -24,22 +24,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// One report that hangs and the next attempt come well before the silence that makes a node suspect. A round trip is added.
+/// The time limit for sending a report, plus one round trip. One hanging report and its retry take much less than the silence after which
+/// the controller suspects a node.
 const SEND_TIMEOUT: Duration = Duration::from_millis(700);
-/// After a report that could not be delivered.
+/// How soon a report is sent again after its delivery has failed.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The last look at the storage that a controller was told of: it may be large, and is not told again.
+/// Which storage inventory the controller last received. The inventory may be large, so reports omit it while it is unchanged.
 #[derive(Default)]
 struct Told {
-    /// In its term: the same node begins anew with each.
+    /// The controller and its Raft term. The same node starts with no knowledge in each new term.
     controller: Option<(NodeId, u64)>,
     look: u64,
-    /// Reports since then.
+    /// The number of reports since the inventory was last sent.
     since: u32,
 }
 
-/// A controller may have forgotten it all the same.
+/// An unchanged storage inventory is sent again after this many reports, in case the controller has lost it.
 const TELL_AGAIN: u32 = 10;
 
 impl Told {
@@ -62,7 +63,7 @@ pub struct Reporter {
     pub gateway: GatewayHealth,
     pub storage: Pools,
     pub timing: TimingConfig,
-    /// Random per start of the daemon.
+    /// A random number that identifies this run of the daemon.
     pub session: u64,
     pub leases: Leases,
     pub instances: Instances,
@@ -80,7 +81,8 @@ impl Reporter {
             sequence += 1;
             let begun = Tick::now();
             let delivered = self.send(sequence, &mut told).await;
-            // Counted from the last report's start, or a far node would report less often and be suspected sooner.
+            // Count the interval from the start of the last report. Otherwise a distant node would report less often and be suspected
+            // sooner.
             let wait = if delivered { (begun + self.timing.heartbeat()).since(Tick::now()) } else { RETRY };
             tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
@@ -92,7 +94,7 @@ impl Reporter {
         }
     }
 
-    /// Guards and the gateway outlive the daemon, and so an upgrade.
+    /// Findings about guards and the gateway that still run the binary from before an upgrade. They outlive the daemon's restart.
     async fn older_builds(&self, record: &Record) -> Vec<Finding> {
         let before = "still runs the program from before the last upgrade";
         let mut findings = Vec::new();
@@ -170,7 +172,7 @@ impl Reporter {
         };
         let limit = self.peers.with_round_trips(SEND_TIMEOUT, 1, leader);
         if asks {
-            // A grant waits for a quorum; the next report does not wait for the grant.
+            // A lease grant waits for the Raft quorum. Send in the background, so that the next report is not delayed.
             let (peers, leases, reports) = (self.peers.clone(), self.leases.clone(), self.reports.clone());
             let presence = self.presence.clone();
             tokio::spawn(async move {
@@ -204,7 +206,7 @@ impl Reporter {
     }
 }
 
-/// A controller that reaches this node may reach too few others.
+/// Notes whether the controller's response says that it has no quorum. A controller that reaches this node may still reach too few voters.
 fn note_quorum(presence: &Presence, answer: &http::Response<bytes::Bytes>) {
     let why = answer.headers().get(&NO_QUORUM).and_then(|why| why.to_str().ok());
     presence.note_told(why.map(str::to_string));
@@ -218,13 +220,13 @@ impl Reporter {
     }
 }
 
-/// Only nodes that lead something need a lease.
+/// Whether this node hosts a leader that needs its lease renewed. Other nodes ask for no lease.
 fn asks_for_lease(record: &Record, report: &NodeReport) -> bool {
     let counted = |member| report.members.iter().any(|seen| seen.member == member && seen.lease.is_some());
     record.clusters_on(report.node).any(|(cluster, member)| renews_lease(cluster, member.id, counted(member.id)))
 }
 
-/// Counted from when the report was sent.
+/// Stores the controller's answer to a lease request. A granted lease runs from the time at which the report was sent.
 fn take(leases: &Leases, sent: Tick, grant: Option<LeaseGrant>) {
     match grant {
         Some(grant) => {

@@ -1,5 +1,5 @@
-//! What this host has for Postgres, and what the clusters use that are led from here: looked at now and then, and told to each
-//! controller once, and again when it has changed.
+//! Periodically lists the Postgres extensions, libraries and locales on this host, and those that the clusters led from this node use. Each
+//! controller gets the list once, and again after a change.
 
 use crate::host::command;
 use crate::member::settings_check::memory_of_host;
@@ -15,23 +15,23 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Between two looks. Somebody who has installed a package waits for it.
+/// How often the installed software is listed. An operator who has installed a package waits up to this long for pgstead to notice.
 const LOOK: Duration = Duration::from_secs(30);
-/// For a leader that has not been asked yet.
+/// The shorter interval while a leader on this node has not yet been asked which software it uses.
 const LOOK_SOON: Duration = Duration::from_secs(2);
-/// Reports until a controller is told again: it may have dropped the one that said it.
+/// An unchanged software list is sent again after this many reports, because the controller may have dropped the report that carried it.
 const TELL_AGAIN: u32 = 600;
 
-/// Cheap to clone; all clones are the same.
+/// The latest list of installed and used software. Clones share it.
 #[derive(Clone, Default)]
 pub struct Software(Arc<Mutex<Held>>);
 
 #[derive(Default)]
 struct Held {
     seen: Arc<SoftwareSeen>,
-    /// Grows with each change. 0: nothing was looked at yet.
+    /// A counter that increases with each change of the list. It is 0 before the first listing.
     change: u64,
-    /// The controller that was told last, in its term, and what.
+    /// The controller and Raft term that last received the list, and the change counter at that time.
     told: Option<((NodeId, u64), u64)>,
     reports: u32,
 }
@@ -41,7 +41,7 @@ impl Software {
         self.0.lock().expect("nothing panics while it holds what was seen")
     }
 
-    /// What this controller does not know yet, with the number to be given back once it was told.
+    /// The software list, if this controller does not have it yet. After the delivery, pass the returned counter to `told`.
     pub fn news_for(&self, controller: (NodeId, u64)) -> Option<(u64, Arc<SoftwareSeen>)> {
         let mut held = self.held();
         held.reports += 1;
@@ -61,7 +61,7 @@ impl Software {
         }
     }
 
-    /// Looks until `stop`.
+    /// Lists the software periodically until `stop`.
     pub async fn run(
         self,
         consensus: Consensus<TokioRuntime>,
@@ -74,7 +74,7 @@ impl Software {
             let mut seen = tokio::task::spawn_blocking(move || look(&installed)).await.unwrap_or_default();
             let record = consensus.record();
             seen.used = self.held().seen.used.clone();
-            // Whoever led from here before is of use until the next leader's node has looked.
+            // Keep the entries of clusters whose leader has moved away. They are useful until the new leader's node has reported.
             seen.used.retain(|cluster, _| record.clusters.contains_key(cluster));
             let mut wait = LOOK;
             for (cluster, leader) in led_from(&record, consensus.node()) {
@@ -95,7 +95,7 @@ impl Software {
     }
 }
 
-/// Waits for the next look, and not for long when a cluster has come to be led from here. False where the daemon stops.
+/// Waits until the next listing is due, or only briefly if this node has got a new leader. Returns `false` if the daemon is stopping.
 async fn await_next(
     consensus: &Consensus<TokioRuntime>,
     stop: &mut watch::Receiver<bool>,
@@ -162,7 +162,7 @@ fn installation(share: &Path, library: &Path) -> Installation {
     }
 }
 
-/// As an extension's control file says it: `default_version = '1.8'`.
+/// Reads a line such as `default_version = '1.8'` from an extension's control file.
 fn default_version(control: &str) -> Option<String> {
     let value = control.lines().find_map(|line| {
         let (name, value) = line.split_once('=')?;

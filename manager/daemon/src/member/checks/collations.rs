@@ -1,4 +1,4 @@
-//! Checks now and then, on every member, whether this host sorts text as the host did that built the indexes.
+//! Checks periodically on every member that the host's collation versions (glibc, ICU) match those that built the indexes.
 
 use crate::member::at_rest;
 use pgstead_replication::instance::CollationScan;
@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// The check of the databases' defaults is one query on the connection that is open anyway.
+/// How often the databases' default collations are checked. The check is one query on a connection that is already open.
 const CHECK_EVERY: Duration = Duration::from_secs(15);
-/// A full scan connects to every database. New libraries take effect with a start of Postgres, which is followed by a scan too.
+/// How often all collations are checked, which needs a connection to every database. Each start of Postgres also triggers such a scan,
+/// because new libraries take effect then.
 const SCAN_EVERY: Duration = Duration::from_secs(3600);
 const NAMED_MAX: usize = 5;
 
@@ -24,7 +25,7 @@ pub struct CollationWatch {
 }
 
 impl CollationWatch {
-    /// Starts a check in the background if one is due.
+    /// Starts a collation check in the background if one is due.
     pub async fn look(&mut self, instance: &Arc<Instance>, report: &MemberReport) {
         if let Some(check) = self.check.take_if(|check| check.is_finished()) {
             match check.await {
@@ -34,7 +35,7 @@ impl CollationWatch {
         }
         let now = Tick::now();
         if !at_rest(report) {
-            // The first check waits too, so that it does not compete with a failover.
+            // Delay the first check after a start too, so that it does not compete with a failover.
             (self.checked_at, self.scanned_at) = (Some(now), None);
         }
         if self.check.is_some() || now.since(*self.checked_at.get_or_insert(now)) < CHECK_EVERY {

@@ -1,4 +1,4 @@
-//! A leader's connections: some are kept for members, and where clients have taken all the others somebody should know.
+//! Reports a leader whose clients have used up all connection slots, except those that are reserved for pgstead and members.
 
 use pgstead_replication::Instance;
 use pgstead_replication::instance::ClientConnections;
@@ -6,14 +6,14 @@ use pgstead_types::Finding;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
 
-/// As of the last look.
+/// The leader's count of used and available client connections at the last check.
 #[derive(Default)]
 pub struct PlaceWatch {
     seen: Option<ClientConnections>,
 }
 
 impl PlaceWatch {
-    /// Looks where it leads, and sees to what the roles of members are to have there.
+    /// On a primary, counts the client connections and maintains the roles that other members log in as.
     pub async fn look(&mut self, instance: &Instance, cluster: &ClusterRecord, seen: &MemberReport) {
         self.seen = None;
         if seen.as_primary().is_none() {

@@ -1,11 +1,12 @@
-//! Senders that took a member's name without being it, as the leader's node has seen them: what was acknowledged may be on one disk.
+//! Reports WAL senders that used a member's `application_name` without its certificate. Their acknowledgements were false, so a commit may
+//! exist only on the leader.
 
 use crate::member_state::notes::{FalseSender, Notes};
 use pgstead_replication::Instance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::{Epoch, Finding};
 
-/// Takes note of one that was seen and ended, the first of an epoch.
+/// Saves the first false WAL sender of each epoch in the member's notes. The sender has already been terminated.
 pub fn note(instance: &Instance, notes: &mut Notes, epoch: Epoch) {
     let Some(name) = instance.take_false_sender() else { return };
     if notes.get().false_sender.as_ref().is_some_and(|noted| noted.epoch == epoch) {
@@ -16,7 +17,7 @@ pub fn note(instance: &Instance, notes: &mut Notes, epoch: Epoch) {
     }
 }
 
-/// For that epoch and the one after, in which something may be found missing.
+/// The finding about a false WAL sender. It lasts for that epoch and the next, in which commits may turn out to be missing.
 pub fn finding(notes: &Notes, cluster: &ClusterRecord, member: &str) -> Option<Finding> {
     let FalseSender { epoch, name } = notes.get().false_sender.as_ref()?;
     if cluster.epoch.0 > epoch.0 + 1 {

@@ -1,5 +1,5 @@
-//! What a single look at a member does not show: a stream that is refused again and again, a recovery that does not move,
-//! starts that all end soon, pages with wrong checksums, storage that takes no writes.
+//! Detects problems of a member that a single probe cannot show: replication that the upstream keeps refusing, stuck recovery, a crash
+//! loop, a hung Postgres, checksum failures, and storage that accepts no writes.
 
 use crate::member_state::notes::Notes;
 use pgstead_replication::instance::{RecoveryProgress, UpstreamSource};
@@ -11,48 +11,49 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// A standby without a stream for so long has its upstream asked for the reason, and again as often.
+/// After a standby has not streamed for this long, its upstream is asked whether it still has the needed WAL. The question is repeated at
+/// the same interval.
 const UNSTREAMED: Duration = Duration::from_secs(5);
-/// Recovery that has read nothing and stands at the same segment for so long is stuck. It polls ten times a second, so that
-/// minutes mean that what it waits for does not come.
+/// Recovery counts as stuck if it stays at the same WAL segment and reads nothing for this long. Postgres polls ten times per second, so
+/// after minutes the awaited WAL is not going to arrive.
 const STUCK: Duration = Duration::from_secs(120);
-/// Starts that were not ordered, within this time, are a loop.
+/// This many starts of Postgres after unplanned exits, within `LOOP_WINDOW`, count as a crash loop.
 const LOOP_STARTS: usize = 5;
 const LOOP_WINDOW: Duration = Duration::from_secs(600);
-/// The loop is over once Postgres has answered for this long. The starts stay counted, so one more crash brings it back.
+/// A crash loop is over once Postgres has answered for this long. The starts stay counted, so one more crash brings the finding back.
 const LOOP_OVER: Duration = Duration::from_secs(30);
-/// A Postgres that has answered nothing for so long hangs. A host that is merely overloaded answers now and then.
+/// Postgres counts as hung if it has answered no probe for this long. A host that is only overloaded still answers occasionally.
 const HUNG: Duration = Duration::from_secs(30);
-/// Between two counts of wrong checksums.
+/// How often Postgres' count of checksum failures is read.
 const CHECKSUMS_EVERY: Duration = Duration::from_secs(15);
-/// Between two writes to the storage, and how long one may take before it counts as stuck. A disk under load takes a second.
+/// How often a test write goes to the volume, and how long it may take before the storage counts as stuck. A busy disk needs a second.
 const STORAGE_EVERY: Duration = Duration::from_secs(10);
 const STORAGE_STUCK: Duration = Duration::from_secs(15);
-/// So many failed writes in a row: the first one may have met a burst that is over.
+/// The storage counts as unwritable after this many failed test writes in a row. A single failure may come from a short burst.
 const STORAGE_FAILURES: u32 = 2;
 
-/// What is remembered of one member. A restarted daemon begins anew, but for corruption, which its notes keep.
+/// The history of one member's health checks. A restart of the daemon resets it, except for checksum failures, which are in the notes.
 #[derive(Default)]
 pub struct Watch {
     unstreamed_since: Option<Tick>,
     refusal: Refusal,
     unanswered_since: Option<Tick>,
     recovery: Option<(RecoveryProgress, Tick)>,
-    /// Recovery of this data was stuck. That Postgres was ended since has not changed it.
+    /// The incarnation whose recovery was stuck, and the reason. It is still reported after Postgres has been stopped.
     stuck: Option<(Incarnation, String)>,
     starts: VecDeque<Tick>,
-    /// When Postgres first answered after its last start that was not ordered.
+    /// When Postgres first answered after it was last restarted from an unplanned exit.
     answers_since: Option<Tick>,
-    /// The last end of Postgres was ordered here.
+    /// Whether pgstead itself stopped Postgres the last time, so that the next start is not counted as a crash.
     ended_by_us: bool,
     checksums_at: Option<Tick>,
     storage: Storage,
 }
 
-/// What its upstream has of the log that a standby needs next.
+/// The check of whether a standby's upstream still has the WAL that the standby needs next.
 #[derive(Default)]
 struct Refusal {
-    /// Whom it is told to stream from. What another one lacks says nothing of this one.
+    /// The upstream that this check is about. The result is discarded when the standby gets another upstream.
     upstream: Option<Upstream>,
     question: Option<JoinHandle<Result<Option<String>, InstanceError>>>,
     asked: Option<Tick>,
@@ -69,15 +70,15 @@ struct Storage {
 }
 
 impl Watch {
-    /// Postgres is about to be ended on purpose.
+    /// Notes that Postgres is about to be stopped on purpose, so that the next start is not counted as a crash.
     pub fn note_ordered_end(&mut self) {
         self.ended_by_us = true;
     }
-    /// Room on the volume, as of the last write to it that went well.
+    /// The volume's free space at the last successful test write.
     pub fn free(&self) -> Option<Bytes> {
         self.storage.free
     }
-    /// Postgres is about to be started.
+    /// Counts the coming start of Postgres towards a crash loop, unless the last stop was on purpose.
     pub fn note_start(&mut self) {
         if !std::mem::take(&mut self.ended_by_us) {
             self.answers_since = None;
@@ -88,7 +89,7 @@ impl Watch {
         }
     }
 
-    /// `source`: how to reach an upstream.
+    /// Runs all health checks of the member. `source` gives the address and credentials for connecting to an upstream.
     pub async fn look(
         &mut self,
         instance: &Arc<Instance>,
@@ -142,7 +143,8 @@ impl Watch {
         }
         let (Some(upstream), Some(standby)) = (upstream, standby) else { return None };
         if standby.receiver.is_some_and(|receiver| receiver.streaming) {
-            // One look may fall between a refusal and the next attempt's; only a stream that lasts is one.
+            // A probe may catch the WAL receiver between two refused attempts. Only a stream that has just delivered a message resets the
+            // check.
             if standby.receiver.is_some_and(|receiver| receiver.silent_ms < 1000) {
                 self.unstreamed_since = None;
                 self.refusal = Refusal { upstream: Some(upstream), ..Refusal::default() };
@@ -168,7 +170,7 @@ impl Watch {
         match &self.recovery {
             Some((before, since)) if *before == mark => {
                 let stuck = now.since(*since) >= STUCK;
-                // Without the time that it took: a text that changes would be news at every look.
+                // Leave the elapsed time out of the text. Otherwise every probe would change the report and send it again.
                 let why = format!("it is stuck at {:?} and reads nothing", mark.title);
                 if stuck {
                     self.stuck = seen.incarnation().map(|of| (of, why.clone()));
@@ -182,7 +184,7 @@ impl Watch {
         }
     }
 
-    /// Postgres' own count starts anew after a crash, so what was found is kept with the incarnation.
+    /// Reports checksum failures. Postgres resets its counter after a crash, so the count is saved in the notes with the incarnation.
     async fn checksums(
         &mut self,
         instance: &Instance,
@@ -211,7 +213,7 @@ impl Watch {
 }
 
 impl Refusal {
-    /// Beside everything else: an upstream that does not answer must not hold the member's task up.
+    /// Asks the upstream in a background task, so that an unresponsive upstream cannot block the member's task.
     async fn ask(
         &mut self,
         instance: &Arc<Instance>,
@@ -222,7 +224,7 @@ impl Refusal {
         if let Some(question) = self.question.take_if(|question| question.is_finished()) {
             match question.await {
                 Ok(Ok(why)) => self.why = why,
-                // It may be gone, or admit nobody; what it said before is as good as it was.
+                // The upstream may be down or may admit no connections. Its previous answer stays in effect.
                 Ok(Err(error)) => tracing::debug!(%error, "cannot ask the upstream for its WAL"),
                 Err(_) => {}
             }
@@ -258,7 +260,7 @@ impl Storage {
         match &self.check {
             None if self.last.is_none_or(|at| now.since(at) >= STORAGE_EVERY) => {
                 let instance = instance.clone();
-                // Beside everything else: a write that never returns must not hold the member's task up.
+                // Write in a background task, so that a hanging write cannot block the member's task.
                 self.check = Some((tokio::spawn(async move { instance.check_storage().await }), now));
             }
             Some((_, begun)) if now.since(*begun) >= STORAGE_STUCK => {

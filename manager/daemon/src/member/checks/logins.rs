@@ -10,16 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Each login costs the leader a process, a TLS handshake and a SCRAM exchange.
+/// How often a test login is made. Each costs the leader a process, a TLS handshake and a SCRAM exchange.
 const LOGIN_EVERY: Duration = Duration::from_secs(15);
-/// While logins fail, so that the finding clears soon after the repair.
+/// The shorter interval while logins fail, so that the finding clears soon after the repair.
 const FAILED_LOGIN_EVERY: Duration = Duration::from_secs(3);
-/// Each refusal of the owner's password is a line in the server log, and may look like an attack.
+/// How long to wait after the owner's password was refused. Each refusal is a line in the server log, and may look like an attack.
 const REFUSED_OWNER_EVERY: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub struct LoginWatch {
-    /// Gives the result, and whether the owner's role was refused.
+    /// The running test login. It returns its result, and whether Postgres refused the owner's role.
     attempt: Option<JoinHandle<(LoginResult, bool)>>,
     /// When the last attempt began, and the generation of the configuration then.
     last: Option<(Tick, u64)>,
@@ -28,7 +28,7 @@ pub struct LoginWatch {
 }
 
 impl LoginWatch {
-    /// Never waits for a login: it runs beside the member's task.
+    /// Returns a finding if the last test login failed. The login runs in the background, so the member's task never waits for it.
     pub async fn look(
         &mut self,
         instance: &Arc<Instance>,
@@ -66,7 +66,8 @@ impl LoginWatch {
         Some(Finding::error("login_fails", text).on_cluster(cluster.id).on_member(seen.member))
     }
 
-    /// Applications may use other roles than the owner. So if the owner is refused, the superuser checks the database.
+    /// Starts a test login as the owner. If the owner is refused, the superuser tests the database, because applications may use other
+    /// roles.
     fn begin(
         &self,
         instance: &Arc<Instance>,

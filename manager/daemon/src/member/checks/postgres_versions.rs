@@ -5,14 +5,14 @@ use pgstead_types::Tick;
 use pgstead_types::settings::PostgresVersions;
 use std::time::{Duration, SystemTime};
 
-/// After a failure, for example while a package upgrade replaces the program.
+/// How long to wait after a version could not be read, for example while a package upgrade replaces the `postgres` binary.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct VersionWatch {
-    /// With the generation of the configuration, which every start increases.
+    /// The version of the running server, cached for one generation of the configuration. Every start increases the generation.
     running: Option<(u64, String)>,
-    /// With the modification time of the program.
+    /// The installed version, cached for one modification time of the `postgres` binary.
     installed: Option<(Option<SystemTime>, String)>,
     failed_at: Option<Tick>,
 }

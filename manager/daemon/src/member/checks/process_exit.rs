@@ -1,14 +1,14 @@
-//! Learns of a process's end at once. A standby's WAL receiver ends when its upstream's sockets close, and that is the
-//! earliest word of a dead leader that its standbys have.
+//! Waits for a process to exit, without polling. A standby's WAL receiver exits when its upstream's sockets close, which is the standby's
+//! earliest sign of a dead leader.
 
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Returns when the process is gone; never, when there is none to watch.
+/// Returns when the process has exited. Never returns if `pid` is `None`.
 pub async fn ended(pid: Option<i32>) {
     let Some(pid) = pid.and_then(Pid::from_raw) else { return std::future::pending().await };
-    // The process is gone already when the descriptor cannot be had.
+    // If `pidfd_open` fails, the process has already exited.
     let Ok(descriptor) = pidfd_open(pid, PidfdFlags::NONBLOCK) else { return };
     #[expect(
         deprecated,

@@ -1,9 +1,9 @@
-//! The finding for links in a member's directories that the daemon has refused to follow.
+//! Reports symbolic links in a member's directories that the daemon has refused to follow.
 
 use pgstead_replication::Instance;
 use pgstead_types::Finding;
 
-/// A finding is one line of text.
+/// The finding names at most this many links, so that it fits on one line.
 const NAMED_MAX: usize = 3;
 
 pub fn finding(instance: &Instance, member: &str) -> Option<Finding> {

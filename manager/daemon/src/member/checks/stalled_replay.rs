@@ -7,22 +7,24 @@ use pgstead_types::report::MemberReport;
 use pgstead_types::{Finding, Lsn, Tick};
 use std::time::Duration;
 
-/// So long it has replayed nothing of what it has. A query on a standby may hold it up for longer: then it is looked at in vain.
+/// After a standby has replayed none of its pending WAL for this long, Postgres is asked for the cause. A query on the standby may hold up
+/// replay for longer, and the check then finds nothing.
 const STANDS: Duration = Duration::from_secs(2);
 
-/// Twice the default of `max_standby_streaming_delay`, for which a query may hold up replay.
+/// Replay is reported as stalled after this long. It is twice the default `max_standby_streaming_delay`, for which a query may hold up
+/// replay.
 const STALLED: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct ReplayWatch {
     /// `pg_wal_replay_pause()` has stopped replay at the position in `at`.
     paused: bool,
-    /// How far it had replayed, and since when.
+    /// The standby's replay position, and the time since which it has not moved.
     at: Option<(Lsn, Tick)>,
 }
 
 impl ReplayWatch {
-    /// Whether only another start has it replay again.
+    /// Whether the standby has stopped replaying in a way that only a restart of Postgres repairs.
     pub async fn needs_start(&mut self, instance: &Instance, seen: &MemberReport) -> bool {
         let now = Tick::now();
         let behind = seen.as_standby().filter(|standby| standby.position.is_some_and(|has| has.lsn > standby.replayed));
@@ -46,7 +48,7 @@ impl ReplayWatch {
         }
     }
 
-    /// Only for a standby that streams: without its leader, the last record on disk may stay incomplete.
+    /// Reports stalled replay only for a standby that streams. Without an upstream, the last WAL record on disk may stay incomplete.
     pub fn finding(&self, cluster: &ClusterRecord, seen: &MemberReport, now: Tick) -> Option<Finding> {
         let standby =
             seen.as_standby().filter(|standby| standby.receiver.is_some_and(|receiver| receiver.streaming))?;

@@ -1,5 +1,6 @@
-//! Data that was declared lost, by a forced failover or with its node, and came back: it may hold what nobody else has. It is
-//! kept beside the member's data for a person, the last few lives of it, until the person removes it or the cluster goes.
+//! Keeps a data directory that returned after a forced failover or the loss of its node had declared it lost. It may hold commits that no
+//! other member has. The last few such incarnations stay beside the member's data, until an operator removes them or the cluster is
+//! deleted.
 
 use pgstead_nofollow as fs;
 use pgstead_types::{Finding, Incarnation};
@@ -7,12 +8,12 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Lives of data kept. Each is as large as the database.
+/// How many abandoned incarnations a member keeps. Each is as large as the database.
 const KEPT_MAX: usize = 2;
 
 const BETWEEN: &str = ".given-up-";
 
-/// Moves the data directory out of the way of a copy, and the oldest one that is kept out of the world if there are too many.
+/// Renames the data directory to make way for a new copy. Deletes the oldest abandoned directory first if there are too many.
 pub fn keep(data_dir: &Path, life: Incarnation) -> io::Result<()> {
     let mut kept = kept(data_dir)?;
     while kept.len() >= KEPT_MAX {
@@ -28,7 +29,7 @@ pub fn keep(data_dir: &Path, life: Incarnation) -> io::Result<()> {
     fs::rename(data_dir, target)
 }
 
-/// Oldest life first.
+/// The abandoned data directories with their incarnation numbers, oldest first.
 fn kept(data_dir: &Path) -> io::Result<Vec<(u32, PathBuf)>> {
     let (Some(folder), Some(name)) = (data_dir.parent(), data_dir.file_name().and_then(|name| name.to_str())) else {
         return Ok(Vec::new());
@@ -46,17 +47,17 @@ fn kept(data_dir: &Path) -> io::Result<Vec<(u32, PathBuf)>> {
     Ok(kept)
 }
 
-/// The lives that are kept. A folder that cannot be read is an error: it may hold some.
+/// The numbers of the abandoned incarnations that are kept. An unreadable directory is an error, because it may contain some.
 pub fn lives(data_dir: &Path) -> io::Result<BTreeSet<u32>> {
     Ok(kept(data_dir)?.into_iter().map(|(life, _)| life).collect())
 }
 
-/// Whether what is seen of the data directory says anything of this volume: it is that one's folder, and the volume is there.
+/// Whether the data directory is on this volume and the volume is present. Only then does its state say anything about the volume.
 pub fn looks_into(volume: &Path, data_dir: &Path) -> bool {
     data_dir.starts_with(volume) && volume.is_dir()
 }
 
-/// Says where it is, for as long as it is there. `own`: the member is to go, and its own data is of that kind.
+/// Tells the operator where abandoned data is kept. `own`: the member is being removed, and its current data directory is abandoned too.
 pub fn finding(data_dir: &Path, name: &str, own: bool) -> Option<Finding> {
     let kept = kept(data_dir).unwrap_or_default().into_iter().map(|(_, path)| path);
     let paths: Vec<String> = kept.chain(own.then(|| data_dir.into())).map(|path| path.display().to_string()).collect();
@@ -91,7 +92,7 @@ mod tests {
         assert!(looks_into(folder.path(), &data) && !looks_into(&folder.path().join("another"), &data));
         let unmounted = folder.path().join("unmounted");
         assert!(!looks_into(&unmounted, &unmounted.join("pgdata")));
-        // Where nothing can be read nothing is known.
+        // An unreadable path gives an error, not an empty list.
         assert!(lives(&folder.path().join("pgdata.given-up-10/number/pgdata")).is_err());
         let told = finding(&data, "app-1", false).unwrap();
         assert!(told.message.contains("pgdata.given-up-11") && !told.message.contains("pgdata:"), "{told}");

@@ -1,5 +1,5 @@
-//! Members after a node's address has changed. Postgres listens where it was started to until its next start, and a standby dials where
-//! its upstream was when it was told to follow it.
+//! Adapts members after a node's address has changed. Postgres keeps listening on the old address until it is restarted, and a standby
+//! keeps connecting to its upstream's old address until it is reconfigured.
 
 use crate::member::context::NodeContext;
 use crate::member::instance_config;
@@ -9,22 +9,22 @@ use pgstead_types::record::ClusterRecord;
 use pgstead_types::{MemberId, Step};
 use std::time::Duration;
 
-/// Longer than a clean stop takes that sends its log to every standby.
+/// The time limit for a fast shutdown. It is long enough for Postgres to send its remaining WAL to every standby.
 const STOP_TIME: Duration = Duration::from_secs(8);
 
-/// Ends a Postgres that listens at an address which this node had before. The record then has it started anew, and one that led is
-/// followed by another leader, since nobody reaches it at the new address.
+/// Stops a Postgres that listens on this node's previous address. The agent then starts it again. If it was the leader, a failover follows,
+/// because it was not reachable at the new address.
 pub async fn end_at_old_address(instance: &Instance, host: &str) -> Result<(), InstanceError> {
     let Some(old) = instance.listen_address().filter(|old| old != host) else { return Ok(()) };
     if instance.guard_status().await?.is_none_or(|status| status.postmaster.is_none()) {
-        // The file of one that was killed.
+        // Postgres is not running. The old address came from the file that a killed postmaster left behind.
         return Ok(());
     }
     tracing::info!(%old, new = %host, member = %instance.config().incarnation.member, "stops Postgres, which listens at this node's old address");
     end(instance).await
 }
 
-/// Cleanly, if that does not take too long.
+/// Stops Postgres with a fast shutdown, and kills its processes if that fails or takes too long.
 pub async fn end(instance: &Instance) -> Result<(), InstanceError> {
     match instance.stop(StopMode::Fast, STOP_TIME).await {
         Ok(()) => Ok(()),
@@ -32,7 +32,7 @@ pub async fn end(instance: &Instance) -> Result<(), InstanceError> {
     }
 }
 
-/// Has a standby dial its upstream where that is now. Whom it follows is as it was; the order to follow anybody else is the agent's.
+/// Points a standby at the new address of its current upstream. Only the agent can order it to follow a different member.
 pub async fn follow_to_new_address(
     context: &NodeContext,
     instance: &Instance,

@@ -1,5 +1,5 @@
-//! Executes one action on the real instance. Each is idempotent; what is half done when the daemon dies is seen by the
-//! next look and done again.
+//! Executes one of the agent's actions on a member's Postgres or volume. Every action is idempotent. If the daemon dies during an action,
+//! the next observation finds it incomplete, and it is repeated.
 
 use super::abandoned_data;
 use crate::member::context::NodeContext;
@@ -23,13 +23,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// A clean stop sends the whole log to every standby that answers; one that takes longer is cut short.
+/// The time limit for a fast shutdown, in which Postgres sends its remaining WAL to every connected standby. After that it is killed.
 const STOP_TIME: Duration = Duration::from_secs(8);
 
-/// A checkpoint takes as long as there are dirty pages; after this the member is looked at, and it is waited for again.
+/// How long one step waits for a checkpoint, which can take long with many dirty pages. The task then observes the member and waits again.
 const CHECKPOINT_PATIENCE: Duration = Duration::from_millis(500);
 
-/// The same, for a standby to replay what its leader wrote before anybody was let in.
+/// How long one step waits for a fork's standby to replay the leader's password changes. The task then observes the member and waits again.
 const ISOLATION_PATIENCE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +81,7 @@ pub enum ExecuteError {
 }
 
 impl ExecuteError {
-    /// Nothing went wrong: it goes on, and is to be asked for again.
+    /// Whether the action is only unfinished, not failed. The task repeats such an action without a backoff.
     pub fn goes_on(&self) -> bool {
         matches!(self, ExecuteError::Instance(InstanceError::Checkpointing) | ExecuteError::NotIsolated)
     }
@@ -140,7 +140,7 @@ impl Executor<'_> {
                 self.start(StartAs { access: *access, alone: *alone }, *restarts).await
             }
             Action::SavePromise { epoch } => self.note(|noted| {
-                // An older request never takes a newer promise back.
+                // A request for an older epoch never withdraws a newer promise.
                 if noted.promised < *epoch {
                     noted.promised = *epoch;
                     noted.answer = None;
@@ -170,7 +170,7 @@ impl Executor<'_> {
                 if self.notes.get().set_by > by {
                     return Err(ExecuteError::StaleSet);
                 }
-                // Before anybody is admitted that could copy it.
+                // Replace a fork's passwords before any standby is admitted that could copy the old ones.
                 self.isolate().await?;
                 Ok(self.instance.update_sync_set_within(*epoch, sync_set, admitted, CHECKPOINT_PATIENCE).await?)
             }
@@ -223,7 +223,8 @@ impl Executor<'_> {
         Ok(source)
     }
 
-    /// Before Postgres 17 the leader's logical slots can be copied only to a member that is down. It starts without where that fails.
+    /// Copies the leader's logical slots to this standby. Before Postgres 17, that is possible only while the standby is down. If the copy
+    /// fails, the standby starts without the slots.
     async fn copy_slots(&self) {
         let cluster = self.cluster;
         let asked = self.instance.config().logical_replication || self.instance.is_logical();
@@ -258,12 +259,13 @@ impl Executor<'_> {
         if let Some(forked) = forked.filter(|_| self.cluster.begins()) {
             return self.fork_volume(new, forked.snapshot).await;
         }
-        // Once there was data of its own, whatever took that away, an old state is no way to get it back.
+        // Use the seed snapshot only for a member that has never had complete data. An old snapshot must not stand in for data that was
+        // lost.
         let seed = self.cluster.seed_of(self.record()?).filter(|_| self.notes.get().complete.is_none());
         if let Some(seed) = seed {
             match self.fork_volume(new.clone(), seed.snapshot).await {
                 Ok(()) => return Ok(()),
-                // The leader has it all as well.
+                // The seed only saves time. The standby can copy all data from the leader instead.
                 Err(error) => {
                     let why = crate::error_chain::chain(&error);
                     tracing::info!(cluster = %self.cluster.spec.name, member = %self.member, %why, "is copied from the leader: its initial data cannot be used");
@@ -280,7 +282,8 @@ impl Executor<'_> {
         }
     }
 
-    /// The volumes of the source may have grown beyond the spec, and a restore needs room for all its WAL at once.
+    /// Enlarges the new volume for a restore. The source's volumes may have grown beyond the spec, and a restore needs space for all its
+    /// WAL at once.
     async fn fit_to_backup(&self, driver: &dyn VolumeDriver, volume: &Volume) -> Result<(), ExecuteError> {
         let Some(from) = self.cluster.restored.as_ref().filter(|_| self.cluster.creating.is_some()) else {
             return Ok(());
@@ -309,7 +312,7 @@ impl Executor<'_> {
                 let free = volumes.usage().await?.free;
                 let progress = |percent: u8| self.reports.progress(self.member, percent);
                 if let Err(error) = pgstead_replication::copy_directory(&from, &into, free, &progress).await {
-                    // A part of a copy is of no use, and takes room from others.
+                    // Remove the incomplete copy. It is useless, and takes space from other volumes.
                     volumes.remove(id, &tags, Removal::Hard).await?;
                     return Err(error.into());
                 }
@@ -318,7 +321,7 @@ impl Executor<'_> {
             Forking::NoSnapshot => return Err(ExecuteError::NoSnapshot(from)),
             Forking::Refused(why) => return Err(ExecuteError::VolumeRefused(why)),
         }
-        // One that was taken for this alone has done its part. If it stays, its time ends by itself.
+        // Remove the snapshot if it was taken only for this fork. If that fails, the snapshot expires later.
         pool.discard_used(from).await;
         Ok(())
     }
@@ -350,7 +353,8 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// A standby that began with a snapshot has its source's passwords until it has replayed that the leader has changed them.
+    /// Waits until a standby that started from a seed snapshot has replayed the leader's password changes. Until then it has the source
+    /// cluster's passwords.
     async fn await_isolation(&self) -> Result<(), ExecuteError> {
         if self.cluster.seed_of(self.record()?).is_none() {
             return Ok(());
@@ -365,14 +369,14 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// A fork or a restored cluster gets its own passwords, once.
+    /// Gives a fork or a restored cluster its own passwords, once.
     async fn isolate(&self) -> Result<(), ExecuteError> {
         let (source, keeps_passwords, verifiers) = match (&self.cluster.forked, &self.cluster.restored) {
             (Some(from), _) => (&from.name, from.keeps_passwords, &from.verifiers),
             (_, Some(from)) => (&from.name, from.keeps_passwords, &from.verifiers),
             (None, None) => return Ok(()),
         };
-        // Whoever keeps the snapshot's has those, also where newer ones are recorded.
+        // A cluster that keeps the snapshot's passwords ignores newer recorded ones, unless it replaces its source in a rollback.
         let recorded_hold = !keeps_passwords || self.cluster.takes_place.is_some();
         let recorded = Some(&self.cluster.secrets.roles.known).filter(|_| recorded_hold);
         let isolation = Isolation {
@@ -395,7 +399,7 @@ impl Executor<'_> {
         if !self.cluster.lifecycle.is_deleting() {
             self.check_nothing_kept(volume).await?;
         }
-        // It takes its snapshots along.
+        // Removing the volume also removes its snapshots, so wait for any fork that still needs one.
         let record = self.context.consensus.record();
         let of_it = |fork: &&ClusterRecord| fork.forked.as_ref().is_some_and(|forked| forked.member == self.member);
         if let Some(fork) = record.clusters.values().find(|fork| fork.is_being_forked() && of_it(fork)) {
@@ -407,7 +411,8 @@ impl Executor<'_> {
         }
     }
 
-    /// A file system that was mounted since the last look, say, has what that did not see.
+    /// Checks again, just before the removal, that the volume has no abandoned data. Its file system may have been mounted since the last
+    /// observation.
     async fn check_nothing_kept(&self, volume: VolumeId) -> Result<(), ExecuteError> {
         let Some(volume) = self.context.storage.open(volume).await? else { return Ok(()) };
         let data_dir = self.instance.config().data_dir.clone();
@@ -441,7 +446,7 @@ impl Executor<'_> {
         let progress = |percent: u8| self.reports.progress(self.member, percent);
         let backups = &self.context.backups;
         backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
-        // This does nothing where the data is complete.
+        // `copy_from` does nothing if the repository has already supplied complete data.
         self.instance.copy_from(&source, &progress).await?;
         Ok(())
     }
@@ -449,14 +454,15 @@ impl Executor<'_> {
     async fn rewind(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
         let source = self.source(Upstream::of(leader, epoch))?;
         let timeline = self.cluster.config().map(|config| config.timeline).unwrap_or_default();
-        // A rewind is asked for only where the record says that the histories part, so "no rewind required" is never true.
+        // The agent orders a rewind only if the record shows that the histories diverge. So `pg_rewind`'s "no rewind required" is never
+        // correct here.
         let recorded = self.cluster.promotion().map(|promotion| promotion.fork_lsn);
         let divergence = Divergence { timeline, fork: self.fork_from(timeline).or(recorded) };
-        // A rewind works on the data itself; until the member streams again, what it was is kept.
+        // `pg_rewind` changes the data in place, so keep a snapshot or a copy until the member streams again.
         let kept = self.keep_snapshot().await?;
         if !kept {
             self.keep_copy(&|percent: u8| self.reports.progress(self.member, percent)).await?;
-            // From here on the data is no longer what it was: no snapshot is taken of it.
+            // The rewind is about to change the data, so a retry must not take a snapshot of it.
             self.note_kept(Keeping::Refused)?;
         }
         let progress = |percent: u8| self.reports.progress(self.member, percent);
@@ -464,11 +470,11 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// A snapshot of the volume, once for the data that is there. `false`: the storage takes none, or none now.
+    /// Takes one snapshot of the volume per incarnation, before the rewind. Returns `false` if the storage cannot take one.
     async fn keep_snapshot(&mut self) -> Result<bool, ExecuteError> {
         let record = self.record()?.clone();
         let current = record.current();
-        // Rewound already, and perhaps not started since; or the data is nobody knows whose.
+        // Take no snapshot if the data is already rewound (though perhaps not started), or if its incarnation is unknown.
         let Some(old) = self.notes.get().complete.filter(|life| *life != current) else { return Ok(false) };
         let noted = self.notes.get().kept.filter(|kept| kept.incarnation == old);
         match noted.map(|kept| kept.state) {
@@ -494,10 +500,10 @@ impl Executor<'_> {
         self.note(|notes| notes.kept = notes.kept.map(|kept| NotedSnapshot { state, ..kept }))
     }
 
-    /// A copy beside the data, where there is room for one.
+    /// Makes a safety copy of the data directory before the rewind, if the pool has space for it.
     async fn keep_copy(&self, progress: CloneProgress<'_>) -> Result<(), ExecuteError> {
         let (cluster, member) = (&self.cluster.spec.name, self.member);
-        // A pool that cannot be looked at has no room for a copy; the rewind needs none.
+        // If the pool's usage cannot be read, assume that there is no space for a copy. The rewind itself needs none.
         let free = match self.context.storage.home(self.record()?.volume) {
             Some(pool) => pool.volumes.usage().await.map_or(Bytes(0), |pool| pool.spare),
             None => Bytes(0),
@@ -507,7 +513,7 @@ impl Executor<'_> {
                 tracing::info!(%cluster, %member, bytes, shared, "a safety copy is made before the rewind");
             }
             SafetyCopy::AlreadyThere => {}
-            // The leader's disk may be the only other one with what this member holds.
+            // Refuse to rewind without a copy: only the leader's disk may hold the same commits as this member.
             SafetyCopy::NoRoom { needed, free } if self.leader_is_alone() => {
                 return Err(ExecuteError::NoRoomBesideOne { needed: Bytes(needed), free: Bytes(free) });
             }
@@ -518,19 +524,20 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// What was acknowledged before its epoch it may hold alone: it was confirmed with nobody else.
+    /// Whether the leader's epoch was confirmed without any standby. The leader may then have the only other copy of earlier commits.
     fn leader_is_alone(&self) -> bool {
         self.cluster.config().is_some_and(|config| config.commits_without_standby() && !config.asynchronous)
     }
 
-    /// Where the leader's history leaves this member's, by the last position that this member answered with.
+    /// The LSN at which the leader's history diverges from this member's, judged by the WAL position in this member's last promise.
     fn fork_from(&self, leader: pgstead_types::Timeline) -> Option<Lsn> {
         let Position { timeline, lsn } = self.notes.get().answer?.position;
         let ancestry = self.cluster.ancestry(leader);
         ancestry.iter().find(|(number, shared)| *number == timeline && *shared < lsn).map(|(_, shared)| *shared)
     }
 
-    /// The position is read after the receiver was seen gone; the answer is durable before it is told.
+    /// Completes a promise with the standby's WAL position. The position is read only once the WAL receiver is gone, and is saved before it
+    /// is reported.
     async fn answer(&mut self, epoch: Epoch) -> Result<(), ExecuteError> {
         if self.notes.get().promised != epoch {
             return Err(ExecuteError::StalePromise);
@@ -550,7 +557,7 @@ impl Executor<'_> {
     }
 
     async fn stop_cleanly(&mut self) -> Result<(), ExecuteError> {
-        // Known only while it runs, and removed only once it does not.
+        // Read the standby's timeline while Postgres still runs. Files of later timelines can be removed only after it has stopped.
         let own = match self.instance.probe().await {
             PostgresSeen::Standby(standby) if standby.upstream.is_none() && standby.receiver.is_none() => {
                 standby.position.filter(|_| standby.expects.is_some())

@@ -1,8 +1,8 @@
-//! Fetches log from the one promiser that holds it, so that this member can be chosen instead.
+//! During an election, fetches missing WAL from the only promised member that has it, so that this member can be elected instead.
 //!
-//! The answer that was given without that log is dropped first, durably; Postgres is stopped; segments come one by one, each
-//! whole; and a new answer is given when Postgres has read them all. Whatever cannot be had is given up: what has come by then
-//! is a longer prefix of the same log.
+//! The member first withdraws its promised WAL position durably, and stops Postgres. It fetches whole segments one by one, and gives a new
+//! position when Postgres has read them all. If a segment is unavailable, the fetch ends there. That is safe, because the member then has a
+//! longer prefix of the same WAL.
 
 use super::execute::{ExecuteError, Executor};
 use crate::member_state::notes::NotedFetch;
@@ -14,13 +14,13 @@ use pgstead_types::{ClusterId, Epoch, MemberId, Position};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// For one segment, 16 MiB. Sixty round trips are added, for TCP's slow start and HTTP/2's window.
+/// The time limit for fetching one WAL segment of 16 MiB. Sixty round trips are added, for TCP's slow start and HTTP/2's window.
 const SEGMENT_TIME_MAX: Duration = Duration::from_secs(5);
-/// The other node may not know of the order yet, or be about to start again.
+/// The number of attempts per segment. The other node may not have seen the order in its record yet, or may be restarting.
 const TRIES: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What the other member's node is asked for.
+/// The request for one WAL segment, sent to the node of the member that has it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogRequest {
     pub cluster: ClusterId,
@@ -38,7 +38,7 @@ impl Executor<'_> {
         let answered = noted.answer.filter(|answer| answer.epoch == epoch).map(|answer| answer.position);
         let own = begun.or(answered).filter(|own| own.timeline == upto.timeline);
         if let Some(own) = own {
-            // From here on nobody goes by a position that is about to change.
+            // Withdraw the promised WAL position first, so that the controller does not rely on a position that is about to change.
             self.note(|noted| {
                 noted.fetch = Some(NotedFetch { epoch, own, done: false });
                 noted.answer = None;
@@ -74,7 +74,7 @@ impl Executor<'_> {
         let mut record = self.context.consensus.watch_record();
         for (done, segment) in segments.iter().enumerate() {
             let pauses = ConstantBuilder::default().with_delay(PAUSE).with_max_times(TRIES - 1);
-            // Only the way there may be left: a write that went on without its step would meet the next start of Postgres.
+            // Only the download may be cancelled. A write that continued after this step could collide with the next start of Postgres.
             let bytes = tokio::select! {
                 bytes = (|| self.fetch_segment(epoch, from, segment)).retry(pauses) => bytes?,
                 _ = record.wait_until(|next| is_over(next)) => return Err("the election has ended".to_string()),

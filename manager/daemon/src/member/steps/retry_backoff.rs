@@ -1,14 +1,15 @@
-//! When a step that failed may be tried again.
+//! The exponential backoff between attempts of a member's failed step.
 
 use pgstead_types::report::Working;
 use pgstead_types::{Step, Tick};
 use std::time::Duration;
 
-/// The first wait after a failed step; doubled up to the longest.
+/// The base of the wait after a failed step. The wait doubles with each attempt, up to `RETRY_LONGEST`.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 pub const RETRY_LONGEST: Duration = Duration::from_secs(5);
 
-/// The step that failed last, until it is no longer what comes next; and the removal of what it has left, where that failed too.
+/// Remembers the last failed step until the agent chooses a different one. A failed removal of that step's partial data has its own
+/// backoff.
 #[derive(Debug, Default)]
 pub struct Pace {
     failed: Option<Failed>,
@@ -24,10 +25,9 @@ struct Failed {
 }
 
 impl Pace {
-    /// Whether this step may begin now.
     pub fn may_begin(&mut self, step: Step, now: Tick) -> bool {
         if step == Step::DiscardPartial {
-            // It makes room for the one that failed, which is still to come.
+            // Removing partial data prepares the retry of the failed step, so it does not reset that step's backoff.
             return self.discard.as_ref().is_none_or(|failed| now >= failed.retry_at);
         }
         self.discard = None;
@@ -40,7 +40,7 @@ impl Pace {
         }
     }
 
-    /// 1 for the first.
+    /// The number of the next attempt of this step, starting at 1.
     pub fn attempt(&self, step: Step) -> u32 {
         let failed = if step == Step::DiscardPartial { &self.discard } else { &self.failed };
         failed.as_ref().filter(|failed| failed.step == step).map_or(1, |failed| failed.attempt + 1)
@@ -63,12 +63,12 @@ impl Pace {
         }
     }
 
-    /// Nothing is to be done.
+    /// Forgets all failures, because the agent has no step for the member.
     pub fn rests(&mut self) {
         *self = Self::default();
     }
 
-    /// How long until what waits may begin; `None` when nothing waits.
+    /// The time until the failed step may be retried. `None` if no step has failed.
     pub fn wait(&self, now: Tick) -> Option<Duration> {
         self.last().map(|failed| failed.retry_at.since(now).clamp(Duration::from_millis(1), RETRY_LONGEST))
     }
@@ -83,7 +83,7 @@ impl Pace {
         })
     }
 
-    /// What stands in the way now.
+    /// The failure that currently blocks the member.
     fn last(&self) -> Option<&Failed> {
         self.discard.as_ref().or(self.failed.as_ref())
     }
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!((pace.wait(now), pace.attempt(Step::InitDatabase)), (None, 1));
     }
 
-    /// Seen with an `initdb` that failed at once: twenty attempts a second.
+    /// Without this rule, an `initdb` that failed at once was retried twenty times per second.
     #[test]
     fn what_a_failed_step_has_left_is_removed_at_once_and_the_step_still_waits() {
         let (mut pace, now) = (Pace::default(), Tick::now());

@@ -1,5 +1,5 @@
-//! Starts a member's Postgres, and what it runs with then. Settings that changed since it ran last may keep it from starting: then the ones
-//! before are good enough, and the controller is told, so that no other member is started with the new ones.
+//! Starts a member's Postgres, and reports which settings it has loaded. If new settings keep Postgres from starting, it starts with the
+//! previous ones. The controller is told, so that it restarts no other member with the new settings.
 
 use super::execute::{ExecuteError, Executor};
 use crate::member::at_rest;
@@ -14,7 +14,7 @@ use pgstead_types::settings::{Settings, SettingsSeen};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A question that got no answer is asked again after this.
+/// How long to wait after the query for settings that are pending a restart has failed.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 
 impl Executor<'_> {
@@ -23,7 +23,7 @@ impl Executor<'_> {
             match self.instance.lower_settings().await {
                 Ok(false) => {}
                 Ok(true) => tracing::info!(member = %self.member, "settings that standbys share are lower now"),
-                // It starts with what it had.
+                // Postgres starts with the previous, higher values.
                 Err(error) => {
                     let error = crate::error_chain::chain(&error);
                     tracing::warn!(member = %self.member, %error, "settings that standbys share cannot be lowered");
@@ -50,7 +50,7 @@ impl Executor<'_> {
         let config = self.instance.config();
         let settings = with_others(&config.settings, &asked, before.unwrap_or_default());
         self.instance.set_config(InstanceConfig { settings, ..(*config).clone() });
-        // Where this fails as well it was not for the settings.
+        // If Postgres fails with the previous settings too, the new settings were not the cause.
         self.instance.start_standby(start).await?;
         tracing::warn!(cluster = %self.cluster.spec.name, member = %self.member, %why, "does not start with the new settings; runs with the previous ones");
         self.note(|noted| {
@@ -60,23 +60,25 @@ impl Executor<'_> {
     }
 }
 
-/// What the instance has besides the spec's settings stays.
+/// Replaces the spec's settings (`asked`) with the previous ones (`before`). Settings that pgstead added itself are kept.
 fn with_others(held: &Settings, asked: &Settings, before: Settings) -> Settings {
     let own = held.iter().filter(|(name, _)| !asked.contains_key(*name));
     own.map(|(name, value)| (name.clone(), value.clone())).chain(before).collect()
 }
 
-/// What a running Postgres has taken of the spec's settings.
+/// Tracks which of the spec's settings a running Postgres has loaded, and which need a restart.
 #[derive(Default)]
 pub struct SettingsWatch {
-    /// What waits for a restart, by the files of this generation, and what of that runs higher than it is asked for.
+    /// For one generation of the configuration files: the settings that need a restart, and those among them whose running value is higher
+    /// than the spec's.
     waiting: Option<(u64, BTreeSet<String>, BTreeSet<String>)>,
     asked: Option<Tick>,
     versions: VersionWatch,
 }
 
 impl SettingsWatch {
-    /// Looks where the files were written anew since, and nothing waits for this member.
+    /// Queries Postgres again if its configuration files have been rewritten. Does nothing unless the member is steady and the epoch
+    /// confirmed.
     pub async fn look(
         &mut self,
         instance: &Instance,
@@ -113,7 +115,7 @@ impl SettingsWatch {
                 }
             }
         }
-        // What it said by older files is no word on the present ones.
+        // A result for an older generation of the configuration files says nothing about the current files.
         let (known, waiting, higher) = self.waiting.clone()?;
         (known == generation).then_some(SettingsSeen { loaded, waiting, higher, refused: None, versions })
     }

@@ -1,4 +1,5 @@
-//! Remembers the objects of the spec that the leader has created again, until the record has an event for each.
+//! Remembers the spec's roles and databases that were dropped and that the leader has created again, until the record has an event for
+//! each.
 
 use pgstead_types::ClusterId;
 use pgstead_types::record::{ClusterRecord, Record};
@@ -8,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Recreated {
     /// The objects of the spec at the end of the previous check. `None` before the first one.
     named_before: Option<BTreeSet<String>>,
-    /// Each with the lowest sequence number that its event can have. The spec bounds their number.
+    /// The recreated objects that have no event yet, each with the lowest sequence number that its event can have. The spec bounds their
+    /// number.
     unrecorded: BTreeMap<String, u64>,
     next_event: u64,
 }
@@ -20,7 +22,7 @@ impl Recreated {
         self.named_before.clone().unwrap_or_else(|| if is_new_spec { BTreeSet::new() } else { named.clone() })
     }
 
-    /// `named`: the spec's objects, if the check has come to its end.
+    /// Adds the objects that a check has recreated. `named` lists the spec's objects, and is `None` if the check did not finish.
     pub fn note(&mut self, recreated: Vec<String>, named: Option<BTreeSet<String>>) {
         self.unrecorded.extend(recreated.into_iter().map(|object| (object, self.next_event)));
         if let Some(named) = named {
@@ -29,7 +31,7 @@ impl Recreated {
         }
     }
 
-    /// While another member leads, the spec may change unseen.
+    /// Forgets the previous list of objects. While another member leads, the spec may change without this member noticing.
     pub fn on_standby(&mut self) {
         self.named_before = None;
     }

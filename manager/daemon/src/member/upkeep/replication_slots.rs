@@ -1,4 +1,4 @@
-//! Replication slots of a member: looked at now and then, while nothing else is going on, and how much log they may keep.
+//! Maintains and reports a member's replication slots while the cluster is steady, and sets the amount of WAL that a slot may retain.
 
 use crate::member::at_rest;
 use crate::member::checks::connection_slots::PlaceWatch;
@@ -20,45 +20,46 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Between two looks. Slots grow with the log, and a finding about one is for people.
+/// How often the slots are checked. Retained WAL grows gradually, and findings about slots are read by people, so seconds are enough.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Slots that a standby keeps are moved on as often, and whenever they are not those that it should have.
+/// How often a standby advances the slots that it keeps for other members. It acts at once if the set of slots is wrong.
 const MOVE_EVERY: Duration = Duration::from_secs(60);
-/// During a restart, and while a copy of a slot is not complete: the leader goes down when its slots are seen to have copies.
+/// The shorter interval during a rolling restart, or while a synchronized slot is still temporary. The leader is stopped only when the
+/// standbys report copies of its slots.
 const LOOK_SOON: Duration = Duration::from_secs(1);
-/// Where Postgres is told.
+/// The Postgres setting that enforces the WAL budget of slots.
 const SETTING: &str = "max_slot_wal_keep_size";
-/// Before anything was measured.
+/// The WAL budget of slots until the volume's free space has been measured.
 const SHARE_FIRST: Bytes = Bytes(4 << 30);
-/// A lower share holds once it has been lower for so long. What fills a volume for a while, a sort or a copy of something, would
-/// otherwise cost a slot for good.
+/// The WAL budget of slots is lowered only after free space has been low for this long. Otherwise a large sort or a temporary copy could
+/// invalidate a slot permanently.
 const LOWER_AFTER: Duration = Duration::from_secs(600);
-/// With less room than this there is no time for that.
+/// With less free space than this, the WAL budget of slots is lowered at once.
 const ROOM_LITTLE: Bytes = Bytes(1 << 30);
 
-/// What is remembered between looks.
+/// The state of a member's slot maintenance between two checks.
 pub struct SlotWatch {
     looked: Option<Tick>,
     seen: Option<SlotsSeen>,
-    /// Copies being moved along, which nobody waits for.
+    /// The background task that advances this standby's copies of logical slots.
     moving: Option<JoinHandle<()>>,
-    /// Slots whose consumers were seen to be ahead of this leader: its log soon hides it.
+    /// Logical slots whose consumer was seen ahead of this leader's WAL. They are remembered, because new WAL soon hides the gap.
     ahead: BTreeSet<String>,
-    /// Of the room on the volume.
+    /// The WAL budget of slots, calculated from the volume's free space.
     share: Bytes,
-    /// Since when it would be lower.
+    /// Since when the free space has called for a lower WAL budget.
     lower_since: Option<Tick>,
-    /// The share that Postgres is told.
+    /// The WAL budget in Postgres' configuration. It follows the calculated budget only while the cluster is steady.
     told: Bytes,
-    /// When slots that are kept for other members were moved on last.
+    /// When this standby last advanced the slots that it keeps for other members.
     moved: Option<Tick>,
-    /// Looked at as often, and as quietly.
+    /// This check and the next run together with the slot check, so they also pause during a failover.
     pub places: PlaceWatch,
     pub prepared: InheritedPrepared,
 }
 
 impl SlotWatch {
-    /// A daemon that was restarted goes on with what was measured before.
+    /// Starts with the WAL budget that was saved in the member's notes, so that a restart of the daemon does not change it.
     pub fn found(notes: &Notes) -> Self {
         Self::of(notes.get().slot_share.unwrap_or(SHARE_FIRST))
     }
@@ -78,8 +79,8 @@ impl SlotWatch {
         }
     }
 
-    /// The settings of the spec, and the budget with them. Another share waits while the cluster changes its leader: every
-    /// reload would come before a promise.
+    /// The spec's settings plus the WAL budget of slots. A new budget waits during a change of leader, because its reload would delay the
+    /// member's promise.
     pub fn settings(&mut self, cluster: &ClusterRecord) -> BTreeMap<String, String> {
         if is_calm(cluster) {
             self.told = self.share;
@@ -99,7 +100,7 @@ impl SlotWatch {
         settings
     }
 
-    /// Looks, where it is time to and nothing waits for this member. What was seen last otherwise.
+    /// Maintains and reads the slots if a check is due and the cluster is steady. Otherwise returns the previous result.
     pub async fn look(
         &mut self,
         context: &NodeContext,
@@ -148,7 +149,7 @@ impl SlotWatch {
         self.seen.clone()
     }
 
-    /// More is taken at once, less after a while.
+    /// Updates the WAL budget from the free space. An increase applies at once, and a decrease after `LOWER_AFTER`.
     fn note_room(&mut self, space: Space, now: Tick) {
         let next = calc_wal_budget(space, self.share);
         if next < self.share && space.free >= ROOM_LITTLE {
@@ -161,7 +162,7 @@ impl SlotWatch {
         self.share = next;
     }
 
-    /// On a standby: slots for all other members, so that a failover needs none to be made.
+    /// On a standby, keeps a physical slot for every other member, so that a failover does not have to create any.
     async fn keep(&mut self, instance: &Instance, cluster: &ClusterRecord, seen: &MemberReport, now: Tick) {
         let Some(standby) = seen.as_standby().filter(|standby| standby.upstream.is_some()) else { return };
         let others = cluster.members.values().filter(|other| other.id != seen.member);
@@ -178,7 +179,7 @@ impl SlotWatch {
         }
     }
 
-    /// What logical slots need beyond settings, beside everything else.
+    /// Maintains logical replication: placeholder slots, the consumers' role on a primary, and copies of logical slots on a standby.
     async fn tend(
         &mut self,
         context: &NodeContext,
@@ -205,7 +206,8 @@ impl SlotWatch {
         }
     }
 
-    /// Before Postgres 17. It may take long, and a promise does not wait for it.
+    /// Advances the standby's copies of logical slots, before Postgres 17. This may take long, so it runs in the background and never
+    /// delays a promise.
     fn move_copies(
         &mut self,
         context: &NodeContext,
@@ -231,7 +233,7 @@ impl SlotWatch {
         Ok(())
     }
 
-    /// For as long as the slot is there.
+    /// Keeps a slot marked as ahead of the leader's WAL for as long as the slot exists.
     fn note_ahead(&mut self, slots: &mut SlotsSeen) {
         self.ahead.retain(|name| slots.slots.iter().any(|slot| slot.name == *name && !slot.synced));
         for slot in &mut slots.slots {
@@ -242,7 +244,7 @@ impl SlotWatch {
         }
     }
 
-    /// Once for each, where its own node's log is read.
+    /// Logs each invalidated slot once, in the log of the member's own node.
     fn tell_lost(&self, cluster: &ClusterRecord, slots: &SlotsSeen) {
         let known =
             |name: &str| self.seen.iter().flat_map(|seen| &seen.slots).any(|slot| slot.lost && slot.name == name);
@@ -258,7 +260,7 @@ fn consumer(cluster: &ClusterRecord) -> Option<Consumer> {
     Some(Consumer { password, mark })
 }
 
-/// A former leader's own slots give way to copies of the present one's.
+/// Drops a former leader's own logical slots, so that Postgres can synchronize the current leader's slots under the same names.
 async fn make_room_for_copies(
     context: &NodeContext,
     instance: &Instance,
@@ -266,7 +268,7 @@ async fn make_room_for_copies(
     member: MemberId,
 ) -> Result<(), SetupError> {
     let (Some(leader), Some(own)) = (cluster.leadership.leader(), cluster.members.get(&member)) else { return Ok(()) };
-    // Whom another standby feeds copies nothing, and the leader does not let it in.
+    // A cascaded standby synchronizes no slots, and the leader does not admit its connections.
     if leader == member || cluster.relay_of(member).is_some() || instance.slots_left_over().await?.is_empty() {
         return Ok(());
     }
@@ -275,7 +277,7 @@ async fn make_room_for_copies(
     Ok(instance.drop_slots_left_over(&source).await?)
 }
 
-/// Nothing is being changed that a reload could get in the way of.
+/// Whether no election, switchover or change of the sync set is in progress, which a reload could delay.
 fn is_calm(cluster: &ClusterRecord) -> bool {
     cluster.is_confirmed()
         && cluster.switchover.is_none()
@@ -327,13 +329,13 @@ mod tests {
         watch.note_room(room(20), begin);
         watch.note_room(room(20), begin + LOWER_AFTER / 2);
         assert_eq!(watch.share, gib(8), "a sort");
-        // There was room again in between.
+        // Free space recovers in between, which restarts the wait.
         watch.note_room(room(40), begin + LOWER_AFTER / 2);
         watch.note_room(room(20), begin + LOWER_AFTER);
         assert_eq!(watch.share, gib(8));
         watch.note_room(room(20), begin + LOWER_AFTER * 2);
         assert_eq!(watch.share, gib(4));
-        // No time for that, and all the time in the world.
+        // A nearly full volume lowers the budget at once, and more free space raises it at once.
         watch.note_room(Space { free: Bytes(ROOM_LITTLE.0 - 1), wal: Bytes(0) }, begin + LOWER_AFTER * 2);
         assert_eq!(watch.share, Bytes(512 << 20));
         watch.note_room(room(100), begin + LOWER_AFTER * 2);

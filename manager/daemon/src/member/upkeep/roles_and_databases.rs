@@ -1,5 +1,5 @@
-//! Roles, databases and passwords that the record names: the leader's node sees to them, beside everything else, whenever the record has
-//! changed, and looks now and then whether somebody has changed a password by SQL.
+//! Creates the roles and databases that the record names, and sets their passwords. This runs in the background on the leader after every
+//! change of the record. It also checks periodically whether a password was changed with SQL.
 
 use super::recreated_objects::Recreated;
 use crate::member::at_rest;
@@ -15,34 +15,34 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-/// Between two looks at passwords that nobody has asked to change.
+/// How often roles, databases and passwords are checked while the record does not change.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// What failed for a reason that may pass is tried again after this; a refusal with the next look.
+/// How soon a check is retried after a temporary error. A statement that Postgres refused waits for the next regular check.
 const AGAIN: Duration = Duration::from_secs(5);
 
 struct Ensured {
     seen: Result<ObjectsSeen, InstanceError>,
     passwords: PasswordsSeen,
-    /// All objects of the spec.
+    /// The names of all objects in the spec.
     named: BTreeSet<String>,
     recreated: Vec<String>,
 }
 
-/// What is remembered between looks.
+/// The state of the leader's checks of roles and databases.
 #[derive(Default)]
 pub struct ObjectsWatch {
     seen: Option<(Epoch, ObjectsSeen)>,
     passwords: PasswordsSeen,
-    /// By the record of that revision.
+    /// The check that is running in the background.
     looking: Option<JoinHandle<Ensured>>,
-    /// When the last look began, and by which revision.
+    /// When the last check began, and the cluster's revision at that time.
     last: Option<(Tick, u64)>,
     failed: bool,
     pub recreated: Recreated,
 }
 
 impl ObjectsWatch {
-    /// Looks where it is time to, on a leader. `done` is told when a look has ended.
+    /// On the leader, starts a check of roles and databases if one is due. `done` is notified when the check ends.
     pub async fn look(
         &mut self,
         instance: &Arc<Instance>,
@@ -114,7 +114,8 @@ impl ObjectsWatch {
     }
 }
 
-/// A fork or a restored cluster has its source's passwords until just before it first takes clients. Nobody has changed those.
+/// Whether a fork or a restored cluster has its own passwords yet. It keeps its source's until just before it first admits clients, and
+/// those must not be reported as changed.
 async fn has_own_passwords(instance: &Instance, cluster: &ClusterRecord, report: &MemberReport) -> bool {
     let is_open = report.as_primary().is_some_and(|primary| primary.access == ClientAccess::Open);
     !cluster.has_source() || is_open || instance.is_isolated(cluster.id).await.unwrap_or(false)

@@ -1,4 +1,4 @@
-//! Removes a member's settings from outside the spec at each look, and reports them until the record has them.
+//! Undoes settings that were made outside the spec, such as with `ALTER SYSTEM`, and reports them until the record has noted them.
 
 use crate::error_chain::chain;
 use crate::member_state::notes::Notes;
@@ -9,7 +9,8 @@ use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::DataSeen;
 use pgstead_types::settings::{Overrides, OverridesSeen};
 
-/// The overrides that the record lacks. Also looks while Postgres is down: a leader may crash just after `ALTER SYSTEM`.
+/// Removes overrides, and returns those that the record lacks. Also runs while Postgres is down: a leader may crash just after `ALTER
+/// SYSTEM`.
 pub async fn observe(
     instance: &Instance,
     cluster: &ClusterRecord,
@@ -36,7 +37,7 @@ pub async fn observe(
     (next.number > recorded).then_some(next)
 }
 
-/// Includes the earlier overrides if the record does not have them yet.
+/// Gives newly found overrides the next report number. Merges in the earlier overrides if the record does not have them yet.
 fn numbered(noted: Option<&OverridesSeen>, recorded: u32, mut found: Overrides) -> OverridesSeen {
     let unrecorded = noted.filter(|noted| noted.number > recorded);
     if let Some(earlier) = unrecorded {

@@ -1,5 +1,5 @@
-//! Has a member's volume grow to what the cluster's spec asks for, and by itself when it has become nearly full. A task of its own
-//! for each member: a copy that fills the volume goes on meanwhile, and nothing of the member waits for it.
+//! Grows a member's volume to the size in the spec, and automatically when it is nearly full. Each member has a separate task for this, so
+//! the volume can grow during a long copy, and no step waits for it.
 
 use crate::error_chain::chain;
 use crate::stop::stopped;
@@ -18,31 +18,31 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Between two looks at the room.
+/// How often the volume's free space is measured.
 const LOOK: Duration = Duration::from_secs(2);
-/// Between two tries of what was refused or failed. Somebody may have made room.
+/// How long to wait after an extension of the volume has failed or was refused. An operator may free space in the meantime.
 const RETRY: Duration = Duration::from_secs(30);
 
-/// What is known of the parts of one member's volume, and their growth. Cheap to clone; all clones are the same.
+/// The size and free space of a member's data volume and WAL volume. Clones share the state.
 #[derive(Clone, Default)]
 pub struct Growth {
     parts: Arc<Mutex<BTreeMap<Part, Seen>>>,
-    /// Its data is being copied.
+    /// Whether the member's data directory is being copied.
     copying: Arc<AtomicBool>,
 }
 
 #[derive(Clone)]
 struct Seen {
     path: PathBuf,
-    /// How much it may hold.
+    /// The capacity of the data volume or WAL volume.
     size: Bytes,
-    /// Room on it, measured since it had this size.
+    /// The free space, if it has been measured since the last change of size.
     free: Option<Bytes>,
     failed: Option<String>,
 }
 
 impl Growth {
-    /// The volume was opened. `limits`: whether it cannot outgrow its size; of one that can there is nothing to know.
+    /// Resets the state after the volume was opened. `limits`: whether the pool enforces volume sizes. If it does not, nothing is tracked.
     pub fn opened(&self, volume: Option<&Volume>, limits: bool) {
         let mut seen = self.seen();
         seen.clear();
@@ -61,13 +61,13 @@ impl Growth {
         self.seen().get(&part).map(|seen| seen.size)
     }
 
-    /// Why something has not grown, and how full it is where it may grow no more.
+    /// Findings about a volume that failed to grow, or that is nearly full and may not grow.
     pub fn findings(&self, spec: &ClusterSpec, member: &MemberRecord) -> Vec<Finding> {
         self.seen().iter().filter_map(|(part, seen)| seen.finding(*part, spec, member)).collect()
     }
 
     fn change(&self, part: Part, change: impl FnOnce(&mut Seen)) {
-        // It may have been closed meanwhile.
+        // The volume may have been closed in the meantime.
         if let Some(seen) = self.seen().get_mut(&part) {
             change(seen);
         }
@@ -108,7 +108,7 @@ impl Seen {
     }
 }
 
-/// That a member has its log with its data though the spec asks for a volume of its own, and why.
+/// The finding for a member whose WAL is on the data volume although the spec asks for a separate WAL volume.
 pub fn no_wal(spec: &ClusterSpec, member: &MemberRecord, volume: &Volume, keeps_apart: Support) -> Option<Finding> {
     let asked = spec.wal_volume_size.filter(|_| volume.wal.is_none())?;
     let name = &member.name;
@@ -130,7 +130,7 @@ pub fn no_wal(spec: &ClusterSpec, member: &MemberRecord, volume: &Volume, keeps_
     ))
 }
 
-/// The task of one member.
+/// The task that grows one member's volumes.
 pub struct Grower {
     pub cluster: ClusterId,
     pub member: MemberId,
@@ -140,13 +140,13 @@ pub struct Grower {
 }
 
 impl Grower {
-    /// Runs until the cluster has the member no more, or `stop`.
+    /// Runs until the member leaves the cluster, or until `stop`.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         if !self.storage.may_extend() {
             return;
         }
         let mut record = self.consensus.watch_record();
-        // A growth that the last daemon's end cut short is finished whether or not more is asked for.
+        // The first pass always calls the driver, to finish an extension that the previous daemon's exit interrupted.
         let (mut looks, mut not_before) = ([Look::at(Part::Data), Look::at(Part::Wal)], Tick::now());
         loop {
             let now = record.get();
@@ -167,7 +167,7 @@ impl Grower {
                     if changed.is_err() {
                         return;
                     }
-                    // What was refused may have been asked for otherwise.
+                    // Retry at once: the new spec may ask for a size that the pool accepts.
                     not_before = Tick::now();
                 }
                 () = tokio::time::sleep(LOOK) => {}
@@ -175,13 +175,13 @@ impl Grower {
         }
     }
 
-    /// Measures, and grows a part of the volume where that is due. Whether there is nothing left to try again.
+    /// Measures the data volume or WAL volume, and extends it if necessary. Returns `false` if the extension must be retried.
     async fn look(&self, spec: &ClusterSpec, volume: VolumeId, look: &mut Look) -> bool {
         let part = look.part;
         let Some(Seen { path, size, .. }) = self.growth.seen().get(&part).cloned() else { return true };
         let free = measured(path, &mut look.measuring).await;
         self.growth.change(part, |seen| seen.free = free);
-        // All the log that is written meanwhile is kept until the copy is complete.
+        // The WAL volume grows automatically only during a base copy, because all WAL written meanwhile is kept until the copy ends.
         let grows = part == Part::Wal && self.growth.copying.load(Ordering::Relaxed);
         let low = free.filter(|free| grows && spec.volume_growth.is_low(size, *free));
         let to = match wanted(spec, part, size, free).or(low.map(|_| spec.volume_growth.grown(size))) {
@@ -197,7 +197,7 @@ impl Grower {
         }
         let Some(home) = self.storage.home(volume) else { return true };
         let mut extended = home.volumes.extend(volume, part, to).await;
-        // Nobody has asked for so much: it takes what there is.
+        // Automatic growth has exceeded the pool's size. If the spec's size still fits, grow to the pool's size instead.
         if let Ok(Extension::Refused(Refusal::LargerThanPool { size: most, .. })) = extended
             && most > size
             && asked(spec, part).is_none_or(|asked| asked <= most)
@@ -207,7 +207,7 @@ impl Grower {
         let failed = match extended {
             Ok(Extension::Holds(size)) => {
                 look.checked = true;
-                // How much room that has made is measured anew before it grows again.
+                // Forget the free space, so that it is measured again before the volume can grow further.
                 self.growth.change(part, |seen| (seen.size, seen.free, seen.failed) = (size, None, None));
                 return true;
             }
@@ -222,10 +222,10 @@ impl Grower {
     }
 }
 
-/// What the task remembers of one part.
+/// The growth task's state for the data volume or the WAL volume.
 struct Look {
     part: Part,
-    /// It was asked for its size at least once since the daemon began.
+    /// Whether the driver has confirmed the volume's size since the daemon started.
     checked: bool,
     measuring: Measuring,
 }
@@ -236,10 +236,10 @@ impl Look {
     }
 }
 
-/// A question for the room that has not been answered yet. No other is asked meanwhile: a thread of the process waits with each.
+/// A `statvfs` call that has not returned yet. No second call is made meanwhile, because each one blocks a thread.
 type Measuring = Option<JoinHandle<std::io::Result<StatVfs>>>;
 
-/// Room for Postgres. `None` where that cannot be said, also because the file system does not answer.
+/// The free space available to Postgres. `None` if `statvfs` fails or the file system does not answer in time.
 async fn measured(path: PathBuf, measuring: &mut Measuring) -> Option<Bytes> {
     let mut asked = match measuring.take() {
         Some(asked) => asked,
@@ -261,8 +261,8 @@ fn asked(spec: &ClusterSpec, part: Part) -> Option<Bytes> {
     asked.map(|asked| asked.0)
 }
 
-/// How much a part of the volume should hold, where that is more than it does. The log's does not grow by itself: what fills it is
-/// most often a mistake, and to be kept from the pool.
+/// The size to which a volume should grow, if any. A WAL volume does not grow automatically: it usually fills up because of a mistake,
+/// which must not fill the pool too.
 fn wanted(spec: &ClusterSpec, part: Part, size: Bytes, free: Option<Bytes>) -> Option<Bytes> {
     let asked = asked(spec, part);
     if part == Part::Wal {
@@ -299,7 +299,7 @@ mod tests {
             standing: Default::default(),
         }
     }
-    /// Of 100 GiB, its log apart where that has a size.
+    /// A volume of 100 GiB, with a separate WAL volume of `wal` GiB if that is given.
     fn volume(wal: Option<u64>) -> Volume {
         Volume {
             id: VolumeId::from_u128(1),
