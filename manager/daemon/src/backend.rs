@@ -43,10 +43,10 @@ impl Backend for NodeBackend {
         self.revision.clone()
     }
     fn controller(&self) -> Option<NodeId> {
-        self.consensus.leadership().leader.filter(|_| self.presence.hears_controller())
+        self.consensus.leadership().leader.filter(|_| self.reachability.controller_is_reachable())
     }
     fn raft(&self) -> RaftSeen {
-        RaftSeen { voters: self.consensus.membership().voters, no_quorum: self.presence.no_quorum() }
+        RaftSeen { voters: self.consensus.membership().voters, no_quorum: self.reachability.no_quorum() }
     }
 
     fn authenticate(&self, bearer: &str) -> bool {
@@ -62,7 +62,7 @@ impl Backend for NodeBackend {
         let now = Tick::now();
         let mut observations = Observations { at: WallTime::now(), ..Observations::default() };
         let record = self.consensus.record();
-        let mut unreached = self.presence.unreached();
+        let mut unreached = self.reachability.unreached();
         for (node, seen) in &view.observed.nodes {
             let silent = now.since(seen.reported_at);
             let reports = seen.connection == Connection::Open && silent < self.policy.suspicion;
@@ -364,7 +364,7 @@ impl Backend for NodeBackend {
         let observed = self.observed().await;
         let view = self.controller.view();
         let (record, raft) = (self.consensus.record(), self.consensus.leadership());
-        let has_quorum = self.presence.no_quorum().is_none();
+        let has_quorum = self.reachability.no_quorum().is_none();
         let (node, seen) = (self.consensus.node(), self.raft());
         let world = pgstead_api::view::World {
             record: &record,
@@ -381,7 +381,7 @@ impl Backend for NodeBackend {
         if record.deployment.is_none() {
             return Err("this node has not received the record yet".to_string());
         }
-        match (self.presence.no_quorum(), self.consensus.leadership().leader) {
+        match (self.reachability.no_quorum(), self.consensus.leadership().leader) {
             (Some(why), _) => Err(format!("the Raft group has no quorum: {why}")),
             (None, Some(_)) => Ok(()),
             (None, None) => Err("the Raft group has no leader that this node knows of".to_string()),

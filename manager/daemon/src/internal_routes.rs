@@ -4,14 +4,14 @@
 use crate::backups::{self, Backups, calls};
 use crate::controller::lease_grants::GRANT_TIME_MAX;
 use crate::controller::{Arrived, ControllerHandle, lease_grants};
-use crate::lease::Asks;
-use crate::member::LogRequest;
+use crate::lease::RefusalQueues;
+use crate::member::WalSegmentRequest;
 use crate::member::settings_check::{SettingsCheck, SettingsQuestion};
 use crate::member_state::instances::Instances;
 use crate::network::address_check;
 use crate::network::address_check::Greeted;
 use crate::network::peers::{NO_QUORUM, PeerAddress, Peers, REMOVED};
-use crate::network::reachability::Presence;
+use crate::network::reachability::Reachability;
 use crate::network::server::Connection;
 use crate::storage::{Pools, RemoveError, SnapshotRequest};
 use axum::extract::{Path, Query, Request, State};
@@ -38,10 +38,10 @@ pub struct Internal {
     pub consensus: Consensus<TokioRuntime>,
     pub controller: ControllerHandle,
     pub instances: Instances,
-    pub asks: Asks,
+    pub refusal_requests: RefusalQueues,
     pub storage: Pools,
     pub peers: Peers,
-    pub presence: Presence,
+    pub reachability: Reachability,
     pub settings: SettingsCheck,
     pub backups: Backups,
 }
@@ -55,7 +55,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/members/{member}/sessions", post(sessions))
         .route("/internal/members/{member}/objects", post(objects))
         .route("/internal/refusal", post(refusal))
-        .route("/internal/log", post(log))
+        .route("/internal/log", post(wal_segment))
         .route("/internal/volumes/{volume}/remove", post(remove_volume))
         .route("/internal/snapshots", post(snapshot))
         .route("/internal/snapshots/{snapshot}/remove", post(remove_snapshot))
@@ -136,7 +136,7 @@ async fn report(
             }
         }
     };
-    if let Some(why) = internal.presence.no_quorum().and_then(|why| http::HeaderValue::try_from(why).ok()) {
+    if let Some(why) = internal.reachability.no_quorum().and_then(|why| http::HeaderValue::try_from(why).ok()) {
         answer.headers_mut().insert(NO_QUORUM, why);
     }
     answer
@@ -157,15 +157,15 @@ async fn refusal(
     if !asks_for_itself {
         return forbidden();
     }
-    Json(internal.asks.ask(request, REFUSAL_TIME_MAX).await).into_response()
+    Json(internal.refusal_requests.ask(request, REFUSAL_TIME_MAX).await).into_response()
 }
 
 /// Sends a WAL segment to the member that the record has ordered to fetch it in the current election. The segment cannot change during the
 /// read, because the local member has promised and receives no WAL.
-async fn log(
+async fn wal_segment(
     State(internal): State<Internal>,
     Extension(connection): Extension<Arc<Connection>>,
-    Json(request): Json<LogRequest>,
+    Json(request): Json<WalSegmentRequest>,
 ) -> Response {
     let record = internal.consensus.record();
     let cluster = record.clusters.get(&request.cluster);

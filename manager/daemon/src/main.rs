@@ -221,7 +221,9 @@ fn gateway(args: GatewayArgs) -> ExitCode {
 fn init(args: &ConfigArgs) -> anyhow::Result<()> {
     let config = config::NodeConfig::load(&args.config)?;
     let profile = founding::init(&config)?;
-    if let Some(why) = address_check::only_here(&config.host, &address_check::resolve_here(&config.host), false) {
+    if let Some(why) =
+        address_check::loopback_refusal(&config.host, &address_check::resolve_blocking(&config.host), false)
+    {
         eprintln!("Warning: no other host can join: {why}. Do that before the first start");
     }
     println!("This host is the first node of a new deployment.");

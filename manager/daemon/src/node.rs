@@ -4,26 +4,26 @@
 use crate::backups::calls::Nodes;
 use crate::backups::{self, Backups};
 use crate::controller;
-use crate::controller::raft_leader_death::Ended;
+use crate::controller::raft_leader_death::ExitedDaemons;
 use crate::controller::{certificates, raft_leader_death, raft_membership};
 use crate::gateway::process::{GatewayFeed, GatewayHealth};
 use crate::host::config::{NodeConfig, Pool, PoolConfig, user_named};
-use crate::host::files::{FolderLock, Layout};
+use crate::host::files::{DirectoryLock, Layout};
 use crate::host::identity::{Founding, NodeIdentity};
 use crate::host::{command, files, identity};
 use crate::internal_routes;
 use crate::internal_routes::Internal;
 use crate::io_limits::Groups;
-use crate::lease::{Asks, Leases};
+use crate::lease::{Leases, RefusalQueues};
 use crate::member::settings_check::SettingsCheck;
 use crate::member::{NodeContext, supervise};
 use crate::member_state::instances::Instances;
 use crate::member_state::reports::Reports;
-use crate::network::own_address::Address;
+use crate::network::own_address::OwnAddress;
 use crate::network::peers::Peers;
 use crate::network::raft_transport::RaftTransport;
-use crate::network::reachability::Presence;
-use crate::network::tls::Shown;
+use crate::network::reachability::Reachability;
+use crate::network::tls::NodeCertificate;
 use crate::network::{region_links, server, tls};
 use crate::operator::context::NodeBackend;
 use crate::operator::memory::drains::Draining;
@@ -89,22 +89,22 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     if consensus.record().removed_nodes.contains(&identity.node) {
         bail!(Removed);
     }
-    let presence = Presence::default();
-    let mut address = Address {
+    let reachability = Reachability::default();
+    let mut address = OwnAddress {
         config: config.clone(),
         layout: layout.clone(),
         identity: identity.clone(),
         consensus: consensus.clone(),
         peers: peers.clone(),
-        shown: Shown::new(&identity.ca_pem, &identity.pair())?,
-        presence: presence.clone(),
+        certificate: NodeCertificate::new(&identity.ca_pem, &identity.pair())?,
+        reachability: reachability.clone(),
     };
     address.certify()?;
     let (stopping, stop) = watch::channel(false);
     let (report_ends, closed) = mpsc::unbounded_channel();
     let (raft_ends, raft_closed) = mpsc::unbounded_channel();
-    let ends = server::Ends { reports: report_ends, raft: raft_ends };
-    let ended = Ended::default();
+    let ends = server::CloseListeners { reports: report_ends, raft: raft_ends };
+    let ended = ExitedDaemons::default();
     tokio::spawn(raft_leader_death::run(
         consensus.clone(),
         raft_closed,
@@ -118,7 +118,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         controller::start(consensus.clone(), policy, peers.round_trips().clone(), closed, ended, stop.clone());
 
     let instances = Instances::default();
-    let (leases, asks) = (Leases::new(), Asks::default());
+    let (leases, refusal_requests) = (Leases::new(), RefusalQueues::default());
     let (revision_sender, revision) = watch::channel(0);
     tokio::spawn(publish_revision(consensus.clone(), revision_sender));
     let news = Arc::default();
@@ -151,26 +151,26 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         forks: Forks::default(),
         backups: backups.clone(),
         drills: Drills::default(),
-        presence: presence.clone(),
+        reachability: reachability.clone(),
         settings: settings.clone(),
     };
     let router = pgstead_api::router(Arc::new(backend.clone())).merge(internal_routes::router(Internal {
         consensus: consensus.clone(),
         controller: controller.clone(),
         instances: instances.clone(),
-        asks: asks.clone(),
+        refusal_requests: refusal_requests.clone(),
         storage: storage.clone(),
         peers: peers.clone(),
-        presence: presence.clone(),
+        reachability: reachability.clone(),
         backups: backups.clone(),
         settings,
     }));
-    let tls = tls::server(&identity.ca_pem, address.shown.clone())?;
+    let tls = tls::server(&identity.ca_pem, address.certificate.clone())?;
     let serving = tokio::spawn(server::serve(listener, tls, router, ends, stop.clone()));
 
     found(&config, &layout, &identity, &consensus).await?;
     tokio::spawn(address.run(stop.clone()));
-    tokio::spawn(presence.clone().run(consensus.clone(), peers.clone(), stop.clone()));
+    tokio::spawn(reachability.clone().run(consensus.clone(), peers.clone(), stop.clone()));
     tokio::spawn(region_links::keep_open(consensus.clone(), peers.clone(), stop.clone()));
     tokio::spawn(raft_membership::run(consensus.clone(), stop.clone()));
     tokio::spawn(certificates::run(consensus.clone(), stop.clone()));
@@ -198,7 +198,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         binary: command::own_binary().context("cannot find this binary's path")?,
         peers: peers.clone(),
         leases: leases.clone(),
-        asks,
+        refusal_requests,
         session,
         backups: backups.clone(),
     };
@@ -217,7 +217,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         session,
         leases,
         instances,
-        presence,
+        reachability,
         backups,
     };
     tokio::spawn(reporter.run(stop.clone()));
@@ -247,10 +247,10 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
 }
 
 /// A daemon that was just killed may take a moment to be gone.
-async fn lock(layout: &Layout, config: &NodeConfig) -> anyhow::Result<FolderLock> {
+async fn lock(layout: &Layout, config: &NodeConfig) -> anyhow::Result<DirectoryLock> {
     let begun = Tick::now();
     loop {
-        if let Some(lock) = FolderLock::take(&layout.lock()).context("cannot lock the data directory")? {
+        if let Some(lock) = DirectoryLock::take(&layout.lock()).context("cannot lock the data directory")? {
             return Ok(lock);
         }
         if Tick::now().since(begun) > LOCK_PATIENCE {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<bool>) {
     let mut changes = consensus.watch_record();
@@ -26,7 +26,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
             () = crate::stop::stopped(&mut stop) => return,
             // Renew at once when a node's address changes: other members cannot connect to it until the certificate has the new name.
             changed = changes.wait_until(|next| server_hosts(next) != server_hosts(&record)) => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(CHECK_EVERY) => {}
         }
     }
 }

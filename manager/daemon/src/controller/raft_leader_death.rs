@@ -24,16 +24,16 @@ const FRESH: Duration = Duration::from_secs(2);
 
 /// The nodes whose daemon is known to have exited, with the time at which that was seen. Clones share the map.
 #[derive(Clone, Default)]
-pub struct Ended {
+pub struct ExitedDaemons {
     nodes: Arc<Mutex<BTreeMap<NodeId, Tick>>>,
 }
 
-impl Ended {
+impl ExitedDaemons {
     fn note(&self, node: NodeId, at: Tick) {
         self.nodes.lock().expect("nothing panics while it holds the nodes").insert(node, at);
     }
     /// The nodes whose daemon was seen to exit within the last `FRESH`.
-    pub fn lately(&self, now: Tick) -> BTreeSet<NodeId> {
+    pub fn recent(&self, now: Tick) -> BTreeSet<NodeId> {
         let mut nodes = self.nodes.lock().expect("nothing panics while it holds the nodes");
         nodes.retain(|_, at| now.since(*at) < FRESH);
         nodes.keys().copied().collect()
@@ -43,7 +43,7 @@ impl Ended {
 pub async fn run(
     consensus: Consensus<TokioRuntime>,
     mut closed: mpsc::UnboundedReceiver<Closed>,
-    ended: Ended,
+    ended: ExitedDaemons,
     round_trips: RoundTrips,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -53,7 +53,9 @@ pub async fn run(
             closed = closed.recv() => match closed { Some(closed) => closed, None => return },
         };
         let limit = PROBE_TIMEOUT + 2 * round_trips.to(closed.node).unwrap_or_default();
-        if consensus.leadership().leader != Some(closed.node) || !refuses(&consensus, closed.node, limit).await {
+        if consensus.leadership().leader != Some(closed.node)
+            || !refuses_connections(&consensus, closed.node, limit).await
+        {
             continue;
         }
         tracing::info!(node = %closed.node, "the node that leads Raft has stopped");
@@ -67,7 +69,7 @@ pub async fn run(
 }
 
 /// Whether the node's host is up and refuses connections to the daemon's port.
-async fn refuses(consensus: &Consensus<TokioRuntime>, node: NodeId, limit: Duration) -> bool {
+async fn refuses_connections(consensus: &Consensus<TokioRuntime>, node: NodeId, limit: Duration) -> bool {
     let record = consensus.record();
     let Some(at) = record.nodes.get(&node) else { return false };
     let attempt = tokio::time::timeout(limit, TcpStream::connect((at.host.as_str(), at.port))).await;
@@ -76,8 +78,8 @@ async fn refuses(consensus: &Consensus<TokioRuntime>, node: NodeId, limit: Durat
 
 /// How many voters may start an election before this node does. `None` if this node is not a voter.
 fn turn(voters: &BTreeSet<NodeId>, dead: NodeId, me: NodeId) -> Option<u32> {
-    let place = voters.iter().filter(|voter| **voter != dead).position(|voter| *voter == me)?;
-    u32::try_from(place).ok()
+    let position = voters.iter().filter(|voter| **voter != dead).position(|voter| *voter == me)?;
+    u32::try_from(position).ok()
 }
 
 #[cfg(test)]
@@ -97,10 +99,10 @@ mod tests {
     }
 
     #[test]
-    fn news_of_an_end_grows_old() {
-        let ended = Ended::default();
+    fn an_exited_daemon_is_forgotten_after_a_while() {
+        let ended = ExitedDaemons::default();
         ended.note(node(1), Tick::from_millis(1000));
-        assert_eq!(ended.lately(Tick::from_millis(1500)), [node(1)].into());
-        assert_eq!(ended.lately(Tick::from_millis(9000)), BTreeSet::new());
+        assert_eq!(ended.recent(Tick::from_millis(1500)), [node(1)].into());
+        assert_eq!(ended.recent(Tick::from_millis(9000)), BTreeSet::new());
     }
 }

@@ -12,17 +12,17 @@ use tokio::sync::watch;
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the membership is checked while the record does not change. A learner may have caught up, or a change may have failed.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// The shorter interval while a node that should be a voter is not one yet. Until it is, Raft tolerates fewer node failures.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const CHECK_SOON: Duration = Duration::from_millis(200);
 
 /// The minimum time between two transfers of Raft leadership by one node, so that nodes cannot pass it around without end.
 const MOVE_EVERY: Duration = Duration::from_secs(5);
 /// Raft leadership is transferred only to a voter that has answered within this time.
-const HEARD_LATELY: Duration = Duration::from_secs(1);
+const REACHABLE_WITHIN: Duration = Duration::from_secs(1);
 /// A learner that has been silent for this long is passed over when voters are spread across zones or regions.
-const LEARNER_AWAY: Duration = Duration::from_secs(10);
+const LEARNER_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The nodes that should be Raft voters but are not.
 pub fn not_voting(record: &Record, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
@@ -75,7 +75,7 @@ pub fn better_controller(record: &Record, me: NodeId, voters: &BTreeSet<NodeId>)
 pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<bool>) {
     let mut record = consensus.watch_record();
     let mut moved: Option<Tick> = None;
-    let mut said = String::new();
+    let mut logged_reason = String::new();
     loop {
         // Read the nodes before adjusting the membership, so that a node that joins in the meantime wakes this loop at once.
         let (nodes, survives) = (record.get().nodes.clone(), record.get().survives());
@@ -83,12 +83,12 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
             let adjusted = adjust(&consensus).await.map_err(|why| why.to_string());
             // Log each reason only once, because the loop retries constantly.
             if let Err(why) = adjusted.as_ref()
-                && *why != said
+                && *why != logged_reason
             {
                 tracing::info!(%why, "the set of voters does not match its target yet");
             }
             let is_adjusted = adjusted.is_ok();
-            said = adjusted.err().unwrap_or_default();
+            logged_reason = adjusted.err().unwrap_or_default();
             if is_adjusted && moved.is_none_or(|at| Tick::now().since(at) >= MOVE_EVERY) && hand_over(&consensus).await
             {
                 moved = Some(Tick::now());
@@ -98,7 +98,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
         tokio::select! {
             () = crate::stop::stopped(&mut stop) => return,
             changed = record.wait_until(|record| record.nodes != nodes || record.survives() != survives) => if changed.is_err() { return },
-            () = tokio::time::sleep(if settled { LOOK_EVERY } else { LOOK_AGAIN }) => {}
+            () = tokio::time::sleep(if settled { CHECK_EVERY } else { CHECK_SOON }) => {}
         }
     }
 }
@@ -111,7 +111,7 @@ async fn hand_over(consensus: &Consensus<TokioRuntime>) -> bool {
     let ready = consensus
         .peers()
         .get(&to)
-        .is_some_and(|peer| peer.lag_entries == 0 && peer.heard_ago.is_some_and(|ago| ago < HEARD_LATELY));
+        .is_some_and(|peer| peer.lag_entries == 0 && peer.heard_ago.is_some_and(|ago| ago < REACHABLE_WITHIN));
     if !ready {
         return false;
     }
@@ -155,9 +155,9 @@ fn possible_voters(
     survive: Survive,
     silence: impl Fn(NodeId) -> Option<Duration>,
 ) -> BTreeSet<NodeId> {
-    let mut there = record.clone();
-    there.nodes.retain(|node, _| silence(*node).is_some_and(|ago| survive.is_host() || ago < LEARNER_AWAY));
-    voters_to_survive(&there, survive)
+    let mut answering = record.clone();
+    answering.nodes.retain(|node, _| silence(*node).is_some_and(|ago| survive.is_host() || ago < LEARNER_SILENCE_MAX));
+    voters_to_survive(&answering, survive)
 }
 
 #[cfg(test)]
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_is_away_does_not_keep_the_voters_in_one_zone() {
+    fn an_unreachable_learner_does_not_keep_the_voters_in_one_zone() {
         let mut record = nodes(6);
         for (node, zone) in record.nodes.values_mut().zip("aaabcc".chars()) {
             node.zone = zone.into();
@@ -203,7 +203,7 @@ mod tests {
             possible_voters(&record, Survive::Zone, silence)
         };
         assert_eq!(voters(Duration::ZERO), [1, 2, 4, 5, 6].map(NodeId::from_u128).into());
-        assert_eq!(voters(LEARNER_AWAY), [1, 4, 5].map(NodeId::from_u128).into());
+        assert_eq!(voters(LEARNER_SILENCE_MAX), [1, 4, 5].map(NodeId::from_u128).into());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use super::handle::{Arrived, ControllerHandle, View};
 use super::lease_grants::{Asked, Granting, Round};
-use super::raft_leader_death::Ended;
+use super::raft_leader_death::ExitedDaemons;
 use crate::network::round_trips::RoundTrips;
 use crate::network::server::Closed;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
@@ -24,14 +24,14 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Controller {
     consensus: Consensus<TokioRuntime>,
-    /// `near_policy` has the configured time limits. `policy` adds the measured round trips between nodes to them.
-    near_policy: Policy,
+    /// `configured_policy` has the configured time limits. `policy` adds the measured round trips between nodes to them.
+    configured_policy: Policy,
     policy: Policy,
     round_trips: RoundTrips,
     view: Arc<Mutex<Option<View>>>,
     observed: Observed,
     /// The daemons that this node saw exit before it became the controller.
-    ended: Ended,
+    ended: ExitedDaemons,
     /// The id of the connection on which each node sends its reports.
     connections: BTreeMap<NodeId, u64>,
     memories: BTreeMap<ClusterId, Memory>,
@@ -53,7 +53,7 @@ pub fn start(
     policy: Policy,
     round_trips: RoundTrips,
     closed: mpsc::UnboundedReceiver<Closed>,
-    ended: Ended,
+    ended: ExitedDaemons,
     stop: watch::Receiver<bool>,
 ) -> ControllerHandle {
     // Each node sends one report per heartbeat. The bound leaves room for bursts from a thousand nodes.
@@ -63,7 +63,7 @@ pub fn start(
     let (granting, rounds) = Granting::new();
     let controller = Controller {
         consensus,
-        near_policy: policy,
+        configured_policy: policy,
         policy,
         round_trips,
         view: view.clone(),
@@ -139,7 +139,7 @@ impl Controller {
                 self.on_closed(closed);
             }
             if let Some(term) = leading {
-                self.look(now);
+                self.decide_changed_clusters(now);
                 self.granting.begin(&self.consensus, term);
             }
         }
@@ -148,7 +148,7 @@ impl Controller {
     /// Resets all observations when this node becomes the controller. Every node starts as unknown, which is neither healthy nor dead.
     fn begin(&mut self, now: Tick) {
         tracing::info!(node = %self.consensus.node(), "this node is the controller now");
-        let ended = self.ended.lately(now);
+        let ended = self.ended.recent(now);
         self.observed = Observed { now, wall: WallTime::now(), since: now, elected: now, ended, ..Observed::default() };
         self.granting.forget();
         self.connections.clear();
@@ -225,13 +225,13 @@ impl Controller {
     }
 
     /// Reads the record once, and decides about each cluster that has changed or whose timer is due.
-    fn look(&mut self, now: Tick) {
+    fn decide_changed_clusters(&mut self, now: Tick) {
         self.observed.now = now;
         self.observed.wall = WallTime::now();
         let record = self.consensus.record();
         self.observed.revision = record.revision;
         self.observed.places = record.nodes.iter().map(|(id, node)| (*id, node.place())).collect();
-        self.policy = self.near_policy.at_distance(self.round_trips.longest(now));
+        self.policy = self.configured_policy.at_distance(self.round_trips.longest(now));
         self.policy.lease = crate::lease::times(&record);
         for cluster in record.clusters.values() {
             let due = self.wake.get(&cluster.id).is_some_and(|at| *at <= now);

@@ -4,7 +4,7 @@
 use super::routes;
 use crate::host::command;
 use crate::host::config::GatewayConfig;
-use crate::host::files::{FolderLock, Layout};
+use crate::host::files::{DirectoryLock, Layout};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::proc::ProcessId;
 use pgstead_types::record::{NodeRecord, Record};
@@ -23,7 +23,7 @@ const CONNECT_TIME: Duration = Duration::from_secs(3);
 
 /// The gateway's reply to each routing table: the addresses on which it cannot listen.
 #[derive(Debug, Default, Deserialize)]
-struct Said {
+struct GatewayReply {
     #[serde(default)]
     errors: Vec<ListenError>,
 }
@@ -91,12 +91,12 @@ impl GatewayFeed {
         let _ = std::fs::set_permissions(&socket, std::fs::Permissions::from_mode(0o600));
         // A gateway that outlived the previous daemon holds its lock file and will reconnect soon. Without one, start a gateway at once,
         // because clients are refused until it runs.
-        let survives = matches!(FolderLock::take(&self.layout.gateway().join("gateway.lock")), Ok(None));
-        let mut patience = if survives { CONNECT_TIME } else { Duration::ZERO };
+        let survives = matches!(DirectoryLock::take(&self.layout.gateway().join("gateway.lock")), Ok(None));
+        let mut connect_timeout = if survives { CONNECT_TIME } else { Duration::ZERO };
         loop {
             let accepted = tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
-                accepted = tokio::time::timeout(patience, listener.accept()) => accepted,
+                accepted = tokio::time::timeout(connect_timeout, listener.accept()) => accepted,
             };
             match accepted {
                 Ok(Ok((stream, _))) => {
@@ -105,7 +105,7 @@ impl GatewayFeed {
                         why = self.feed(stream) => tracing::warn!(why, "the gateway's connection ended"),
                     }
                     // The gateway may have been killed. If it is alive, it reconnects within this time.
-                    patience = Duration::from_millis(500);
+                    connect_timeout = Duration::from_millis(500);
                 }
                 Ok(Err(error)) => tracing::warn!(%error, "cannot accept the gateway's connection"),
                 Err(_) => {
@@ -114,7 +114,7 @@ impl GatewayFeed {
                         self.health.set(vec![Finding::error("gateway_down", text).on_node(self.node)]);
                         tracing::error!(%error, "cannot start the gateway");
                     }
-                    patience = CONNECT_TIME;
+                    connect_timeout = CONNECT_TIME;
                 }
             }
         }
@@ -164,7 +164,7 @@ impl GatewayFeed {
     }
 
     fn note(&self, line: &str) {
-        let said: Said = serde_json::from_str(line).unwrap_or_default();
+        let reply: GatewayReply = serde_json::from_str(line).unwrap_or_default();
         let finding = |error: &ListenError| {
             let text = format!(
                 "the gateway cannot listen on {}: {}; free the port, and the gateway retries automatically",
@@ -172,6 +172,6 @@ impl GatewayFeed {
             );
             Finding::error("port_taken", text).on_node(self.node)
         };
-        self.health.set(said.errors.iter().map(finding).collect());
+        self.health.set(reply.errors.iter().map(finding).collect());
     }
 }

@@ -67,7 +67,7 @@ pub fn postgres_major(bin: &std::path::Path) -> Result<u16, String> {
 }
 
 /// The share directory and the library directory of a Postgres installation, according to its `pg_config`.
-pub fn postgres_folders(bin: &std::path::Path) -> Option<(PathBuf, PathBuf)> {
+pub fn postgres_directories(bin: &std::path::Path) -> Option<(PathBuf, PathBuf)> {
     let ask = |what: &str| {
         let output = PostgresPrograms::new(bin, None).query_blocking(Program::PgConfig, what).ok()?;
         let text = String::from_utf8(output.stdout).ok()?;

@@ -107,7 +107,7 @@ pub enum Pool {
 
 impl Pool {
     /// The directories and the volume group that this pool uses. Two pools that shared any of them would list each other's volumes.
-    fn places(&self) -> Vec<String> {
+    fn locations(&self) -> Vec<String> {
         match self {
             Pool::Dir(dir) => vec![dir.path.display().to_string()],
             Pool::Lvm(lvm) => {
@@ -154,7 +154,7 @@ impl PoolConfig {
                 };
                 let bad = |error: BadName| of(error.to_string());
                 let size = self.volume_size_gib.map(|gib| gib.checked_mul(1 << 30).filter(|bytes| *bytes > 0));
-                if self.key_dir.as_ref().is_some_and(|folder| !folder.is_absolute()) {
+                if self.key_dir.as_ref().is_some_and(|directory| !directory.is_absolute()) {
                     return Err(of("key_dir must be an absolute path".into()));
                 }
                 if size == Some(None) {
@@ -348,15 +348,15 @@ impl NodeConfig {
         if self.pool.len() > POOLS_MAX {
             return Err(format!("there are {} pools; expected at most {POOLS_MAX}", self.pool.len()));
         }
-        let mut places = BTreeMap::new();
+        let mut locations = BTreeMap::new();
         for pool in &self.pool {
             named(check_name("pool name", &pool.name))?;
             named(check_name("pool class", pool.class()))?;
-            for place in pool.pool(&self.data_dir)?.places() {
-                if let Some(other) = places.insert(place.clone(), &pool.name) {
+            for location in pool.pool(&self.data_dir)?.locations() {
+                if let Some(other) = locations.insert(location.clone(), &pool.name) {
                     let name = &pool.name;
                     return Err(format!(
-                        "pools {other} and {name} are both in {place}; expected one pool per directory (including \
+                        "pools {other} and {name} are both in {location}; expected one pool per directory (including \
                          key directories) and per volume group"
                     ));
                 }
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_keys_and_wrong_units_are_refused_with_their_place() {
+    fn unknown_keys_and_wrong_units_are_refused_by_name() {
         assert!(load("zonne = \"a\"\n").unwrap_err().contains("zonne"));
         assert!(load("[timing]\nheartbeat_ms = \"1s\"\n").unwrap_err().contains("heartbeat_ms"));
         assert!(load("[timing]\nsuspicion_ms = 200\n").unwrap_err().contains("suspicion_ms"));
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn pools_share_no_place_and_have_classes() {
+    fn pools_share_no_location_and_have_classes() {
         let dir =
             |name: &str, path: &str| format!("[[pool]]\nname = \"{name}\"\ndriver = \"dir\"\npath = \"{path}\"\n");
         let lvm = |name: &str, group: &str| {

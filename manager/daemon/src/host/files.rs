@@ -118,11 +118,11 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
 
 /// An exclusive `flock`. The daemon holds one while it runs, which keeps a second daemon out of the same data directory.
 #[derive(Debug)]
-pub struct FolderLock {
+pub struct DirectoryLock {
     _file: File,
 }
 
-impl FolderLock {
+impl DirectoryLock {
     /// Takes the lock without waiting. Returns `Ok(None)` if another process holds it.
     pub fn take(path: &Path) -> io::Result<Option<Self>> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
@@ -149,11 +149,11 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_locked_once() {
+    fn a_directory_is_locked_once() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
-        let held = FolderLock::take(&path).unwrap();
+        let held = DirectoryLock::take(&path).unwrap();
         assert!(held.is_some());
-        assert!(FolderLock::take(&path).unwrap().is_none());
+        assert!(DirectoryLock::take(&path).unwrap().is_none());
     }
 }

@@ -1,7 +1,7 @@
 //! Passes the node's lease to the guard of a leader, which stops Postgres when the lease expires. If the lease is about to expire because
 //! no controller is reachable, asks the other members to refuse elections for a limited time.
 
-use super::{Held, Leases, times};
+use super::{HeldLease, Leases, times};
 use crate::member_state::reports::Reports;
 use crate::network::peers::{Lane, PeerAddress, Peers};
 use futures::future::join_all;
@@ -19,11 +19,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// How often the lease is checked without an event. Postgres may have started after the grant, or the lease may be about to expire.
-const PAUSE: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// How long the leader waits for a member to agree to refuse elections. A slower member is busy or unreachable.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(1500);
 
-pub struct Keeper {
+pub struct LeaseKeeper {
     pub cluster: ClusterId,
     pub member: MemberId,
     pub consensus: Consensus<TokioRuntime>,
@@ -35,17 +35,17 @@ pub struct Keeper {
 
 /// The conditions that have already been logged, so that each is logged only once.
 #[derive(Default)]
-struct Said {
-    not_counted: Option<String>,
+struct Logged {
+    not_enforced: Option<String>,
     alone: bool,
 }
 
-impl Keeper {
+impl LeaseKeeper {
     /// Runs until the member leaves the record, or until `stop`.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut held = self.leases.watch();
         let mut record = self.consensus.watch_record();
-        let mut said = Said::default();
+        let mut logged = Logged::default();
         let mut asked_at: Option<Tick> = None;
         loop {
             let now = record.get();
@@ -53,13 +53,13 @@ impl Keeper {
                 return;
             };
             let lease = *held.borrow_and_update();
-            self.keep(&now, cluster, lease, &mut said, &mut asked_at).await;
+            self.keep(&now, cluster, lease, &mut logged, &mut asked_at).await;
             let revision = now.revision;
             tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
                 changed = held.changed() => if changed.is_err() { return },
                 changed = record.wait_until(|next| next.revision != revision) => if changed.is_err() { return },
-                () = tokio::time::sleep(PAUSE) => {}
+                () = tokio::time::sleep(CHECK_EVERY) => {}
             }
         }
     }
@@ -68,13 +68,13 @@ impl Keeper {
         &self,
         record: &Record,
         cluster: &ClusterRecord,
-        held: Held,
-        said: &mut Said,
+        held: HeldLease,
+        logged: &mut Logged,
         asked_at: &mut Option<Tick>,
     ) {
         let seen = self.reports.get(self.member);
         if leads_under_lease(cluster, self.member).is_none() {
-            *said = Said::default();
+            *logged = Logged::default();
             if seen.as_ref().is_some_and(|seen| may_forget_lease(cluster, seen)) {
                 if let Err(error) = self.instance.forget_lease().await {
                     tracing::debug!(%error, member = %self.member, "the guard could not be told to forget a lease");
@@ -89,14 +89,14 @@ impl Keeper {
         let counted = self.instance.lease_end();
         // Ignore a grant for a newer record than this node has: in that record, the member may no longer be the leader.
         if held.revision <= record.revision && held.end > Tick::now() && counted.is_none_or(|end| end < held.end) {
-            self.count(cluster, held.end, alone, said).await;
+            self.count(cluster, held.end, alone, logged).await;
         }
         let times = times(record);
         let Some(end) = self.instance.lease_end() else { return };
         let now = Tick::now();
         if end.since(now) > times.running_out() {
             *asked_at = None;
-            said.alone = false;
+            logged.alone = false;
             return;
         }
         // While the lease is about to expire, ask the other members about once per second.
@@ -104,21 +104,21 @@ impl Keeper {
             return;
         }
         *asked_at = Some(now);
-        self.go_on_by_refusals(record, cluster, seen, times, end, said).await;
+        self.extend_by_refusals(record, cluster, seen, times, end, logged).await;
     }
 
-    async fn count(&self, cluster: &ClusterRecord, end: Tick, alone: bool, said: &mut Said) {
+    async fn count(&self, cluster: &ClusterRecord, end: Tick, alone: bool, logged: &mut Logged) {
         match self.instance.set_lease(end, alone).await {
             Ok(LeaseEnforcement::Enforced) => {
-                if said.not_counted.take().is_some() {
+                if logged.not_enforced.take().is_some() {
                     tracing::info!(cluster = %cluster.spec.name, member = %self.member, "the guard is enforcing its lease");
                 }
                 self.reports.look_again(self.member);
             }
             Ok(LeaseEnforcement::NotEnforced { why }) => {
-                if said.not_counted.as_ref() != Some(&why) {
+                if logged.not_enforced.as_ref() != Some(&why) {
                     tracing::debug!(cluster = %cluster.spec.name, member = %self.member, %why, "the guard is not enforcing a lease");
-                    said.not_counted = Some(why);
+                    logged.not_enforced = Some(why);
                 }
             }
             Err(error) => {
@@ -129,14 +129,14 @@ impl Keeper {
 
     /// Extends the lease when no controller has answered for most of it. The leader may continue as long as enough members refuse
     /// elections, because no other leader can be elected then.
-    async fn go_on_by_refusals(
+    async fn extend_by_refusals(
         &self,
         record: &Record,
         cluster: &ClusterRecord,
         seen: Option<MemberReport>,
         times: LeaseTimes,
         end: Tick,
-        said: &mut Said,
+        logged: &mut Logged,
     ) {
         let Some(needed) = seen.and_then(|seen| refusals_needed(cluster, &seen)) else { return };
         let asked = Tick::now();
@@ -145,8 +145,8 @@ impl Keeper {
             join_all(answers).await.into_iter().flatten().map(|member| (member, asked + times.refusal())).collect();
         match needed.extended(&until).filter(|until| *until > end) {
             Some(until) => {
-                if !said.alone {
-                    said.alone = true;
+                if !logged.alone {
+                    logged.alone = true;
                     tracing::warn!(
                         cluster = %cluster.spec.name, member = %self.member, epoch = %needed.epoch,
                         "no controller is reachable; continuing because enough members have promised to refuse \
@@ -154,7 +154,7 @@ impl Keeper {
                     );
                 }
                 let alone = cluster.config().is_some_and(EpochConfig::commits_without_standby);
-                self.count(cluster, until, alone, said).await;
+                self.count(cluster, until, alone, logged).await;
             }
             None => tracing::warn!(
                 cluster = %cluster.spec.name, member = %self.member, epoch = %needed.epoch,

@@ -4,8 +4,8 @@
 mod keeper;
 mod refusals;
 
-pub use keeper::Keeper;
-pub use refusals::{Ask, Asks, Refusing};
+pub use keeper::LeaseKeeper;
+pub use refusals::{PendingRefusal, RefusalQueues, Refusing};
 
 use pgstead_types::Tick;
 use pgstead_types::lease::LeaseTimes;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 /// A lease that this node holds. It runs from the moment when the node sent the report that asked for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Held {
+pub struct HeldLease {
     pub end: Tick,
     /// The lease applies only once this node's record has reached this revision.
     pub revision: u64,
@@ -24,18 +24,18 @@ pub struct Held {
 /// This node's latest lease. Clones share it.
 #[derive(Clone)]
 pub struct Leases {
-    held: Arc<watch::Sender<Held>>,
+    held: Arc<watch::Sender<HeldLease>>,
     /// When the node last asked the controller for a lease.
     asked: Arc<Mutex<Option<Tick>>>,
 }
 
 impl Leases {
     pub fn new() -> Self {
-        Self { held: Arc::new(watch::Sender::new(Held::default())), asked: Arc::default() }
+        Self { held: Arc::new(watch::Sender::new(HeldLease::default())), asked: Arc::default() }
     }
 
     /// Stores a granted lease, unless the current lease ends later.
-    pub fn granted(&self, held: Held) {
+    pub fn granted(&self, held: HeldLease) {
         self.held.send_if_modified(|now| {
             let later = held.end > now.end;
             if later {
@@ -45,7 +45,7 @@ impl Leases {
         });
     }
 
-    pub fn watch(&self) -> watch::Receiver<Held> {
+    pub fn watch(&self) -> watch::Receiver<HeldLease> {
         self.held.subscribe()
     }
 

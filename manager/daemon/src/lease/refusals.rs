@@ -13,22 +13,22 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// A leader's request that a member refuse elections, with the channel for the answer.
-pub struct Ask {
+pub struct PendingRefusal {
     pub request: RefusalRequest,
     pub answer: oneshot::Sender<RefusalAnswer>,
 }
 
 /// The queues that carry leaders' requests for a refusal to each member's task. Clones share them.
 #[derive(Clone, Default)]
-pub struct Asks(Arc<Mutex<BTreeMap<MemberId, mpsc::Sender<Ask>>>>);
+pub struct RefusalQueues(Arc<Mutex<BTreeMap<MemberId, mpsc::Sender<PendingRefusal>>>>);
 
-impl Asks {
+impl RefusalQueues {
     /// Creates the queue for a member's task. It replaces the queue of any earlier task for that member.
-    pub fn of(&self, member: MemberId) -> mpsc::Receiver<Ask> {
+    pub fn of(&self, member: MemberId) -> mpsc::Receiver<PendingRefusal> {
         // A leader asks each member about once a second.
-        let (sender, asks) = mpsc::channel(4);
+        let (sender, refusal_requests) = mpsc::channel(4);
         self.0.lock().expect("nothing panics while it holds this").insert(member, sender);
-        asks
+        refusal_requests
     }
 
     /// Passes a request to the member's task and waits up to `limit` for the answer. A task that is executing a step does not answer.
@@ -37,7 +37,7 @@ impl Asks {
         let task = self.0.lock().expect("nothing panics while it holds this").get(&request.member).cloned();
         let Some(task) = task else { return no("no such member is on this node") };
         let (answer, answered) = oneshot::channel();
-        if task.try_send(Ask { request, answer }).is_err() {
+        if task.try_send(PendingRefusal { request, answer }).is_err() {
             return no("the member is busy");
         }
         match tokio::time::timeout(limit, answered).await {
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_daemon_counts_a_refusal_anew_and_in_full() {
+    fn a_restarted_daemon_starts_the_full_time_of_a_refusal_again() {
         let dir = tempfile::tempdir().unwrap();
         let member = MemberId::from_u128(1);
         let times = LeaseTimes::of_ms(10_000);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_bound_for_longer_than_one_refusal() {
+    fn a_requested_refusal_time_is_capped() {
         let dir = tempfile::tempdir().unwrap();
         let mut notes = Notes::open(dir.path(), MemberId::from_u128(1)).unwrap();
         Refusing::begin(&mut notes, &request(u64::MAX), LeaseTimes::of_ms(10_000)).unwrap();

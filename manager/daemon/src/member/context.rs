@@ -4,7 +4,7 @@ use crate::backups::Backups;
 use crate::host::config::NodeConfig;
 use crate::host::files::Layout;
 use crate::io_limits::Groups;
-use crate::lease::{Asks, Leases};
+use crate::lease::{Leases, RefusalQueues};
 use crate::member_state::instances::Instances;
 use crate::network::peers::Peers;
 use crate::storage::Pools;
@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// How long a member's task waits for its volume to open before it continues without the volume.
-pub const OPEN_PATIENCE: Duration = Duration::from_secs(3);
+pub const VOLUME_OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct NodeContext {
     pub config: NodeConfig,
@@ -38,6 +38,6 @@ pub struct NodeContext {
     pub session: u64,
     pub peers: Peers,
     pub leases: Leases,
-    pub asks: Asks,
+    pub refusal_requests: RefusalQueues,
     pub backups: Backups,
 }

@@ -13,14 +13,14 @@ mod task;
 mod upkeep;
 
 pub use context::NodeContext;
-pub use steps::fetch_wal::LogRequest;
+pub use steps::fetch_wal::WalSegmentRequest;
 pub use supervise::supervise;
 pub use task::MemberTask;
 
 use pgstead_types::report::{MemberReport, PostgresSeen};
 
 /// Whether Postgres is in a steady state: a primary, or a standby that streams. Such a member is probed less often.
-fn at_rest(seen: &MemberReport) -> bool {
+fn is_steady(seen: &MemberReport) -> bool {
     match &seen.postgres {
         PostgresSeen::Primary(_) => true,
         PostgresSeen::Standby(standby) => standby.receiver.is_some_and(|receiver| receiver.streaming),

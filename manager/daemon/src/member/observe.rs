@@ -1,6 +1,6 @@
 //! Builds a member's report from the current state of its volume, data directory, Postgres and notes. Earlier reports are not used.
 
-use super::at_rest;
+use super::is_steady;
 use super::steps::abandoned_data;
 use super::upkeep::setting_overrides;
 use crate::member_state::notes::Notes;
@@ -30,7 +30,7 @@ impl Observer {
         volume_present: bool,
     ) -> MemberReport {
         let mut data = self.data(instance, cluster, notes, volume_present).await;
-        let kept = abandoned_data::lives(&instance.config().data_dir).unwrap_or_else(|error| {
+        let kept = abandoned_data::incarnations(&instance.config().data_dir).unwrap_or_else(|error| {
             if cluster.departed.contains_key(&self.member) {
                 data = DataSeen::Foreign { why: format!("the data kept next to it cannot be read: {error}") };
             }
@@ -82,7 +82,7 @@ impl Observer {
             findings: Vec::new(),
         };
         let stays_down = cluster.deleted().is_some() && matches!(report.postgres, PostgresSeen::Down { .. });
-        self.unsettled = !stays_down && !at_rest(&report);
+        self.unsettled = !stays_down && !is_steady(&report);
         report
     }
 

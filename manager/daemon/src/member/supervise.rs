@@ -1,6 +1,6 @@
 //! Starts a task for each member that the record places on this node.
 
-use super::context::{NodeContext, OPEN_PATIENCE};
+use super::context::{NodeContext, VOLUME_OPEN_TIMEOUT};
 use super::observe::Observer;
 use super::steps::address_change;
 use super::steps::start_postgres::SettingsWatch;
@@ -9,7 +9,7 @@ use super::upkeep::roles_and_databases::ObjectsWatch;
 use super::upkeep::volume_growth::{Grower, Growth};
 use super::{MemberTask, instance_config};
 use crate::io_limits::{Groups, Limiter, MemoryKeeper, MemoryStatus};
-use crate::lease::{Keeper, Refusing};
+use crate::lease::{LeaseKeeper, Refusing};
 use crate::member_state::notes::Notes;
 use crate::member_state::reports::Reports;
 use anyhow::Context as _;
@@ -41,7 +41,7 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
             }
             match task(&context, &reports, cluster, member).await {
                 Ok(task) => {
-                    let keeper = Keeper {
+                    let keeper = LeaseKeeper {
                         cluster: cluster.id,
                         member: member.id,
                         consensus: context.consensus.clone(),
@@ -101,7 +101,7 @@ async fn task(
 ) -> anyhow::Result<MemberTask> {
     // Start the task even without the volume. A file system check after a crash may take long and continues in the background, or the pool
     // may be missing. The task retries and reports the problem, and only that report lets the controller replace a leader.
-    let opened = tokio::time::timeout(OPEN_PATIENCE, context.storage.open(member.volume)).await;
+    let opened = tokio::time::timeout(VOLUME_OPEN_TIMEOUT, context.storage.open(member.volume)).await;
     let volume = opened.ok().and_then(Result::ok).flatten();
     let growth = Growth::default();
     growth.opened(volume.as_ref(), context.storage.limits_size(member.volume));
@@ -120,13 +120,13 @@ async fn task(
         instance,
         volume,
         opening: None,
-        unseen: None,
+        volume_error: None,
         growth,
         limiter: Limiter::new(member.id, context.groups.clone()),
         memory: MemoryStatus::default(),
         observer: Observer::new(member.id, context.session),
         reports: reports.clone(),
-        pace: super::steps::retry_backoff::Pace::default(),
+        backoff: super::steps::retry_backoff::RetryBackoff::default(),
         reload_after: None,
         watch: Default::default(),
         slots,
@@ -135,7 +135,7 @@ async fn task(
         collations: Default::default(),
         replay: Default::default(),
         logins: Default::default(),
-        asks: context.asks.of(member.id),
+        refusal_requests: context.refusal_requests.of(member.id),
         refusing: Refusing::found(&notes, Tick::now()),
         notes,
     })

@@ -5,14 +5,14 @@ use super::checks::{collations, false_wal_sender, health_watch, process_exit, re
 use super::context::NodeContext;
 use super::observe::Observer;
 use super::steps::execute::Executor;
-use super::steps::retry_backoff::{Pace, RETRY_LONGEST};
+use super::steps::retry_backoff::{RETRY_LONGEST, RetryBackoff};
 use super::steps::{abandoned_data, address_change, execute, start_postgres};
 use super::upkeep::{replication_slots, roles_and_databases, volume_growth};
 use super::{context, instance_config};
 use crate::error_chain::chain;
 use crate::io_limits::{Limiter, MemoryStatus, Wanted};
 use crate::lease;
-use crate::lease::{Ask, Refusing};
+use crate::lease::{PendingRefusal, Refusing};
 use crate::member_state::notes::Notes;
 use crate::member_state::reports::Reports;
 use pgstead_agent::{Action, Next, decide};
@@ -42,14 +42,14 @@ pub struct MemberTask {
     /// slow host would time out too.
     pub(super) opening: Option<JoinHandle<Result<Option<Volume>, VolumeError>>>,
     /// Why the volume cannot be opened now. While this is set, its existence and contents are unknown.
-    pub(super) unseen: Option<String>,
+    pub(super) volume_error: Option<String>,
     pub(super) notes: Notes,
     pub(super) observer: Observer,
     pub(super) reports: Reports,
-    pub(super) pace: Pace,
+    pub(super) backoff: RetryBackoff,
     /// The earliest time for retrying a failed reload of Postgres' configuration.
     pub(super) reload_after: Option<Tick>,
-    pub(super) watch: health_watch::Watch,
+    pub(super) watch: health_watch::HealthWatch,
     pub(super) slots: replication_slots::SlotWatch,
     pub(super) settings: start_postgres::SettingsWatch,
     pub(super) objects: roles_and_databases::ObjectsWatch,
@@ -60,7 +60,7 @@ pub struct MemberTask {
     pub(super) limiter: Limiter,
     pub(super) memory: MemoryStatus,
     /// Requests from leaders that this member refuse elections for a limited time.
-    pub(super) asks: mpsc::Receiver<Ask>,
+    pub(super) refusal_requests: mpsc::Receiver<PendingRefusal>,
     /// The refusal of elections that this member has granted, if one is in force.
     pub(super) refusing: Option<Refusing>,
 }
@@ -82,7 +82,7 @@ impl MemberTask {
                 tracing::warn!(cluster = %cluster.spec.name, %error, "cannot bring the configuration up to date");
             }
             self.ensure_loaded(cluster).await;
-            self.ensure_upstream_found(cluster).await;
+            self.ensure_upstream_address(cluster).await;
             self.ensure_limited(cluster).await;
             let acted = tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
@@ -102,7 +102,7 @@ impl MemberTask {
                         return;
                     }
                 }
-                Some(ask) = self.asks.recv() => self.on_ask(cluster, ask).await,
+                Some(ask) = self.refusal_requests.recv() => self.on_refusal_request(cluster, ask).await,
                 () = look.notified() => {}
                 event = events.recv() => self.note_event(&cluster.spec.name, event),
                 () = process_exit::ended(receiver) => self.observer.receiver_ended(),
@@ -131,7 +131,7 @@ impl MemberTask {
     }
 
     /// Points a standby at its upstream's new address, if the upstream's node has moved.
-    async fn ensure_upstream_found(&mut self, cluster: &ClusterRecord) {
+    async fn ensure_upstream_address(&mut self, cluster: &ClusterRecord) {
         if self.reload_after.is_some_and(|after| Tick::now() < after) {
             return;
         }
@@ -164,7 +164,7 @@ impl MemberTask {
             let (storage, id) = (self.context.storage.clone(), member.volume);
             let begin = || tokio::spawn(async move { storage.open(id).await });
             let mut opening = self.opening.take().unwrap_or_else(begin);
-            let opened = match tokio::time::timeout(context::OPEN_PATIENCE, &mut opening).await {
+            let opened = match tokio::time::timeout(context::VOLUME_OPEN_TIMEOUT, &mut opening).await {
                 Ok(opened) => match opened.map_err(VolumeError::Stopped).and_then(|opened| opened) {
                     // The open may have finished long ago, so check the mount again. An unmounted volume would look like lost data.
                     Ok(Some(volume)) if !is_there(&volume) => {
@@ -180,15 +180,15 @@ impl MemberTask {
             match opened {
                 Ok(volume) => {
                     self.growth.opened(volume.as_ref(), self.context.storage.limits_size(member.volume));
-                    (self.volume, self.unseen) = (volume, None);
+                    (self.volume, self.volume_error) = (volume, None);
                 }
                 Err(error) => {
-                    self.unseen = Some(chain(&error));
+                    self.volume_error = Some(chain(&error));
                     return Err(error.into());
                 }
             }
         } else {
-            self.unseen = None;
+            self.volume_error = None;
         }
         let settings = self.slots.settings(cluster);
         instance_config::refresh(&self.context, &self.instance, cluster, self.member, self.volume.as_ref(), settings)
@@ -202,7 +202,7 @@ impl MemberTask {
             Ok(GuardEvent::LeaseOver { why }) => {
                 tracing::warn!(cluster, %why, "the guard ends Postgres");
                 // The guard stopped Postgres because the lease expired. That must not count as a crash.
-                self.watch.note_ordered_end();
+                self.watch.note_planned_stop();
             }
             Ok(GuardEvent::GuardLost) => tracing::warn!(cluster, "the guard is gone, and its Postgres with it"),
             Ok(GuardEvent::Emptied) | Err(_) => {}
@@ -212,8 +212,8 @@ impl MemberTask {
     /// Observes the member once and executes at most one step. Returns whether it executed one.
     async fn step(&mut self, cluster: &ClusterRecord) -> bool {
         let leaves = cluster.lifecycle.is_deleting() || cluster.departed.contains_key(&self.member);
-        let looks_inside =
-            self.volume.as_ref().is_some_and(|volume| abandoned_data::looks_into(&volume.path, &self.data_dir()));
+        let volume_inspected =
+            self.volume.as_ref().is_some_and(|volume| abandoned_data::is_on_volume(&volume.path, &self.data_dir()));
         let left = match &self.volume {
             None if leaves => self.left(cluster).await,
             None => Some(Left::Nothing),
@@ -222,18 +222,18 @@ impl MemberTask {
         let volume_present = left != Some(Left::Nothing);
         let mut seen = self.observer.observe(&self.instance, cluster, &mut self.notes, volume_present).await;
         false_wal_sender::note(&self.instance, &mut self.notes, cluster.epoch);
-        if leaves && !looks_inside && matches!(left, None | Some(Left::Whole)) {
+        if leaves && !volume_inspected && matches!(left, None | Some(Left::Whole)) {
             // The volume's contents have not been inspected yet. Report them as foreign, so that the agent does not remove the volume.
             seen.data = DataSeen::Foreign {
                 why: "its volume cannot be read, or has only just appeared; is the pool's file system mounted?".into(),
             };
         }
-        if let Some(why) = &self.unseen {
+        if let Some(why) = &self.volume_error {
             // Report an unreadable volume as foreign data, because it must not count as lost.
             seen.data = DataSeen::Foreign { why: format!("its volume cannot be used: {why}") };
         }
         self.growth.note_copying(seen.data == DataSeen::Partial);
-        seen.working = self.pace.working();
+        seen.working = self.backoff.working();
         let source = |of| {
             let record = self.context.consensus.record();
             instance_config::upstream(&record, cluster, cluster.members.get(&self.member)?, of).ok()
@@ -256,11 +256,11 @@ impl MemberTask {
         seen.volume_size = self.growth.size(Part::Data);
         seen.wal_volume_size = self.growth.size(Part::Wal);
         if let Some(member) = cluster.members.get(&self.member) {
-            let keeps_apart = self.context.storage.keeps_log_apart(member.volume);
+            let wal_volume_support = self.context.storage.keeps_log_apart(member.volume);
             let no_wal = self
                 .volume
                 .as_ref()
-                .and_then(|volume| volume_growth::no_wal(&cluster.spec, member, volume, keeps_apart));
+                .and_then(|volume| volume_growth::no_wal(&cluster.spec, member, volume, wal_volume_support));
             seen.findings.extend(
                 self.growth
                     .findings(&cluster.spec, member)
@@ -270,7 +270,7 @@ impl MemberTask {
                     .chain(refused_symlinks::finding(&self.instance, &member.name))
                     .chain(self.limiter.finding(cluster.spec.io_limits, &member.name))
                     .chain(self.memory.findings(&member.name, Tick::now()))
-                    .chain(self.slots.places.finding(&cluster.spec.name, &member.name))
+                    .chain(self.slots.connections.finding(&cluster.spec.name, &member.name))
                     .chain(self.slots.prepared.finding())
                     .map(|finding| finding.on_cluster(self.cluster).on_member(self.member).on_node(member.node)),
             );
@@ -279,14 +279,14 @@ impl MemberTask {
         let Next { action, findings } = decide(cluster, self.member, &seen);
         seen.findings.extend(findings);
         if let Some(member) = cluster.held(self.member) {
-            let own = leaves && seen.incarnation().is_some_and(|life| cluster.is_abandoned(life));
+            let own = leaves && seen.incarnation().is_some_and(|incarnation| cluster.is_abandoned(incarnation));
             let kept = abandoned_data::finding(&self.data_dir(), &member.name, own);
             let doubtful = false_wal_sender::finding(&self.notes, cluster, &member.name);
             let said = kept.into_iter().chain(doubtful);
             seen.findings.extend(said.map(|said| said.on_cluster(self.cluster).on_member(self.member)));
         }
         let Some(action) = action else {
-            self.pace.rests();
+            self.backoff.reset();
             let gone = leaves && !seen.volume_present && matches!(seen.postgres, PostgresSeen::Down { .. });
             if gone && let Err(error) = self.forget_member() {
                 tracing::warn!(%error, cluster = %cluster.spec.name, member = %self.member, "cannot clean up after a removed member");
@@ -297,11 +297,11 @@ impl MemberTask {
             let needs_start = cluster.is_confirmed() && self.replay.needs_start(&self.instance, &seen).await;
             self.reports.put(seen);
             if needs_start {
-                self.end_to_replay(cluster).await;
+                self.stop_to_resume_replay(cluster).await;
             }
             return needs_start;
         };
-        if !self.pace.may_begin(action.step(), Tick::now()) {
+        if !self.backoff.may_begin(action.step(), Tick::now()) {
             self.reports.put(seen);
             return false;
         }
@@ -310,10 +310,10 @@ impl MemberTask {
     }
 
     /// Stops a standby whose replay needs a restart. The agent's next decision starts it again.
-    async fn end_to_replay(&mut self, cluster: &ClusterRecord) {
+    async fn stop_to_resume_replay(&mut self, cluster: &ClusterRecord) {
         let cluster = &cluster.spec.name;
         tracing::info!(%cluster, member = %self.member, "restarts Postgres: it has stopped replaying, because max_connections or a similar setting is lower than on its leader");
-        self.watch.note_ordered_end();
+        self.watch.note_planned_stop();
         if let Err(error) = address_change::end(&self.instance).await {
             tracing::warn!(%cluster, member = %self.member, error = %chain(&error), "cannot stop it");
         }
@@ -336,7 +336,7 @@ impl MemberTask {
     }
 
     /// Answers a leader's request to refuse elections. This runs between steps, so no running step can make the answer untrue.
-    async fn on_ask(&mut self, cluster: &ClusterRecord, ask: Ask) {
+    async fn on_refusal_request(&mut self, cluster: &ClusterRecord, ask: PendingRefusal) {
         let seen = self.observer.observe(&self.instance, cluster, &mut self.notes, self.volume.is_some()).await;
         let record = self.context.consensus.record();
         let answer = match pgstead_agent::lease::may_refuse(record.clusters.get(&self.cluster), &seen, &ask.request) {
@@ -395,10 +395,10 @@ impl MemberTask {
 
     async fn act(&mut self, cluster: &ClusterRecord, mut seen: MemberReport, action: Action) {
         let step = action.step();
-        let attempt = self.pace.attempt(step);
+        let attempt = self.backoff.attempt(step);
         match step {
             Step::StartStandby => self.watch.note_start(),
-            Step::Fence | Step::StopCleanly => self.watch.note_ordered_end(),
+            Step::Fence | Step::StopCleanly => self.watch.note_planned_stop(),
             _ => {}
         }
         let begun = Tick::now();
@@ -435,18 +435,18 @@ impl MemberTask {
         match result {
             Ok(()) => {
                 tracing::info!(cluster = %cluster.spec.name, member = %self.member, epoch = %cluster.epoch, action = %step, elapsed_ms = elapsed.as_millis() as u64, "done");
-                self.pace.succeeded(step);
+                self.backoff.succeeded(step);
             }
-            Err(error) if error.goes_on() => self.pace.succeeded(step),
+            Err(error) if error.is_unfinished() => self.backoff.succeeded(step),
             // The step was cancelled because the record has changed. That is not a failure.
             Err(execute::ExecuteError::Overtaken) => {
                 tracing::info!(cluster = %cluster.spec.name, member = %self.member, action = %step, "not wanted any more");
-                self.pace.succeeded(step);
+                self.backoff.succeeded(step);
             }
             Err(error) => {
                 let error = chain(&error);
                 tracing::warn!(cluster = %cluster.spec.name, member = %self.member, epoch = %cluster.epoch, action = %step, attempt, %error, "failed");
-                self.pace.failed(step, error, Tick::now());
+                self.backoff.failed(step, error, Tick::now());
                 // The file system may have become read-only after an I/O error. With Postgres down, opening the volume again remounts it.
                 if down {
                     self.volume = None;
@@ -457,7 +457,7 @@ impl MemberTask {
     }
 
     fn wait_time(&self, cluster: &ClusterRecord) -> Duration {
-        if let Some(wait) = self.pace.wait(Tick::now()) {
+        if let Some(wait) = self.backoff.wait(Tick::now()) {
             return wait;
         }
         let changes = cluster.deleted().is_none() && (!cluster.is_confirmed() || cluster.switchover.is_some());

@@ -19,7 +19,7 @@ impl Reports {
     /// Replaces a member's report. If the report has changed, wakes the task that sends reports to the controller.
     pub fn put(&self, report: MemberReport) {
         let mut members = self.members.lock().expect("nothing panics while it holds the reports");
-        let news = members.get(&report.member).is_none_or(|held| timeless(held) != timeless(&report));
+        let news = members.get(&report.member).is_none_or(|held| without_clocks(held) != without_clocks(&report));
         members.insert(report.member, report);
         if news {
             self.changed.notify_one();
@@ -52,7 +52,7 @@ impl Reports {
 }
 
 /// The report without the fields that change merely with time, for deciding whether it must be sent at once.
-fn timeless(report: &MemberReport) -> MemberReport {
+fn without_clocks(report: &MemberReport) -> MemberReport {
     let mut report = report.clone();
     if let PostgresSeen::Standby(standby) = &mut report.postgres
         && let Some(receiver) = &mut standby.receiver

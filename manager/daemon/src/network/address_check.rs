@@ -13,7 +13,7 @@ use std::time::Duration;
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Resolves a host name with a blocking call, for code that is not async. The result is empty if the lookup fails.
-pub fn resolve_here(host: &str) -> Vec<IpAddr> {
+pub fn resolve_blocking(host: &str) -> Vec<IpAddr> {
     (host, 0).to_socket_addrs().map(|all| all.map(|at| at.ip()).collect()).unwrap_or_default()
 }
 
@@ -25,7 +25,7 @@ pub async fn resolve(host: &str) -> Vec<IpAddr> {
 
 /// Explains why other hosts cannot reach a node at this address, or returns `None` if they may. A loopback address is accepted if the other
 /// nodes use loopback too: all then run on one machine, each with its own address.
-pub fn only_here(host: &str, leads_to: &[IpAddr], others_on_loopback: bool) -> Option<String> {
+pub fn loopback_refusal(host: &str, leads_to: &[IpAddr], others_on_loopback: bool) -> Option<String> {
     let is_here = !leads_to.is_empty() && leads_to.iter().all(|address| address.to_canonical().is_loopback());
     let why = if host.eq_ignore_ascii_case("localhost") {
         "means this host itself on every host".to_string()

@@ -6,8 +6,8 @@
 
 use super::address_check::Greeted;
 use super::peers::{Lane, PeerAddress, Peers};
-use super::reachability::Presence;
-use super::tls::Shown;
+use super::reachability::Reachability;
+use super::tls::NodeCertificate;
 use crate::host::config::NodeConfig;
 use crate::host::files::Layout;
 use crate::host::identity::NodeIdentity;
@@ -27,35 +27,35 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-pub struct Address {
+pub struct OwnAddress {
     pub config: NodeConfig,
     pub layout: Layout,
     pub identity: NodeIdentity,
     pub consensus: Consensus<TokioRuntime>,
     pub peers: Peers,
-    pub shown: Arc<Shown>,
-    pub presence: Presence,
+    pub certificate: Arc<NodeCertificate>,
+    pub reachability: Reachability,
 }
 
-impl Address {
+impl OwnAddress {
     pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
         // Cache the node's description. Reading each Postgres version starts a process, and the versions do not change while the daemon
         // runs.
         let mut about = None;
-        let mut said = String::new();
+        let mut logged_reason = String::new();
         loop {
             let told = self.keep(&mut about).await;
             // Log each reason only once, because it may last for days.
             let why = told.err().map(|error| format!("{error:#}")).unwrap_or_default();
-            if why != said && !why.is_empty() {
+            if why != logged_reason && !why.is_empty() {
                 tracing::warn!("the deployment does not know this node's address yet: {why}");
             }
-            said = why;
+            logged_reason = why;
             tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(CHECK_EVERY) => {}
             }
         }
     }
@@ -77,13 +77,13 @@ impl Address {
         );
         let is_recorded = held == Some(&now);
         // A node that has just joined is not in its own copy of the record yet. It waits for the controller to replicate the entry.
-        if (is_recorded || held.is_none()) && self.presence.hears_controller() {
+        if (is_recorded || held.is_none()) && self.reachability.controller_is_reachable() {
             return Ok(());
         }
         if let Some(held) = held {
             self.correct_profile(held)?;
         }
-        self.tell(&record, now, is_recorded).await
+        self.announce(&record, now, is_recorded).await
     }
 
     /// Issues this node a certificate for its current host, if necessary. Every node has the deployment's CA key, so this works without a
@@ -104,7 +104,7 @@ impl Address {
         self.identity.key_pem = pair.key_pem.clone();
         files::write_json(&self.layout.identity(), &self.identity)
             .context("cannot save this node's new certificate")?;
-        self.shown.replace(&pair)?;
+        self.certificate.replace(&pair)?;
         tracing::info!(host = %self.config.host, "this node has a new address and a certificate for it");
         Ok(())
     }
@@ -125,7 +125,7 @@ impl Address {
         Ok(())
     }
 
-    async fn tell(&self, record: &Record, now: NodeRecord, is_recorded: bool) -> anyhow::Result<()> {
+    async fn announce(&self, record: &Record, now: NodeRecord, is_recorded: bool) -> anyhow::Result<()> {
         if self.consensus.leadership().am_leader {
             self.consensus.propose(Command::UpdateNode { at: WallTime::now(), node: now }, PROPOSE_TIMEOUT).await??;
             return Ok(());
@@ -193,18 +193,18 @@ impl Address {
 
 #[cfg(test)]
 mod tests {
-    use crate::network::address_check::only_here;
+    use crate::network::address_check::loopback_refusal;
     use std::net::IpAddr;
 
     #[test]
     fn an_address_that_only_this_host_has_is_refused_unless_all_are_on_one_machine() {
         let at = |text: &str| vec![text.parse::<IpAddr>().unwrap()];
-        let refused = only_here("db4", &at("127.0.1.1"), false).unwrap();
+        let refused = loopback_refusal("db4", &at("127.0.1.1"), false).unwrap();
         assert!(refused.contains("127.0.1.1") && refused.contains("/etc/hosts") && refused.contains("node.toml"));
-        assert!(only_here("::1", &at("::1"), false).is_some());
-        assert!(only_here("LocalHost", &at("127.0.0.1"), true).is_some(), "it is another node's name too");
-        assert_eq!(only_here("127.0.4.1", &at("127.0.4.1"), true), None);
-        assert_eq!(only_here("db4", &at("10.0.0.4"), false), None);
-        assert_eq!(only_here("db4", &[], false), None, "whoever listens there says what is wrong");
+        assert!(loopback_refusal("::1", &at("::1"), false).is_some());
+        assert!(loopback_refusal("LocalHost", &at("127.0.0.1"), true).is_some(), "it is another node's name too");
+        assert_eq!(loopback_refusal("127.0.4.1", &at("127.0.4.1"), true), None);
+        assert_eq!(loopback_refusal("db4", &at("10.0.0.4"), false), None);
+        assert_eq!(loopback_refusal("db4", &[], false), None, "whoever listens there says what is wrong");
     }
 }

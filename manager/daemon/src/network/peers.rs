@@ -38,7 +38,7 @@ pub enum Lane {
     Report,
     Api,
     /// WAL segments that a member fetches during an election.
-    Log,
+    Wal,
 }
 
 /// The host and port of a node's daemon.
@@ -84,7 +84,7 @@ pub struct Peers {
     slots: Arc<Mutex<BTreeMap<(NodeId, Lane), Slot>>>,
     moved: Arc<Mutex<BTreeMap<NodeId, Moved>>>,
     /// For each node that did not answer the last Raft message: the error.
-    troubles: Arc<Mutex<BTreeMap<NodeId, String>>>,
+    raft_errors: Arc<Mutex<BTreeMap<NodeId, String>>>,
     removed: watch::Sender<bool>,
     round_trips: RoundTrips,
     /// This node, and the address that it listens on if that is not its `host`.
@@ -93,8 +93,8 @@ pub struct Peers {
 
 impl Peers {
     pub fn new(tls: Arc<ClientConfig>) -> Self {
-        let (slots, moved, troubles, round_trips) = Default::default();
-        Self { tls, slots, moved, troubles, removed: watch::Sender::new(false), round_trips, local: None }
+        let (slots, moved, raft_errors, round_trips) = Default::default();
+        Self { tls, slots, moved, raft_errors, removed: watch::Sender::new(false), round_trips, local: None }
     }
 
     /// Makes this node's calls to itself use `listen`. Behind NAT, a host may not be able to reach its own public address.
@@ -139,14 +139,14 @@ impl Peers {
 
     /// The error of the last Raft message to this node, if it got no answer.
     pub fn trouble(&self, node: NodeId) -> Option<String> {
-        self.troubles.lock().expect("nothing panics while it holds the troubles").get(&node).cloned()
+        self.raft_errors.lock().expect("nothing panics while it holds the troubles").get(&node).cloned()
     }
 
-    fn note_trouble(&self, node: NodeId, trouble: Option<&PeerError>) {
-        let mut troubles = self.troubles.lock().expect("nothing panics while it holds the troubles");
+    fn note_raft_error(&self, node: NodeId, trouble: Option<&PeerError>) {
+        let mut raft_errors = self.raft_errors.lock().expect("nothing panics while it holds the troubles");
         match trouble {
-            Some(trouble) => drop(troubles.insert(node, trouble.to_string())),
-            None => drop(troubles.remove(&node)),
+            Some(trouble) => drop(raft_errors.insert(node, trouble.to_string())),
+            None => drop(raft_errors.remove(&node)),
         }
     }
 
@@ -163,7 +163,7 @@ impl Peers {
             Err(_) => Err(PeerError::Timeout(timeout)),
         };
         if lane == Lane::Raft {
-            self.note_trouble(to.node, answer.as_ref().err());
+            self.note_raft_error(to.node, answer.as_ref().err());
         }
         if answer.as_ref().is_ok_and(|answer| answer.headers().contains_key(&REMOVED)) {
             self.removed.send_replace(true);
@@ -295,7 +295,7 @@ mod tests {
     use crate::pki;
 
     #[test]
-    fn a_node_that_has_moved_is_looked_for_where_it_says_until_all_know() {
+    fn calls_go_to_an_announced_address_until_it_is_recorded() {
         tls::install_provider();
         let ca = pki::make_ca("test").unwrap();
         let peers =

@@ -12,17 +12,17 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A node counts as silent if its last answer is older than this. It covers several heartbeats, a slow disk, and a Raft election.
 const SILENCE: Duration = Duration::from_secs(1);
 /// A silent node counts as unreachable after this further time. With less, a busy host would fill the log with changes of state.
-const PATIENCE: Duration = Duration::from_secs(3);
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// How often a node that cannot reach a controller probes the voters.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 
 /// The latest result of the reachability check. Clones share it.
 #[derive(Clone, Default)]
-pub struct Presence(Arc<Mutex<Seen>>);
+pub struct Reachability(Arc<Mutex<Seen>>);
 
 #[derive(Clone, Default)]
 struct Seen {
@@ -33,22 +33,22 @@ struct Seen {
     /// Why there is no quorum, according to this node's own check.
     lost: Option<String>,
     /// Why there is no quorum, according to the controller's last response to a report.
-    told: Option<String>,
+    controller_lost: Option<String>,
 }
 
-impl Presence {
+impl Reachability {
     pub fn unreached(&self) -> BTreeMap<NodeId, String> {
         self.seen(|seen| seen.unreached.clone())
     }
-    pub fn hears_controller(&self) -> bool {
+    pub fn controller_is_reachable(&self) -> bool {
         self.seen(|seen| !seen.leaderless)
     }
     /// Why the record cannot be changed now, with the names of the missing voters. `None` if there is a quorum.
     pub fn no_quorum(&self) -> Option<String> {
-        self.seen(|seen| seen.lost.clone().or_else(|| seen.told.clone()))
+        self.seen(|seen| seen.lost.clone().or_else(|| seen.controller_lost.clone()))
     }
-    pub fn note_told(&self, no_quorum: Option<String>) {
-        self.seen(|seen| seen.told = no_quorum);
+    pub fn note_controller_quorum(&self, no_quorum: Option<String>) {
+        self.seen(|seen| seen.controller_lost = no_quorum);
     }
     fn seen<T>(&self, of: impl FnOnce(&mut Seen) -> T) -> T {
         of(&mut self.0.lock().expect("nothing panics while it holds what was seen"))
@@ -59,17 +59,17 @@ impl Presence {
         loop {
             let record = consensus.record();
             match consensus.leadership().am_leader {
-                true => self.look_as_controller(&consensus, &peers, &record, &mut silence),
-                false => self.look_as_another(&consensus, &peers, &record, &mut silence).await,
+                true => self.check_as_controller(&consensus, &peers, &record, &mut silence),
+                false => self.check_as_follower(&consensus, &peers, &record, &mut silence).await,
             }
             tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(CHECK_EVERY) => {}
             }
         }
     }
 
-    fn look_as_controller(
+    fn check_as_controller(
         &self,
         consensus: &Consensus<TokioRuntime>,
         peers: &Peers,
@@ -92,10 +92,10 @@ impl Presence {
         }
         let membership = consensus.membership();
         let lost = (!membership.has_quorum_without(&silent)).then(|| no_quorum(record, &membership.voters, &silent));
-        self.note(Seen { unreached, leaderless: false, lost, told: None });
+        self.note(Seen { unreached, leaderless: false, lost, controller_lost: None });
     }
 
-    async fn look_as_another(
+    async fn check_as_follower(
         &self,
         consensus: &Consensus<TokioRuntime>,
         peers: &Peers,
@@ -104,15 +104,15 @@ impl Presence {
     ) {
         let now = Tick::now();
         silence.of_nodes.clear();
-        let told = self.seen(|seen| seen.told.clone());
+        let controller_lost = self.seen(|seen| seen.controller_lost.clone());
         let heard =
             consensus.leadership().leader.is_some() && consensus.leader_heard_ago().is_some_and(|ago| ago < SILENCE);
         if heard {
             silence.of_controller = None;
-            return self.note(Seen { told, ..Seen::default() });
+            return self.note(Seen { controller_lost, ..Seen::default() });
         }
         let since = *silence.of_controller.get_or_insert(now);
-        if now.since(since) < PATIENCE {
+        if now.since(since) < UNREACHABLE_AFTER {
             return;
         }
         if record.deployment.is_none() {
@@ -131,7 +131,7 @@ impl Presence {
                 "no node leads the Raft group, or none that reaches this one; an election takes a second".to_string()
             }
         };
-        self.note(Seen { unreached: BTreeMap::new(), leaderless: true, lost: Some(lost), told: None });
+        self.note(Seen { unreached: BTreeMap::new(), leaderless: true, lost: Some(lost), controller_lost: None });
     }
 
     fn note(&self, now: Seen) {
@@ -154,7 +154,7 @@ struct Silence {
 }
 
 impl Silence {
-    /// Updates the times of silence, and returns the nodes that have been silent for at least `PATIENCE`.
+    /// Updates the times of silence, and returns the nodes that have been silent for at least `UNREACHABLE_AFTER`.
     fn look<'a>(
         &mut self,
         nodes: impl Iterator<Item = &'a NodeId>,
@@ -164,7 +164,11 @@ impl Silence {
         let before = std::mem::take(&mut self.of_nodes);
         let silent = nodes.filter(|node| !answers(node));
         self.of_nodes = silent.map(|node| (*node, before.get(node).copied().unwrap_or(now))).collect();
-        self.of_nodes.iter().filter(|(_, since)| now.since(**since) >= PATIENCE).map(|(node, _)| *node).collect()
+        self.of_nodes
+            .iter()
+            .filter(|(_, since)| now.since(**since) >= UNREACHABLE_AFTER)
+            .map(|(node, _)| *node)
+            .collect()
     }
 }
 
@@ -192,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_counts_after_a_while_and_begins_anew_after_an_answer() {
+    fn silence_counts_after_a_while_and_an_answer_resets_it() {
         let nodes = [NodeId::from_u128(1), NodeId::from_u128(2)];
         let mut silence = Silence::default();
         let mut look = |answers: bool, ms| {

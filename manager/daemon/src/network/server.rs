@@ -43,7 +43,7 @@ pub struct Connection {
 
 /// The channels on which the server announces that a node's connection has closed.
 #[derive(Clone)]
-pub struct Ends {
+pub struct CloseListeners {
     /// For connections that carried reports.
     pub reports: mpsc::UnboundedSender<Closed>,
     /// For connections that carried Raft messages.
@@ -62,7 +62,7 @@ pub async fn serve(
     listener: TcpListener,
     tls: Arc<ServerConfig>,
     router: Router,
-    ends: Ends,
+    listeners: CloseListeners,
     mut stop: watch::Receiver<bool>,
 ) {
     let acceptor = tokio_rustls::TlsAcceptor::from(tls);
@@ -86,11 +86,11 @@ pub async fn serve(
         };
         let Ok(handshake) = handshakes.clone().acquire_owned().await else { return };
         let anonymous = anonymous.clone();
-        let (acceptor, router, ends, stop) = (acceptor.clone(), router.clone(), ends.clone(), stop.clone());
+        let (acceptor, router, listeners, stop) = (acceptor.clone(), router.clone(), listeners.clone(), stop.clone());
         tokio::spawn(async move {
             let Some(tls) = handshaken(tcp, acceptor).await else { return };
             drop(handshake);
-            connection(tls, &anonymous, router, ends, stop).await;
+            connection(tls, &anonymous, router, listeners, stop).await;
         });
     }
 }
@@ -110,17 +110,17 @@ async fn connection(
     tls: TlsStream<TcpStream>,
     anonymous: &Semaphore,
     router: Router,
-    ends: Ends,
+    listeners: CloseListeners,
     mut stop: watch::Receiver<bool>,
 ) {
-    let shown = tls.get_ref().1.peer_certificates().and_then(|certs| certs.first());
-    let peer = shown.and_then(|cert| pki::node_of(cert).ok());
-    let place = anonymous.try_acquire();
-    if peer.is_none() && place.is_err() {
+    let presented = tls.get_ref().1.peer_certificates().and_then(|certs| certs.first());
+    let peer = presented.and_then(|cert| pki::node_of(cert).ok());
+    let permit = anonymous.try_acquire();
+    if peer.is_none() && permit.is_err() {
         tracing::warn!("too many connections without a node's certificate; closed one");
         return;
     }
-    let _place = if peer.is_none() { place.ok() } else { None };
+    let _permit = if peer.is_none() { permit.ok() } else { None };
     let id = NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed);
     let connection = Arc::new(Connection { id, peer, reports: AtomicBool::new(false), raft: AtomicBool::new(false) });
     let service = TowerToHyperService::new(router.layer(axum::Extension(connection.clone())));
@@ -141,9 +141,9 @@ async fn connection(
     let closed = Closed { node, connection: id };
     // A send fails only if the daemon is stopping and the receiver is gone.
     if connection.reports.load(Ordering::Relaxed) {
-        let _ = ends.reports.send(closed);
+        let _ = listeners.reports.send(closed);
     }
     if connection.raft.load(Ordering::Relaxed) {
-        let _ = ends.raft.send(closed);
+        let _ = listeners.raft.send(closed);
     }
 }

@@ -50,12 +50,12 @@ fn chain(pair: &Pair) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'st
 
 /// The server certificate that this node presents. It can be replaced while the daemon runs, and then applies from the next handshake.
 #[derive(Debug)]
-pub struct Shown {
+pub struct NodeCertificate {
     ca: Vec<CertificateDer<'static>>,
     now: Mutex<Arc<CertifiedKey>>,
 }
 
-impl Shown {
+impl NodeCertificate {
     pub fn new(ca_pem: &str, pair: &Pair) -> Result<Arc<Self>, TlsError> {
         let ca = certificates(ca_pem)?;
         let now = Mutex::new(Self::certified(&ca, pair)?);
@@ -74,7 +74,7 @@ impl Shown {
     }
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for NodeCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.now.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
@@ -82,9 +82,9 @@ impl ResolvesServerCert for Shown {
 
 /// The TLS configuration for the daemon's port. A client certificate is verified if one is presented. A client without one can use only the
 /// public API.
-pub fn server(ca_pem: &str, shown: Arc<Shown>) -> Result<Arc<ServerConfig>, TlsError> {
+pub fn server(ca_pem: &str, certificate: Arc<NodeCertificate>) -> Result<Arc<ServerConfig>, TlsError> {
     let verifier = WebPkiClientVerifier::builder(roots(ca_pem)?).allow_unauthenticated().build()?;
-    let mut config = ServerConfig::builder().with_client_cert_verifier(verifier).with_cert_resolver(shown);
+    let mut config = ServerConfig::builder().with_client_cert_verifier(verifier).with_cert_resolver(certificate);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(config))
 }

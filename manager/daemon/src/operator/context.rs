@@ -10,7 +10,7 @@ use crate::controller::ControllerHandle;
 use crate::member::settings_check::SettingsCheck;
 use crate::member_state::instances::Instances;
 use crate::network::peers::{Lane, PeerAddress, PeerError, Peers};
-use crate::network::reachability::Presence;
+use crate::network::reachability::Reachability;
 use crate::storage::{Pools, SnapshotRequest};
 use bytes::Bytes;
 use pgstead_api::backend::Rejected;
@@ -50,7 +50,7 @@ pub struct NodeBackend {
     pub drills: Drills,
     /// Of this node's own Postgres.
     pub settings: SettingsCheck,
-    pub presence: Presence,
+    pub reachability: Reachability,
 }
 
 impl NodeBackend {

@@ -27,7 +27,11 @@ impl NodeBackend {
             Some(taken) => Some(taken),
             None => {
                 let on_loopback = address_check::is_loopback(own).await;
-                address_check::only_here(&request.host, &address_check::resolve(&request.host).await, on_loopback)
+                address_check::loopback_refusal(
+                    &request.host,
+                    &address_check::resolve(&request.host).await,
+                    on_loopback,
+                )
             }
         };
         refused.map_or(Ok(()), |why| Err(Rejected::Invalid { why }))

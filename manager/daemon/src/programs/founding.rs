@@ -147,7 +147,7 @@ async fn check_host(host: &str, servers: &[String]) -> anyhow::Result<()> {
         let at = server.parse::<http::Uri>().ok().and_then(|uri| uri.host().map(str::to_string)).unwrap_or_default();
         on_loopback &= address_check::is_loopback(at.trim_matches(['[', ']'])).await;
     }
-    match address_check::only_here(host, &address_check::resolve(host).await, on_loopback) {
+    match address_check::loopback_refusal(host, &address_check::resolve(host).await, on_loopback) {
         Some(why) => bail!("{why}"),
         None => Ok(()),
     }

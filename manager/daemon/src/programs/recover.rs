@@ -3,7 +3,7 @@
 
 use crate::host::config::NodeConfig;
 use crate::host::files;
-use crate::host::files::{FolderLock, Layout};
+use crate::host::files::{DirectoryLock, Layout};
 use crate::host::identity::NodeIdentity;
 use anyhow::{Context, bail};
 use clap::Args;
@@ -40,7 +40,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<()> {
     let identity: NodeIdentity = files::read_json(&layout.identity())
         .with_context(|| format!("cannot read {}", layout.identity().display()))?
         .with_context(|| format!("{} is not a node's directory", config.data_dir.display()))?;
-    let Some(_lock) = FolderLock::take(&layout.lock()).context("cannot lock the data directory")? else {
+    let Some(_lock) = DirectoryLock::take(&layout.lock()).context("cannot lock the data directory")? else {
         bail!("the daemon runs on {}; stop it first, and keep it from being started again", config.data_dir.display());
     };
     let file = layout.record().join("record.redb");

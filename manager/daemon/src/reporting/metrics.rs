@@ -141,8 +141,8 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
             }
             if let Some(primary) = report.as_primary() {
                 for sender in &primary.senders {
-                    let (Some(life), Some(flushed)) = (sender.incarnation, sender.flushed) else { continue };
-                    let Some(member) = cluster.members.get(&life.member) else { continue };
+                    let (Some(incarnation), Some(flushed)) = (sender.incarnation, sender.flushed) else { continue };
+                    let Some(member) = cluster.members.get(&incarnation.member) else { continue };
                     let labels = format!("{},member=\"{}\"", label(cluster), member.name);
                     lag.push((labels, primary.flushed.bytes_since(flushed).0 as f64));
                 }

@@ -5,11 +5,11 @@ use crate::backups::{Backups, status};
 use crate::controller::{Arrived, ControllerHandle, lease_grants};
 use crate::gateway::process::GatewayHealth;
 use crate::host::command;
-use crate::lease::{Held, Leases};
+use crate::lease::{HeldLease, Leases};
 use crate::member_state::instances::Instances;
 use crate::member_state::reports::Reports;
 use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
-use crate::network::reachability::Presence;
+use crate::network::reachability::Reachability;
 use crate::network::region_links;
 use crate::storage::Pools;
 use pgstead_agent::lease::renews_lease;
@@ -32,7 +32,7 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// Which storage inventory the controller last received. The inventory may be large, so reports omit it while it is unchanged.
 #[derive(Default)]
-struct Told {
+struct StorageSent {
     /// The controller and its Raft term. The same node starts with no knowledge in each new term.
     controller: Option<(NodeId, u64)>,
     look: u64,
@@ -41,12 +41,12 @@ struct Told {
 }
 
 /// An unchanged storage inventory is sent again after this many reports, in case the controller has lost it.
-const TELL_AGAIN: u32 = 10;
+const RESEND_EVERY: u32 = 10;
 
-impl Told {
+impl StorageSent {
     fn look_for(&mut self, controller: (NodeId, u64)) -> u64 {
         self.since += 1;
-        if self.controller == Some(controller) && self.since < TELL_AGAIN { self.look } else { 0 }
+        if self.controller == Some(controller) && self.since < RESEND_EVERY { self.look } else { 0 }
     }
     fn told(&mut self, controller: (NodeId, u64), look: u64, said: bool) {
         if said {
@@ -67,7 +67,7 @@ pub struct Reporter {
     pub session: u64,
     pub leases: Leases,
     pub instances: Instances,
-    pub presence: Presence,
+    pub reachability: Reachability,
     pub software: Software,
     pub backups: Backups,
 }
@@ -76,7 +76,7 @@ impl Reporter {
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut leadership = self.consensus.watch_leadership();
         let mut sequence = 0;
-        let mut told = Told::default();
+        let mut told = StorageSent::default();
         loop {
             sequence += 1;
             let begun = Tick::now();
@@ -111,7 +111,7 @@ impl Reporter {
         findings
     }
 
-    async fn send(&self, sequence: u64, told: &mut Told) -> bool {
+    async fn send(&self, sequence: u64, told: &mut StorageSent) -> bool {
         let leadership = self.consensus.leadership();
         let Some(leader) = leadership.leader else { return false };
         let controller = (leader, leadership.term);
@@ -174,12 +174,12 @@ impl Reporter {
         if asks {
             // A lease grant waits for the Raft quorum. Send in the background, so that the next report is not delayed.
             let (peers, leases, reports) = (self.peers.clone(), self.leases.clone(), self.reports.clone());
-            let presence = self.presence.clone();
+            let reachability = self.reachability.clone();
             tokio::spawn(async move {
                 let limit = lease_grants::GRANT_TIME_MAX + limit;
                 let answer = peers.post_json(&to, Lane::Report, "/internal/report?lease=true", body, limit).await;
                 let answer = answer.ok().filter(|answer| answer.status().is_success());
-                answer.iter().for_each(|answer| note_quorum(&presence, answer));
+                answer.iter().for_each(|answer| note_quorum(&reachability, answer));
                 if answer.is_none() {
                     tokio::time::sleep(RETRY).await;
                     reports.changed.notify_one();
@@ -191,7 +191,7 @@ impl Reporter {
         match self.peers.post_json(&to, Lane::Report, "/internal/report", body, limit).await {
             Ok(answer) => {
                 let delivered = answer.status().is_success();
-                note_quorum(&self.presence, &answer);
+                note_quorum(&self.reachability, &answer);
                 if delivered {
                     told.told(controller, look, says);
                     self.tell_software(controller, software);
@@ -207,9 +207,9 @@ impl Reporter {
 }
 
 /// Notes whether the controller's response says that it has no quorum. A controller that reaches this node may still reach too few voters.
-fn note_quorum(presence: &Presence, answer: &http::Response<bytes::Bytes>) {
+fn note_quorum(reachability: &Reachability, answer: &http::Response<bytes::Bytes>) {
     let why = answer.headers().get(&NO_QUORUM).and_then(|why| why.to_str().ok());
-    presence.note_told(why.map(str::to_string));
+    reachability.note_controller_quorum(why.map(str::to_string));
 }
 
 impl Reporter {
@@ -231,7 +231,7 @@ fn take(leases: &Leases, sent: Tick, grant: Option<LeaseGrant>) {
     match grant {
         Some(grant) => {
             let end = sent + Duration::from_millis(grant.lease_ms);
-            leases.granted(Held { end, revision: grant.revision });
+            leases.granted(HeldLease { end, revision: grant.revision });
         }
         None => leases.was_not_granted(),
     }

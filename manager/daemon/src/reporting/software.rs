@@ -16,11 +16,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// How often the installed software is listed. An operator who has installed a package waits up to this long for pgstead to notice.
-const LOOK: Duration = Duration::from_secs(30);
+const LIST_EVERY: Duration = Duration::from_secs(30);
 /// The shorter interval while a leader on this node has not yet been asked which software it uses.
-const LOOK_SOON: Duration = Duration::from_secs(2);
+const LIST_SOON: Duration = Duration::from_secs(2);
 /// An unchanged software list is sent again after this many reports, because the controller may have dropped the report that carried it.
-const TELL_AGAIN: u32 = 600;
+const RESEND_EVERY: u32 = 600;
 
 /// The latest list of installed and used software. Clones share it.
 #[derive(Clone, Default)]
@@ -45,7 +45,7 @@ impl Software {
     pub fn news_for(&self, controller: (NodeId, u64)) -> Option<(u64, Arc<SoftwareSeen>)> {
         let mut held = self.held();
         held.reports += 1;
-        let is_known = held.told == Some((controller, held.change)) && held.reports < TELL_AGAIN;
+        let is_known = held.told == Some((controller, held.change)) && held.reports < RESEND_EVERY;
         (held.change > 0 && !is_known).then(|| (held.change, Arc::clone(&held.seen)))
     }
 
@@ -71,18 +71,18 @@ impl Software {
     ) {
         loop {
             let installed = postgres.clone();
-            let mut seen = tokio::task::spawn_blocking(move || look(&installed)).await.unwrap_or_default();
+            let mut seen = tokio::task::spawn_blocking(move || list_installed(&installed)).await.unwrap_or_default();
             let record = consensus.record();
             seen.used = self.held().seen.used.clone();
             // Keep the entries of clusters whose leader has moved away. They are useful until the new leader's node has reported.
             seen.used.retain(|cluster, _| record.clusters.contains_key(cluster));
-            let mut wait = LOOK;
+            let mut wait = LIST_EVERY;
             for (cluster, leader) in led_from(&record, consensus.node()) {
                 match instances.software_used(leader, cluster.epoch).await {
                     Ok(used) => _ = seen.used.insert(cluster.id, used),
                     Err(error) => {
                         tracing::debug!(cluster = %cluster.spec.name, %error, "cannot check which software it uses now");
-                        wait = LOOK_SOON;
+                        wait = LIST_SOON;
                     }
                 }
             }
@@ -114,7 +114,7 @@ async fn await_next(
                 return std::future::pending().await;
             }
         }
-        tokio::time::sleep(LOOK_SOON).await;
+        tokio::time::sleep(LIST_SOON).await;
     };
     tokio::select! {
         () = crate::stop::stopped(stop) => false,
@@ -130,9 +130,9 @@ fn led_from(record: &Record, node: NodeId) -> impl Iterator<Item = (&ClusterReco
     })
 }
 
-fn look(postgres: &BTreeMap<u16, PathBuf>) -> SoftwareSeen {
+fn list_installed(postgres: &BTreeMap<u16, PathBuf>) -> SoftwareSeen {
     let installations = postgres.iter().map(|(major, bin)| {
-        let found = command::postgres_folders(bin).map(|(share, library)| installation(&share, &library));
+        let found = command::postgres_directories(bin).map(|(share, library)| installation(&share, &library));
         (*major, found.unwrap_or_default())
     });
     let locales = command::locales().unwrap_or_default();
@@ -145,7 +145,7 @@ fn look(postgres: &BTreeMap<u16, PathBuf>) -> SoftwareSeen {
 }
 
 fn installation(share: &Path, library: &Path) -> Installation {
-    let files = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let files = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let ends = |path: &PathBuf, with: &str| path.extension().is_some_and(|end| end == with);
     let extension = |path: PathBuf| {
         let name = path.file_stem()?.to_str()?.to_string();
@@ -178,9 +178,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_installation_is_read_from_its_folders() {
-        let folder = tempfile::tempdir().unwrap();
-        let (share, library) = (folder.path().join("share"), folder.path().join("lib"));
+    fn an_installation_is_read_from_its_directories() {
+        let directory = tempfile::tempdir().unwrap();
+        let (share, library) = (directory.path().join("share"), directory.path().join("lib"));
         fs::create_dir_all(share.join("extension")).unwrap();
         fs::create_dir_all(&library).unwrap();
         for (name, text) in [

@@ -1,6 +1,6 @@
 //! Checks periodically on every member that the host's collation versions (glibc, ICU) match those that built the indexes.
 
-use crate::member::at_rest;
+use crate::member::is_steady;
 use pgstead_replication::instance::CollationScan;
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::report::MemberReport;
@@ -34,7 +34,7 @@ impl CollationWatch {
             }
         }
         let now = Tick::now();
-        if !at_rest(report) {
+        if !is_steady(report) {
             // Delay the first check after a start too, so that it does not compete with a failover.
             (self.checked_at, self.scanned_at) = (Some(now), None);
         }

@@ -8,11 +8,11 @@ use pgstead_types::report::MemberReport;
 
 /// The leader's count of used and available client connections at the last check.
 #[derive(Default)]
-pub struct PlaceWatch {
+pub struct ConnectionSlotWatch {
     seen: Option<ClientConnections>,
 }
 
-impl PlaceWatch {
+impl ConnectionSlotWatch {
     /// On a primary, counts the client connections and maintains the roles that other members log in as.
     pub async fn look(&mut self, instance: &Instance, cluster: &ClusterRecord, seen: &MemberReport) {
         self.seen = None;
@@ -23,13 +23,13 @@ impl PlaceWatch {
             tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot maintain the roles that members log in as");
         }
         match instance.client_connections().await {
-            Ok(places) => self.seen = Some(places),
+            Ok(connections) => self.seen = Some(connections),
             Err(error) => tracing::debug!(%error, member = %seen.member, "cannot count its clients now"),
         }
     }
 
     pub fn finding(&self, cluster: &str, member: &str) -> Option<Finding> {
-        let ClientConnections { most, .. } = self.seen.filter(|places| places.taken >= places.most)?;
+        let ClientConnections { most, .. } = self.seen.filter(|connections| connections.taken >= connections.most)?;
         let text = format!(
             "all {most} connections that {member} allows for clients are in use, so new clients are refused (the \
              rest are reserved for pgstead and members). Close idle sessions, use a connection pool, or raise the \
@@ -45,14 +45,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_leader_that_refuses_clients_is_told_of() {
-        let of = |taken| PlaceWatch { seen: Some(ClientConnections { taken, most: 93 }) }.finding("app", "app-1");
+    fn only_a_leader_that_refuses_clients_is_reported() {
+        let of =
+            |taken| ConnectionSlotWatch { seen: Some(ClientConnections { taken, most: 93 }) }.finding("app", "app-1");
         assert_eq!(of(92), None);
         let said = of(93).unwrap();
         assert!(
             said.code == "connections_full" && said.message.contains("all 93 connections that app-1 allows"),
             "{said}"
         );
-        assert_eq!(PlaceWatch::default().finding("app", "app-1"), None);
+        assert_eq!(ConnectionSlotWatch::default().finding("app", "app-1"), None);
     }
 }

@@ -34,9 +34,9 @@ const STORAGE_FAILURES: u32 = 2;
 
 /// The history of one member's health checks. A restart of the daemon resets it, except for checksum failures, which are in the notes.
 #[derive(Default)]
-pub struct Watch {
+pub struct HealthWatch {
     unstreamed_since: Option<Tick>,
-    refusal: Refusal,
+    upstream_wal: UpstreamWalCheck,
     unanswered_since: Option<Tick>,
     recovery: Option<(RecoveryProgress, Tick)>,
     /// The incarnation whose recovery was stuck, and the reason. It is still reported after Postgres has been stopped.
@@ -45,14 +45,14 @@ pub struct Watch {
     /// When Postgres first answered after it was last restarted from an unplanned exit.
     answers_since: Option<Tick>,
     /// Whether pgstead itself stopped Postgres the last time, so that the next start is not counted as a crash.
-    ended_by_us: bool,
+    stopped_on_purpose: bool,
     checksums_at: Option<Tick>,
     storage: Storage,
 }
 
 /// The check of whether a standby's upstream still has the WAL that the standby needs next.
 #[derive(Default)]
-struct Refusal {
+struct UpstreamWalCheck {
     /// The upstream that this check is about. The result is discarded when the standby gets another upstream.
     upstream: Option<Upstream>,
     question: Option<JoinHandle<Result<Option<String>, InstanceError>>>,
@@ -69,10 +69,10 @@ struct Storage {
     why: String,
 }
 
-impl Watch {
+impl HealthWatch {
     /// Notes that Postgres is about to be stopped on purpose, so that the next start is not counted as a crash.
-    pub fn note_ordered_end(&mut self) {
-        self.ended_by_us = true;
+    pub fn note_planned_stop(&mut self) {
+        self.stopped_on_purpose = true;
     }
     /// The volume's free space at the last successful test write.
     pub fn free(&self) -> Option<Bytes> {
@@ -80,7 +80,7 @@ impl Watch {
     }
     /// Counts the coming start of Postgres towards a crash loop, unless the last stop was on purpose.
     pub fn note_start(&mut self) {
-        if !std::mem::take(&mut self.ended_by_us) {
+        if !std::mem::take(&mut self.stopped_on_purpose) {
             self.answers_since = None;
             self.starts.push_back(Tick::now());
             if self.starts.len() > LOOP_STARTS {
@@ -137,8 +137,8 @@ impl Watch {
     ) -> Option<Trouble> {
         let standby = seen.as_standby();
         let upstream = standby.and_then(|standby| standby.upstream);
-        if upstream != self.refusal.upstream {
-            self.refusal = Refusal { upstream, ..Refusal::default() };
+        if upstream != self.upstream_wal.upstream {
+            self.upstream_wal = UpstreamWalCheck { upstream, ..UpstreamWalCheck::default() };
             self.unstreamed_since = None;
         }
         let (Some(upstream), Some(standby)) = (upstream, standby) else { return None };
@@ -147,7 +147,7 @@ impl Watch {
             // check.
             if standby.receiver.is_some_and(|receiver| receiver.silent_ms < 1000) {
                 self.unstreamed_since = None;
-                self.refusal = Refusal { upstream: Some(upstream), ..Refusal::default() };
+                self.upstream_wal = UpstreamWalCheck { upstream: Some(upstream), ..UpstreamWalCheck::default() };
             }
             return None;
         }
@@ -155,8 +155,8 @@ impl Watch {
         if now.since(since) < UNSTREAMED {
             return None;
         }
-        self.refusal.ask(instance, standby.position?, now, || source(upstream)).await;
-        self.refusal.why.clone().map(|why| Trouble::StreamRefused { why })
+        self.upstream_wal.ask(instance, standby.position?, now, || source(upstream)).await;
+        self.upstream_wal.why.clone().map(|why| Trouble::StreamRefused { why })
     }
 
     async fn recovery(&mut self, instance: &Instance, seen: &MemberReport, now: Tick) -> Option<Trouble> {
@@ -212,7 +212,7 @@ impl Watch {
     }
 }
 
-impl Refusal {
+impl UpstreamWalCheck {
     /// Asks the upstream in a background task, so that an unresponsive upstream cannot block the member's task.
     async fn ask(
         &mut self,
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn a_crash_loop_ends_when_postgres_stays_up_and_returns_with_the_next_crash() {
-        let mut watch = Watch::default();
+        let mut watch = HealthWatch::default();
         (0..LOOP_STARTS).for_each(|_| watch.note_start());
         let up = Tick::now();
         watch.answers_since = Some(up);

@@ -14,13 +14,13 @@ const KEPT_MAX: usize = 2;
 const BETWEEN: &str = ".given-up-";
 
 /// Renames the data directory to make way for a new copy. Deletes the oldest abandoned directory first if there are too many.
-pub fn keep(data_dir: &Path, life: Incarnation) -> io::Result<()> {
+pub fn keep(data_dir: &Path, incarnation: Incarnation) -> io::Result<()> {
     let mut kept = kept(data_dir)?;
     while kept.len() >= KEPT_MAX {
         fs::remove_dir_all(kept.remove(0).1)?;
     }
     let mut name = data_dir.file_name().unwrap_or_default().to_os_string();
-    name.push(format!("{BETWEEN}{}", life.number));
+    name.push(format!("{BETWEEN}{}", incarnation.number));
     let target = data_dir.with_file_name(name);
     match fs::remove_dir_all(&target) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -31,29 +31,30 @@ pub fn keep(data_dir: &Path, life: Incarnation) -> io::Result<()> {
 
 /// The abandoned data directories with their incarnation numbers, oldest first.
 fn kept(data_dir: &Path) -> io::Result<Vec<(u32, PathBuf)>> {
-    let (Some(folder), Some(name)) = (data_dir.parent(), data_dir.file_name().and_then(|name| name.to_str())) else {
+    let (Some(directory), Some(name)) = (data_dir.parent(), data_dir.file_name().and_then(|name| name.to_str())) else {
         return Ok(Vec::new());
     };
-    let entries = match fs::read_dir(folder) {
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         found => found?.collect::<io::Result<Vec<_>>>()?,
     };
-    let life = |entry: &fs::DirEntry| {
+    let number_of = |entry: &fs::DirEntry| {
         let found = entry.file_name();
         found.to_str()?.strip_prefix(name)?.strip_prefix(BETWEEN)?.parse().ok()
     };
-    let mut kept: Vec<(u32, PathBuf)> = entries.iter().filter_map(|entry| Some((life(entry)?, entry.path()))).collect();
+    let mut kept: Vec<(u32, PathBuf)> =
+        entries.iter().filter_map(|entry| Some((number_of(entry)?, entry.path()))).collect();
     kept.sort();
     Ok(kept)
 }
 
 /// The numbers of the abandoned incarnations that are kept. An unreadable directory is an error, because it may contain some.
-pub fn lives(data_dir: &Path) -> io::Result<BTreeSet<u32>> {
-    Ok(kept(data_dir)?.into_iter().map(|(life, _)| life).collect())
+pub fn incarnations(data_dir: &Path) -> io::Result<BTreeSet<u32>> {
+    Ok(kept(data_dir)?.into_iter().map(|(number, _)| number).collect())
 }
 
 /// Whether the data directory is on this volume and the volume is present. Only then does its state say anything about the volume.
-pub fn looks_into(volume: &Path, data_dir: &Path) -> bool {
+pub fn is_on_volume(volume: &Path, data_dir: &Path) -> bool {
     data_dir.starts_with(volume) && volume.is_dir()
 }
 
@@ -76,10 +77,10 @@ mod tests {
     use pgstead_types::MemberId;
 
     #[test]
-    fn the_last_lives_are_kept_and_told() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path().join("pgdata");
-        assert_eq!((finding(&data, "app-1", false), lives(&data).unwrap()), (None, [].into()));
+    fn the_last_incarnations_are_kept_and_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("pgdata");
+        assert_eq!((finding(&data, "app-1", false), incarnations(&data).unwrap()), (None, [].into()));
         for number in [9, 10, 11] {
             std::fs::create_dir(&data).unwrap();
             std::fs::write(data.join("number"), number.to_string()).unwrap();
@@ -88,12 +89,12 @@ mod tests {
         assert!(!data.exists());
         let numbers: Vec<u32> = kept(&data).unwrap().into_iter().map(|(number, _)| number).collect();
         assert_eq!(numbers, [10, 11]);
-        assert_eq!(lives(&data).unwrap(), [10, 11].into());
-        assert!(looks_into(folder.path(), &data) && !looks_into(&folder.path().join("another"), &data));
-        let unmounted = folder.path().join("unmounted");
-        assert!(!looks_into(&unmounted, &unmounted.join("pgdata")));
+        assert_eq!(incarnations(&data).unwrap(), [10, 11].into());
+        assert!(is_on_volume(directory.path(), &data) && !is_on_volume(&directory.path().join("another"), &data));
+        let unmounted = directory.path().join("unmounted");
+        assert!(!is_on_volume(&unmounted, &unmounted.join("pgdata")));
         // An unreadable path gives an error, not an empty list.
-        assert!(lives(&folder.path().join("pgdata.given-up-10/number/pgdata")).is_err());
+        assert!(incarnations(&directory.path().join("pgdata.given-up-10/number/pgdata")).is_err());
         let told = finding(&data, "app-1", false).unwrap();
         assert!(told.message.contains("pgdata.given-up-11") && !told.message.contains("pgdata:"), "{told}");
         assert!(finding(&data, "app-1", true).unwrap().message.contains("pgdata:"));

@@ -27,10 +27,10 @@ use uuid::Uuid;
 const STOP_TIME: Duration = Duration::from_secs(8);
 
 /// How long one step waits for a checkpoint, which can take long with many dirty pages. The task then observes the member and waits again.
-const CHECKPOINT_PATIENCE: Duration = Duration::from_millis(500);
+const CHECKPOINT_WAIT: Duration = Duration::from_millis(500);
 
 /// How long one step waits for a fork's standby to replay the leader's password changes. The task then observes the member and waits again.
-const ISOLATION_PATIENCE: Duration = Duration::from_millis(500);
+const ISOLATION_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
@@ -82,7 +82,7 @@ pub enum ExecuteError {
 
 impl ExecuteError {
     /// Whether the action is only unfinished, not failed. The task repeats such an action without a backoff.
-    pub fn goes_on(&self) -> bool {
+    pub fn is_unfinished(&self) -> bool {
         matches!(self, ExecuteError::Instance(InstanceError::Checkpointing) | ExecuteError::NotIsolated)
     }
 }
@@ -148,7 +148,7 @@ impl Executor<'_> {
             }),
             Action::CutUpstream => Ok(self.instance.cut_upstream().await?),
             Action::AnswerPromise { epoch } => self.answer(*epoch).await,
-            Action::FetchLog { epoch, from, upto } => self.fetch_log(*epoch, *from, *upto).await,
+            Action::FetchLog { epoch, from, upto } => self.fetch_wal(*epoch, *from, *upto).await,
             Action::Fence => Ok(self.instance.fence().await?),
             Action::Promote { epoch, timeline, sync_set, admitted } => {
                 self.instance.prepare_promotion(*epoch, *timeline, sync_set, admitted).await?;
@@ -172,7 +172,7 @@ impl Executor<'_> {
                 }
                 // Replace a fork's passwords before any standby is admitted that could copy the old ones.
                 self.isolate().await?;
-                Ok(self.instance.update_sync_set_within(*epoch, sync_set, admitted, CHECKPOINT_PATIENCE).await?)
+                Ok(self.instance.update_sync_set_within(*epoch, sync_set, admitted, CHECKPOINT_WAIT).await?)
             }
             Action::Follow { of } => {
                 let source = self.source(*of)?;
@@ -190,7 +190,7 @@ impl Executor<'_> {
                 Ok(self.instance.limit_writes(*read_only).await?)
             }
             Action::Checkpoint { operation } => {
-                self.instance.checkpoint_for(*operation, CHECKPOINT_PATIENCE).await?;
+                self.instance.checkpoint_for(*operation, CHECKPOINT_WAIT).await?;
                 let operation = *operation;
                 self.note(|noted| noted.checkpointed = Some(operation))
             }
@@ -228,9 +228,9 @@ impl Executor<'_> {
     async fn copy_slots(&self) {
         let cluster = self.cluster;
         let asked = self.instance.config().logical_replication || self.instance.is_logical();
-        let fed = cluster.relay_of(self.member).is_some();
+        let is_cascaded = cluster.relay_of(self.member).is_some();
         let leader = cluster.leadership.leader().filter(|leader| *leader != self.member && cluster.is_confirmed());
-        let Some(leader) = leader.filter(|_| asked && !fed && cluster.postgres_major < 17) else { return };
+        let Some(leader) = leader.filter(|_| asked && !is_cascaded && cluster.postgres_major < 17) else { return };
         let copied = async {
             let source = self.source(Upstream::of(leader, cluster.epoch))?;
             Ok::<_, SetupError>(self.instance.copy_slots(&source).await?)
@@ -361,7 +361,7 @@ impl Executor<'_> {
         }
         let begun = Tick::now();
         while !self.instance.is_isolated(self.cluster.id).await? {
-            if Tick::now().since(begun) > ISOLATION_PATIENCE {
+            if Tick::now().since(begun) > ISOLATION_WAIT {
                 return Err(ExecuteError::NotIsolated);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -416,14 +416,14 @@ impl Executor<'_> {
     async fn check_nothing_kept(&self, volume: VolumeId) -> Result<(), ExecuteError> {
         let Some(volume) = self.context.storage.open(volume).await? else { return Ok(()) };
         let data_dir = self.instance.config().data_dir.clone();
-        let kept = abandoned_data::lives(&data_dir)
+        let kept = abandoned_data::incarnations(&data_dir)
             .map_err(|source| ExecuteError::Unreadable { path: volume.path.clone(), source })?;
         let own = match self.instance.data_seen(self.cluster.system_identifier.as_deref()).await {
             DataSeen::Present(identity) => self.cluster.is_abandoned(identity.incarnation),
             DataSeen::Foreign { .. } => true,
             DataSeen::Absent | DataSeen::Partial | DataSeen::Lost { .. } => false,
         };
-        match abandoned_data::looks_into(&volume.path, &data_dir) && kept.is_empty() && !own {
+        match abandoned_data::is_on_volume(&volume.path, &data_dir) && kept.is_empty() && !own {
             true => Ok(()),
             false => Err(ExecuteError::AnotherVolume),
         }
@@ -435,7 +435,7 @@ impl Executor<'_> {
         let previous = self.instance.kept_data();
         let set_aside = |source| ExecuteError::SetAside { path: data_dir.clone(), source };
         // Complete data of an older incarnation is kept until the copy is complete.
-        let old = self.notes.get().complete.filter(|life| *life != self.instance.config().incarnation);
+        let old = self.notes.get().complete.filter(|incarnation| *incarnation != self.instance.config().incarnation);
         if let Some(old) = old.filter(|old| self.cluster.is_abandoned(*old) && pgstead_nofollow::exists(&data_dir)) {
             tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
             abandoned_data::keep(&data_dir, old).map_err(set_aside)?;
@@ -475,7 +475,9 @@ impl Executor<'_> {
         let record = self.record()?.clone();
         let current = record.current();
         // Take no snapshot if the data is already rewound (though perhaps not started), or if its incarnation is unknown.
-        let Some(old) = self.notes.get().complete.filter(|life| *life != current) else { return Ok(false) };
+        let Some(old) = self.notes.get().complete.filter(|incarnation| *incarnation != current) else {
+            return Ok(false);
+        };
         let noted = self.notes.get().kept.filter(|kept| kept.incarnation == old);
         match noted.map(|kept| kept.state) {
             Some(Keeping::Taken) => return Ok(true),

@@ -22,14 +22,14 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The request for one WAL segment, sent to the node of the member that has it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct LogRequest {
+pub struct WalSegmentRequest {
     pub cluster: ClusterId,
     pub epoch: Epoch,
     pub segment: String,
 }
 
 impl Executor<'_> {
-    pub(super) async fn fetch_log(&mut self, epoch: Epoch, from: MemberId, upto: Position) -> Result<(), ExecuteError> {
+    pub(super) async fn fetch_wal(&mut self, epoch: Epoch, from: MemberId, upto: Position) -> Result<(), ExecuteError> {
         let noted = self.notes.get();
         if noted.promised != epoch {
             return Err(ExecuteError::StalePromise);
@@ -90,10 +90,10 @@ impl Executor<'_> {
         let node = self.cluster.members.get(&from).and_then(|member| record.nodes.get(&member.node));
         let node = node.ok_or_else(|| format!("member {from} is not on any known node"))?;
         let to = PeerAddress { node: node.id, host: node.host.clone(), port: node.port };
-        let request = LogRequest { cluster: self.cluster.id, epoch, segment: segment.name.clone() };
+        let request = WalSegmentRequest { cluster: self.cluster.id, epoch, segment: segment.name.clone() };
         let body = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
         let limit = self.context.peers.with_round_trips(SEGMENT_TIME_MAX, 60, node.id);
-        let answer = self.context.peers.post_json(&to, Lane::Log, "/internal/log", body, limit).await;
+        let answer = self.context.peers.post_json(&to, Lane::Wal, "/internal/log", body, limit).await;
         let answer = answer.map_err(|error| error.to_string())?;
         if answer.status().is_success() {
             return Ok(answer.into_body().to_vec());

@@ -11,7 +11,7 @@ pub const RETRY_LONGEST: Duration = Duration::from_secs(5);
 /// Remembers the last failed step until the agent chooses a different one. A failed removal of that step's partial data has its own
 /// backoff.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct RetryBackoff {
     failed: Option<Failed>,
     discard: Option<Failed>,
 }
@@ -24,7 +24,7 @@ struct Failed {
     retry_at: Tick,
 }
 
-impl Pace {
+impl RetryBackoff {
     pub fn may_begin(&mut self, step: Step, now: Tick) -> bool {
         if step == Step::DiscardPartial {
             // Removing partial data prepares the retry of the failed step, so it does not reset that step's backoff.
@@ -64,7 +64,7 @@ impl Pace {
     }
 
     /// Forgets all failures, because the agent has no step for the member.
-    pub fn rests(&mut self) {
+    pub fn reset(&mut self) {
         *self = Self::default();
     }
 
@@ -95,54 +95,54 @@ mod tests {
 
     #[test]
     fn waits_grow_to_the_longest() {
-        let (mut pace, mut now) = (Pace::default(), Tick::now());
+        let (mut backoff, mut now) = (RetryBackoff::default(), Tick::now());
         let mut waits = Vec::new();
         for _ in 0..8 {
-            assert!(pace.may_begin(Step::InitDatabase, now));
-            pace.failed(Step::InitDatabase, "no room".into(), now);
-            assert!(!pace.may_begin(Step::InitDatabase, now));
-            waits.push(pace.wait(now).unwrap().as_millis());
-            now = now + pace.wait(now).unwrap();
+            assert!(backoff.may_begin(Step::InitDatabase, now));
+            backoff.failed(Step::InitDatabase, "no room".into(), now);
+            assert!(!backoff.may_begin(Step::InitDatabase, now));
+            waits.push(backoff.wait(now).unwrap().as_millis());
+            now = now + backoff.wait(now).unwrap();
         }
         assert_eq!(waits, [200, 400, 800, 1600, 3200, 5000, 5000, 5000]);
-        pace.succeeded(Step::InitDatabase);
-        assert_eq!((pace.wait(now), pace.attempt(Step::InitDatabase)), (None, 1));
+        backoff.succeeded(Step::InitDatabase);
+        assert_eq!((backoff.wait(now), backoff.attempt(Step::InitDatabase)), (None, 1));
     }
 
     /// Without this rule, an `initdb` that failed at once was retried twenty times per second.
     #[test]
     fn what_a_failed_step_has_left_is_removed_at_once_and_the_step_still_waits() {
-        let (mut pace, now) = (Pace::default(), Tick::now());
+        let (mut backoff, now) = (RetryBackoff::default(), Tick::now());
         for step in [Step::InitDatabase, Step::Clone] {
-            pace.rests();
-            assert!(pace.may_begin(step, now));
-            pace.failed(step, "no room".into(), now);
-            assert!(pace.may_begin(Step::DiscardPartial, now));
-            assert_eq!(pace.attempt(Step::DiscardPartial), 1);
-            pace.succeeded(Step::DiscardPartial);
-            assert!(!pace.may_begin(step, now));
-            assert_eq!(pace.attempt(step), 2);
+            backoff.reset();
+            assert!(backoff.may_begin(step, now));
+            backoff.failed(step, "no room".into(), now);
+            assert!(backoff.may_begin(Step::DiscardPartial, now));
+            assert_eq!(backoff.attempt(Step::DiscardPartial), 1);
+            backoff.succeeded(Step::DiscardPartial);
+            assert!(!backoff.may_begin(step, now));
+            assert_eq!(backoff.attempt(step), 2);
         }
     }
 
     #[test]
     fn another_step_is_not_kept_waiting_and_ends_the_wait() {
-        let (mut pace, now) = (Pace::default(), Tick::now());
-        pace.failed(Step::Clone, "refused".into(), now);
-        assert!(pace.may_begin(Step::Fence, now));
-        assert!(pace.may_begin(Step::Clone, now));
+        let (mut backoff, now) = (RetryBackoff::default(), Tick::now());
+        backoff.failed(Step::Clone, "refused".into(), now);
+        assert!(backoff.may_begin(Step::Fence, now));
+        assert!(backoff.may_begin(Step::Clone, now));
     }
 
     #[test]
     fn a_removal_that_fails_waits_as_well_and_the_step_after_it_is_not_forgotten() {
-        let (mut pace, now) = (Pace::default(), Tick::now());
-        pace.failed(Step::Clone, "refused".into(), now);
-        pace.failed(Step::DiscardPartial, "read-only".into(), now);
-        assert!(!pace.may_begin(Step::DiscardPartial, now));
-        assert_eq!((pace.attempt(Step::DiscardPartial), pace.attempt(Step::Clone)), (2, 2));
-        pace.succeeded(Step::DiscardPartial);
-        assert!(!pace.may_begin(Step::Clone, now));
-        pace.succeeded(Step::Clone);
-        assert_eq!(pace.wait(now), None);
+        let (mut backoff, now) = (RetryBackoff::default(), Tick::now());
+        backoff.failed(Step::Clone, "refused".into(), now);
+        backoff.failed(Step::DiscardPartial, "read-only".into(), now);
+        assert!(!backoff.may_begin(Step::DiscardPartial, now));
+        assert_eq!((backoff.attempt(Step::DiscardPartial), backoff.attempt(Step::Clone)), (2, 2));
+        backoff.succeeded(Step::DiscardPartial);
+        assert!(!backoff.may_begin(Step::Clone, now));
+        backoff.succeeded(Step::Clone);
+        assert_eq!(backoff.wait(now), None);
     }
 }

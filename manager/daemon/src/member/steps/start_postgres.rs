@@ -2,8 +2,8 @@
 //! previous ones. The controller is told, so that it restarts no other member with the new settings.
 
 use super::execute::{ExecuteError, Executor};
-use crate::member::at_rest;
 use crate::member::checks::postgres_versions::VersionWatch;
+use crate::member::is_steady;
 use crate::member_state::notes::{Notes, RefusedSettings};
 use pgstead_replication::instance::{InstanceConfig, StartAs, extract_error_text};
 use pgstead_replication::{Instance, InstanceError};
@@ -86,7 +86,7 @@ impl SettingsWatch {
         notes: &Notes,
         seen: &MemberReport,
     ) -> Option<SettingsSeen> {
-        if !at_rest(seen) || !cluster.is_confirmed() {
+        if !is_steady(seen) || !cluster.is_confirmed() {
             return None;
         }
         let asked = cluster.spec.effective_settings();
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_of_the_spec_give_way_to_the_ones_before_and_others_stay() {
+    fn previous_settings_replace_those_of_the_spec_and_others_stay() {
         let of = |all: &[(&str, &str)]| {
             all.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect::<Settings>()
         };

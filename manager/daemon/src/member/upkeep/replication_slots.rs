@@ -1,10 +1,10 @@
 //! Maintains and reports a member's replication slots while the cluster is steady, and sets the amount of WAL that a slot may retain.
 
-use crate::member::at_rest;
-use crate::member::checks::connection_slots::PlaceWatch;
+use crate::member::checks::connection_slots::ConnectionSlotWatch;
 use crate::member::checks::inherited_prepared::InheritedPrepared;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::{self, SetupError};
+use crate::member::is_steady;
 use crate::member_state::notes::Notes;
 use crate::pki::sha256_hex;
 use pgstead_agent::wal_budget::{Space, calc_wal_budget};
@@ -21,21 +21,21 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// How often the slots are checked. Retained WAL grows gradually, and findings about slots are read by people, so seconds are enough.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// How often a standby advances the slots that it keeps for other members. It acts at once if the set of slots is wrong.
-const MOVE_EVERY: Duration = Duration::from_secs(60);
+const ADVANCE_EVERY: Duration = Duration::from_secs(60);
 /// The shorter interval during a rolling restart, or while a synchronized slot is still temporary. The leader is stopped only when the
 /// standbys report copies of its slots.
-const LOOK_SOON: Duration = Duration::from_secs(1);
+const CHECK_SOON: Duration = Duration::from_secs(1);
 /// The Postgres setting that enforces the WAL budget of slots.
 const SETTING: &str = "max_slot_wal_keep_size";
 /// The WAL budget of slots until the volume's free space has been measured.
-const SHARE_FIRST: Bytes = Bytes(4 << 30);
+const BUDGET_INITIAL: Bytes = Bytes(4 << 30);
 /// The WAL budget of slots is lowered only after free space has been low for this long. Otherwise a large sort or a temporary copy could
 /// invalidate a slot permanently.
 const LOWER_AFTER: Duration = Duration::from_secs(600);
 /// With less free space than this, the WAL budget of slots is lowered at once.
-const ROOM_LITTLE: Bytes = Bytes(1 << 30);
+const FREE_SPACE_LOW: Bytes = Bytes(1 << 30);
 
 /// The state of a member's slot maintenance between two checks.
 pub struct SlotWatch {
@@ -46,35 +46,35 @@ pub struct SlotWatch {
     /// Logical slots whose consumer was seen ahead of this leader's WAL. They are remembered, because new WAL soon hides the gap.
     ahead: BTreeSet<String>,
     /// The WAL budget of slots, calculated from the volume's free space.
-    share: Bytes,
+    budget_measured: Bytes,
     /// Since when the free space has called for a lower WAL budget.
     lower_since: Option<Tick>,
     /// The WAL budget in Postgres' configuration. It follows the calculated budget only while the cluster is steady.
-    told: Bytes,
+    budget_applied: Bytes,
     /// When this standby last advanced the slots that it keeps for other members.
     moved: Option<Tick>,
     /// This check and the next run together with the slot check, so they also pause during a failover.
-    pub places: PlaceWatch,
+    pub connections: ConnectionSlotWatch,
     pub prepared: InheritedPrepared,
 }
 
 impl SlotWatch {
     /// Starts with the WAL budget that was saved in the member's notes, so that a restart of the daemon does not change it.
     pub fn found(notes: &Notes) -> Self {
-        Self::of(notes.get().slot_share.unwrap_or(SHARE_FIRST))
+        Self::of(notes.get().slot_share.unwrap_or(BUDGET_INITIAL))
     }
 
-    fn of(share: Bytes) -> Self {
+    fn of(budget_measured: Bytes) -> Self {
         Self {
             looked: None,
             seen: None,
             moving: None,
             ahead: BTreeSet::new(),
-            share,
+            budget_measured,
             lower_since: None,
-            told: share,
+            budget_applied: budget_measured,
             moved: None,
-            places: PlaceWatch::default(),
+            connections: ConnectionSlotWatch::default(),
             prepared: InheritedPrepared::default(),
         }
     }
@@ -83,7 +83,7 @@ impl SlotWatch {
     /// member's promise.
     pub fn settings(&mut self, cluster: &ClusterRecord) -> BTreeMap<String, String> {
         if is_calm(cluster) {
-            self.told = self.share;
+            self.budget_applied = self.budget_measured;
         }
         self.settings_of(&cluster.spec)
     }
@@ -92,7 +92,7 @@ impl SlotWatch {
         let mut settings = spec.effective_settings();
         let budget = match spec.slot_wal_budget {
             WalBudget::Fixed(bytes) => bytes,
-            WalBudget::Auto => self.told,
+            WalBudget::Auto => self.budget_applied,
         };
         if spec.setting(SETTING).is_none() {
             settings.insert(SETTING.to_string(), WalBudget::Fixed(budget).to_string());
@@ -114,34 +114,34 @@ impl SlotWatch {
             self.seen = None;
         }
         let loaded = seen.as_primary().is_none_or(|primary| primary.sync_set.is_some());
-        let quiet = is_calm(cluster) && loaded && at_rest(seen);
+        let quiet = is_calm(cluster) && loaded && is_steady(seen);
         let now = Tick::now();
         let incomplete = self.seen.iter().flat_map(|seen| &seen.slots).any(|slot| slot.synced && slot.temporary);
-        let every = if incomplete || cluster.restart.is_some() { LOOK_SOON } else { LOOK_EVERY };
+        let every = if incomplete || cluster.restart.is_some() { CHECK_SOON } else { CHECK_EVERY };
         if !quiet || self.looked.is_some_and(|at| now.since(at) < every) {
             return self.seen.clone();
         }
         self.looked = Some(now);
         if let Some(space) = free.and_then(|free| measured(seen, free)) {
-            let before = self.share;
-            self.note_room(space, now);
-            if let Err(error) = notes.change(|noted| noted.slot_share = Some(self.share)) {
+            let before = self.budget_measured;
+            self.note_free_space(space, now);
+            if let Err(error) = notes.change(|noted| noted.slot_share = Some(self.budget_measured)) {
                 tracing::debug!(%error, member = %seen.member, "cannot save the WAL limit for slots");
             }
-            if self.share != before {
-                tracing::info!(cluster = %cluster.spec.name, member = %seen.member, free = %space.free, %before, now = %self.share,
+            if self.budget_measured != before {
+                tracing::info!(cluster = %cluster.spec.name, member = %seen.member, free = %space.free, %before, now = %self.budget_measured,
                     "the space on the volume has changed, and so has the WAL limit for slots");
             }
         }
-        self.places.look(instance, cluster, seen).await;
+        self.connections.look(instance, cluster, seen).await;
         self.prepared.look(instance, cluster, seen).await;
         self.keep(instance, cluster, seen, now).await;
-        self.tend(context, instance, cluster, seen).await;
+        self.maintain_logical(context, instance, cluster, seen).await;
         match instance.slots().await {
             Ok(mut slots) => {
                 slots.revision = cluster.revision;
                 self.note_ahead(&mut slots);
-                self.tell_lost(cluster, &slots);
+                self.log_lost(cluster, &slots);
                 self.seen = Some(slots);
             }
             Err(error) => tracing::debug!(%error, "cannot check the slots now"),
@@ -150,16 +150,16 @@ impl SlotWatch {
     }
 
     /// Updates the WAL budget from the free space. An increase applies at once, and a decrease after `LOWER_AFTER`.
-    fn note_room(&mut self, space: Space, now: Tick) {
-        let next = calc_wal_budget(space, self.share);
-        if next < self.share && space.free >= ROOM_LITTLE {
+    fn note_free_space(&mut self, space: Space, now: Tick) {
+        let next = calc_wal_budget(space, self.budget_measured);
+        if next < self.budget_measured && space.free >= FREE_SPACE_LOW {
             let since = *self.lower_since.get_or_insert(now);
             if now.since(since) < LOWER_AFTER {
                 return;
             }
         }
         self.lower_since = None;
-        self.share = next;
+        self.budget_measured = next;
     }
 
     /// On a standby, keeps a physical slot for every other member, so that a failover does not have to create any.
@@ -168,7 +168,7 @@ impl SlotWatch {
         let others = cluster.members.values().filter(|other| other.id != seen.member);
         let others: BTreeSet<Incarnation> = others.map(MemberRecord::current).collect();
         let relayed = cluster.relayed_by(seen.member);
-        if standby.slots == others && self.moved.is_some_and(|at| now.since(at) < MOVE_EVERY) {
+        if standby.slots == others && self.moved.is_some_and(|at| now.since(at) < ADVANCE_EVERY) {
             return;
         }
         match instance.keep_slots(&others, &relayed).await {
@@ -180,7 +180,7 @@ impl SlotWatch {
     }
 
     /// Maintains logical replication: placeholder slots, the consumers' role on a primary, and copies of logical slots on a standby.
-    async fn tend(
+    async fn maintain_logical(
         &mut self,
         context: &NodeContext,
         instance: &Arc<Instance>,
@@ -190,25 +190,25 @@ impl SlotWatch {
         if !instance.is_logical() {
             return;
         }
-        let tend = async {
+        let maintain_logical = async {
             instance.ensure_placeholder_slots().await?;
             match seen.as_primary() {
                 Some(_) => {
                     instance.settle_waiting_consumers().await?;
                     Ok(instance.ensure_consumer_role(consumer(cluster).as_ref()).await?)
                 }
-                None if cluster.postgres_major < 17 => self.move_copies(context, instance, cluster, seen.member),
+                None if cluster.postgres_major < 17 => self.advance_copies(context, instance, cluster, seen.member),
                 None => make_room_for_copies(context, instance, cluster, seen.member).await,
             }
         };
-        if let Err(error) = tend.await {
+        if let Err(error) = maintain_logical.await {
             tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot maintain its logical slots");
         }
     }
 
     /// Advances the standby's copies of logical slots, before Postgres 17. This may take long, so it runs in the background and never
     /// delays a promise.
-    fn move_copies(
+    fn advance_copies(
         &mut self,
         context: &NodeContext,
         instance: &Arc<Instance>,
@@ -245,7 +245,7 @@ impl SlotWatch {
     }
 
     /// Logs each invalidated slot once, in the log of the member's own node.
-    fn tell_lost(&self, cluster: &ClusterRecord, slots: &SlotsSeen) {
+    fn log_lost(&self, cluster: &ClusterRecord, slots: &SlotsSeen) {
         let known =
             |name: &str| self.seen.iter().flat_map(|seen| &seen.slots).any(|slot| slot.lost && slot.name == name);
         for slot in slots.slots.iter().filter(|slot| slot.lost && !known(&slot.name)) {
@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_spec_comes_before_the_share_and_a_setting_of_the_spec_before_both() {
+    fn a_fixed_budget_overrides_the_measured_one_and_a_setting_overrides_both() {
         let watch = SlotWatch::of(Bytes(3 << 29));
         let mut spec = ClusterSpec::named("app");
         assert_eq!(watch.settings_of(&spec)[SETTING], "1536MB");
@@ -310,12 +310,12 @@ mod tests {
     }
 
     #[test]
-    fn a_daemon_that_was_killed_goes_on_with_the_share_that_it_had() {
+    fn a_restarted_daemon_keeps_the_measured_budget() {
         let dir = tempfile::tempdir().unwrap();
         let notes = || Notes::open(dir.path(), pgstead_types::MemberId::from_u128(7)).unwrap();
-        assert_eq!(SlotWatch::found(&notes()).told, SHARE_FIRST);
+        assert_eq!(SlotWatch::found(&notes()).budget_applied, BUDGET_INITIAL);
         notes().change(|noted| noted.slot_share = Some(Bytes(24 << 30))).unwrap();
-        assert_eq!(SlotWatch::found(&notes()).told, Bytes(24 << 30));
+        assert_eq!(SlotWatch::found(&notes()).budget_applied, Bytes(24 << 30));
     }
 
     #[test]
@@ -324,21 +324,21 @@ mod tests {
         let room = |free: u64| Space { free: gib(free), wal: Bytes(0) };
         let begin = Tick::from_millis(1);
         let mut watch = SlotWatch::of(gib(8));
-        watch.note_room(room(40), begin);
-        assert_eq!(watch.share, gib(8));
-        watch.note_room(room(20), begin);
-        watch.note_room(room(20), begin + LOWER_AFTER / 2);
-        assert_eq!(watch.share, gib(8), "a sort");
+        watch.note_free_space(room(40), begin);
+        assert_eq!(watch.budget_measured, gib(8));
+        watch.note_free_space(room(20), begin);
+        watch.note_free_space(room(20), begin + LOWER_AFTER / 2);
+        assert_eq!(watch.budget_measured, gib(8), "a sort");
         // Free space recovers in between, which restarts the wait.
-        watch.note_room(room(40), begin + LOWER_AFTER / 2);
-        watch.note_room(room(20), begin + LOWER_AFTER);
-        assert_eq!(watch.share, gib(8));
-        watch.note_room(room(20), begin + LOWER_AFTER * 2);
-        assert_eq!(watch.share, gib(4));
+        watch.note_free_space(room(40), begin + LOWER_AFTER / 2);
+        watch.note_free_space(room(20), begin + LOWER_AFTER);
+        assert_eq!(watch.budget_measured, gib(8));
+        watch.note_free_space(room(20), begin + LOWER_AFTER * 2);
+        assert_eq!(watch.budget_measured, gib(4));
         // A nearly full volume lowers the budget at once, and more free space raises it at once.
-        watch.note_room(Space { free: Bytes(ROOM_LITTLE.0 - 1), wal: Bytes(0) }, begin + LOWER_AFTER * 2);
-        assert_eq!(watch.share, Bytes(512 << 20));
-        watch.note_room(room(100), begin + LOWER_AFTER * 2);
-        assert_eq!(watch.share, gib(24));
+        watch.note_free_space(Space { free: Bytes(FREE_SPACE_LOW.0 - 1), wal: Bytes(0) }, begin + LOWER_AFTER * 2);
+        assert_eq!(watch.budget_measured, Bytes(512 << 20));
+        watch.note_free_space(room(100), begin + LOWER_AFTER * 2);
+        assert_eq!(watch.budget_measured, gib(24));
     }
 }

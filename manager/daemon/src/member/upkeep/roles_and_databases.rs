@@ -2,7 +2,7 @@
 //! change of the record. It also checks periodically whether a password was changed with SQL.
 
 use super::recreated_objects::Recreated;
-use crate::member::at_rest;
+use crate::member::is_steady;
 use pgstead_replication::instance::{ObjectsWanted, PasswordsSeen};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::objects::ObjectsSeen;
@@ -16,9 +16,9 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 /// How often roles, databases and passwords are checked while the record does not change.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const CHECK_EVERY: Duration = Duration::from_secs(60);
 /// How soon a check is retried after a temporary error. A statement that Postgres refused waits for the next regular check.
-const AGAIN: Duration = Duration::from_secs(5);
+const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 struct Ensured {
     seen: Result<ObjectsSeen, InstanceError>,
@@ -34,7 +34,7 @@ pub struct ObjectsWatch {
     seen: Option<(Epoch, ObjectsSeen)>,
     passwords: PasswordsSeen,
     /// The check that is running in the background.
-    looking: Option<JoinHandle<Ensured>>,
+    running_check: Option<JoinHandle<Ensured>>,
     /// When the last check began, and the cluster's revision at that time.
     last: Option<(Tick, u64)>,
     failed: bool,
@@ -50,27 +50,27 @@ impl ObjectsWatch {
         report: &MemberReport,
         done: &Arc<Notify>,
     ) -> Option<ObjectsSeen> {
-        if let Some(ended) = self.looking.take_if(|looking| looking.is_finished()) {
+        if let Some(ended) = self.running_check.take_if(|running_check| running_check.is_finished()) {
             self.note(cluster, ended.await);
         }
         let leads = cluster.is_confirmed()
             && cluster.leadership.leader() == Some(report.member)
             && report.as_primary().is_some_and(|primary| primary.epoch == Some(cluster.epoch));
-        if !leads || !at_rest(report) {
+        if !leads || !is_steady(report) {
             self.seen = None;
             self.last = None;
             self.recreated.on_standby();
             return None;
         }
         let now = Tick::now();
-        let every = if self.failed { AGAIN } else { LOOK_EVERY };
+        let every = if self.failed { RETRY_AFTER } else { CHECK_EVERY };
         let due = self.last.is_none_or(|(at, revision)| {
             let is_news = revision != cluster.revision && !self.failed;
             is_news || now.since(at) >= every
         });
-        if due && self.looking.is_none() && has_own_passwords(instance, cluster, report).await {
+        if due && self.running_check.is_none() && has_own_passwords(instance, cluster, report).await {
             self.last = Some((now, cluster.revision));
-            self.looking = Some(self.begin(instance, cluster, done));
+            self.running_check = Some(self.begin(instance, cluster, done));
         }
         let (_, seen) = self.seen.as_ref().filter(|(epoch, _)| *epoch == cluster.epoch)?;
         Some(ObjectsSeen { recreated: self.recreated.unrecorded(), ..seen.clone() })

@@ -109,10 +109,15 @@ impl Seen {
 }
 
 /// The finding for a member whose WAL is on the data volume although the spec asks for a separate WAL volume.
-pub fn no_wal(spec: &ClusterSpec, member: &MemberRecord, volume: &Volume, keeps_apart: Support) -> Option<Finding> {
+pub fn no_wal(
+    spec: &ClusterSpec,
+    member: &MemberRecord,
+    volume: &Volume,
+    wal_volume_support: Support,
+) -> Option<Finding> {
     let asked = spec.wal_volume_size.filter(|_| volume.wal.is_none())?;
     let name = &member.name;
-    let why = match keeps_apart {
+    let why = match wal_volume_support {
         Support::Unsupported { why } => format!("its pool cannot provide one: {why}"),
         Support::Offered => {
             format!(
@@ -270,8 +275,8 @@ fn wanted(spec: &ClusterSpec, part: Part, size: Bytes, free: Option<Bytes>) -> O
     }
     let limit = spec.volume_limit.map_or(Bytes(0), |limit| limit.0);
     let low = free.filter(|free| spec.volume_growth.is_low(size, *free));
-    let by_itself = low.map(|_| spec.volume_growth.grown(size).min(limit));
-    asked.max(by_itself).filter(|to| *to > size)
+    let automatic = low.map(|_| spec.volume_growth.grown(size).min(limit));
+    asked.max(automatic).filter(|to| *to > size)
 }
 
 #[cfg(test)]
@@ -317,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_volume_grows_to_what_is_asked_for_and_never_by_itself() {
+    fn a_wal_volume_grows_to_the_size_in_the_spec_and_never_automatically() {
         let growth = Growth::default();
         growth.opened(Some(&volume(Some(20))), true);
         assert_eq!((growth.size(Part::Data), growth.size(Part::Wal)), (Some(Bytes(100 * GIB)), Some(Bytes(20 * GIB))));
@@ -330,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_without_the_log_volume_that_was_asked_for_is_told_of() {
+    fn a_missing_wal_volume_is_reported() {
         let plain = ClusterSpec::named("app");
         let asked = ClusterSpec { wal_volume_size: "20GB".parse().ok(), ..plain.clone() };
         let told = |spec, wal, support| no_wal(spec, &member(), &volume(wal), support).map(|finding| finding.message);
@@ -341,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn it_grows_to_what_is_asked_for_and_never_shrinks() {
+    fn a_volume_grows_to_the_size_in_the_spec_and_never_shrinks() {
         assert_eq!(to(&spec(Some("100GB"), None), 80, 50), Some(100));
         assert_eq!(to(&spec(Some("100GB"), None), 100, 1), None);
         assert_eq!(to(&spec(Some("100GB"), None), 120, 1), None);
@@ -350,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nearly_full_one_grows_by_itself_up_to_its_limit() {
+    fn a_nearly_full_volume_grows_automatically_up_to_its_limit() {
         let spec = spec(Some("100GB"), Some("200GB"));
         assert_eq!(to(&spec, 100, 20), None);
         assert_eq!(to(&spec, 100, 19), Some(125));
@@ -362,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_full_and_may_not_grow_is_told_of() {
+    fn a_full_volume_that_may_not_grow_is_reported() {
         let member = member();
         let growth = Growth::default();
         growth.opened(Some(&volume(None)), true);
