@@ -265,7 +265,7 @@ async fn slot_sync_settings_are_loaded_only_after_a_restart() {
         assert_eq!(member.instance.slots().await.unwrap().logical, Some(false));
     }
     assert!(!shown(&two, "primary_conninfo").await.contains("dbname"));
-    assert_eq!(two.instance.receiver_pid().await, receiver, "its stream was begun anew for nothing");
+    assert_eq!(two.instance.receiver_pid().await, receiver, "the WAL receiver was restarted needlessly");
     // A restarted daemon must also know that this Postgres was started without slot synchronization.
     let two = two.reopened().await;
     two.instance.reload().await.unwrap();

@@ -23,7 +23,7 @@ async fn a_switchover_is_checked_by_a_dry_run_performed_and_undone() -> anyhow::
     bed.pgstead(&["cluster", "switchover", "app", "--undo"]).await?.output()?;
     let back = bed.wait_healthy("app", LATER).await?;
     ensure!(back.leader.as_ref().is_some_and(|leader| leader.name == first), "{:?}", back.leader);
-    ensure!(back.members.iter().all(|member| member.incarnation == 1), "made anew: {:?}", back.members);
+    ensure!(back.members.iter().all(|member| member.incarnation == 1), "rebuilt: {:?}", back.members);
     Ok(())
 }
 

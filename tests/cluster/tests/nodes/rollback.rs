@@ -93,7 +93,7 @@ async fn a_cluster_is_rolled_back_while_clients_write_and_the_rollback_is_undone
     ensure!(gap < HOLD, "for {gap:?} nobody was acknowledged anything");
     ensure!(count(&app).await? == 1000, "it is not what it was");
     let after = bed.connection("app").await?;
-    ensure!(after.password == before.password && after.ca_pem == before.ca_pem, "clients have to be configured anew");
+    ensure!(after.password == before.password && after.ca_pem == before.ca_pem, "clients have to be reconfigured");
     let view = bed.wait_healthy("app", LATER).await?;
     ensure!(view.members.len() == 3 && view.members.iter().all(|one| one.name.starts_with("app-")), "{view:?}");
     is_closed(&bed, "app-kept").await?;

@@ -31,7 +31,7 @@ async fn a_switchover_reaches_its_target_and_the_old_leader_streams_without_a_re
     let after = bed.nothing_is_lost(writers).await?;
     ensure!(after.leader.as_ref().is_some_and(|now| now.name != leader.name), "{} leads still", leader.name);
     for (old, new) in before.members.iter().zip(&after.members) {
-        ensure!(old.incarnation == new.incarnation, "{} was made anew for a planned change", new.name);
+        ensure!(old.incarnation == new.incarnation, "{} was rebuilt for a planned change", new.name);
     }
     Ok(())
 }
@@ -58,6 +58,6 @@ async fn a_restart_under_load_touches_every_member_and_loses_nothing() -> anyhow
     for (node, time) in &before {
         ensure!(after.get(node).is_some_and(|new| new > time), "node {node} was not restarted: {before:?} {after:?}");
     }
-    ensure!(view.members.iter().all(|member| member.incarnation == 1), "a member was made anew: {:?}", view.members);
+    ensure!(view.members.iter().all(|member| member.incarnation == 1), "a member was rebuilt: {:?}", view.members);
     Ok(())
 }
