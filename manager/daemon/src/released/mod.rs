@@ -1,5 +1,5 @@
-//! Scripts and configurations that were written for a released version go on working. `commands.txt` of a release has each command and what it
-//! takes, made by its binary's own help (`commands.py path/to/pgstead`); `node.toml` has every key that its configuration knew.
+//! Tests that scripts and configurations written for a released version still work. `commands.txt` of a release lists each command and its
+//! arguments, generated from that binary's help (`commands.py path/to/pgstead`). `node.toml` has every key that the release knew.
 
 use crate::Cli;
 use crate::host::config::NodeConfig;

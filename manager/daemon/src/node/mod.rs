@@ -1,0 +1,103 @@
+//! `pgstead node run`: starts the parts of the daemon in the order in which they need each other, and stops them again.
+
+mod local_host;
+mod pools;
+mod record;
+mod services;
+
+use crate::gateway::process::GatewayHealth;
+use crate::host::config::NodeConfig;
+use crate::member_state::instances::Instances;
+use crate::network::reachability::Reachability;
+use anyhow::bail;
+use local_host::LocalHost;
+use pgstead_consensus::{Consensus, TokioRuntime};
+use services::Services;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+/// How long a stopping daemon waits for its server, and then again for the supervisor of its members.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs the daemon until it is told to stop. Postgres, the guards and the gateway keep running after that.
+pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
+    // `host` holds the lock on the data directory. It comes first, so that it is dropped last.
+    let host = LocalHost::open(config).await?;
+    let listener = host.listen().await?;
+    let drivers = pools::open_drivers(&host).await?;
+
+    let peers = host.peers()?;
+    let consensus = record::open(&host, peers.clone()).await?;
+    if consensus.record().removed_nodes.contains(&host.identity.node) {
+        bail!(Removed);
+    }
+    let reachability = Reachability::default();
+    let address = services::certify_address(&host, &consensus, &peers, &reachability)?;
+    let (stopping, stop) = watch::channel(false);
+    let (controller, close_listeners) = services::start_controller(&host, &consensus, &peers, &stop);
+
+    let instances = Instances::default();
+    let revision = record::publish_revision(&consensus);
+    let storage = pools::assemble(&host, drivers, &consensus, &instances);
+    let services = Services::new(&host, &consensus, peers, reachability, controller, instances, &storage);
+    let backend = services.backend(revision);
+    let serving = services.start_server(listener, &address, &backend, close_listeners, &stop)?;
+
+    record::found_deployment(&host, &consensus).await?;
+    services.start_network_tasks(address, &stop);
+    services.start_controller_tasks(&stop);
+    services.start_operations_and_backups(backend, &stop);
+
+    let gateway = GatewayHealth::default();
+    let session = services::new_session()?;
+    services.start_software_listing(&stop);
+    let members = services.start_pools_and_members(session, &stop)?;
+    let removed = services.peers.removed();
+    services.start_reporter(session, &gateway, &stop);
+    services::start_gateway(&host, &consensus, &gateway, &stop);
+
+    announce_ready(&host);
+    let outcome = wait_for_stop(&consensus, removed).await;
+    if outcome.as_ref().is_err_and(|why| why.is::<Removed>()) {
+        gateway.end().await;
+    }
+    let _ = stopping.send(true);
+    let _ = tokio::time::timeout(STOP_TIMEOUT, serving).await;
+    let _ = tokio::time::timeout(STOP_TIMEOUT, members).await;
+    consensus.stop().await;
+    tracing::info!("the daemon has stopped; its Postgres, guards and gateway keep running");
+    outcome
+}
+
+fn announce_ready(host: &LocalHost) {
+    let LocalHost { config, identity, .. } = host;
+    // Tell systemd that the start has finished. Without a service manager, this call does nothing.
+    let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+    tracing::info!(node = %identity.node, name = %config.name, "the daemon runs on {}:{}", config.host, config.port);
+}
+
+/// The node has been removed from the deployment. It learns that from the record, or from another node's response, because the Raft
+/// entry that removes it may never reach it.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this node was removed from the deployment, so its daemon and gateway are stopping. To use this host again, \
+     join it as a new node: run `pgstead token create` on another node, then `pgstead node join` here, with an \
+     empty data_dir"
+)]
+pub struct Removed;
+
+/// Returns `Ok` on SIGTERM or SIGINT, and an error if the node was removed or its Raft has failed.
+async fn wait_for_stop(consensus: &Consensus<TokioRuntime>, mut removed: watch::Receiver<bool>) -> anyhow::Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let (mut record, me) = (consensus.watch_record(), consensus.node());
+    tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+        Ok(_) = removed.wait_for(|removed| *removed) => bail!(Removed),
+        Ok(_) = record.wait_until(|record| record.removed_nodes.contains(&me)) => bail!(Removed),
+        // Raft stops on a full disk, or on a log entry from a newer version. The daemon must not continue with a frozen record.
+        why = consensus.stopped() => bail!("this node cannot take part in the record any more: {why}"),
+    }
+}
