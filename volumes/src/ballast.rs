@@ -1,4 +1,4 @@
-//! Room that is set aside while there is some, and given back by a person when a pool is full: the time to find out what fills it.
+//! Ballast is disk space that is reserved in advance. An operator releases it when a pool is full, to gain time to find the cause.
 
 pub mod error;
 
@@ -10,24 +10,24 @@ use std::io;
 
 pub use error::BallastError;
 
-/// Sets so much of a folder's disk aside. As often as it is called there is so much; beside a daemon that uses the pool.
+/// Reserves ballast in a directory pool. The call is idempotent, and may run while a daemon uses the pool.
 pub async fn reserve_in_dir(pool: DirConfig, size: Bytes) -> Result<Bytes, BallastError> {
     let path = pool.path.clone();
     let made = tokio::task::spawn_blocking(move || dir::ballast::reserve(&pool, size)).await;
     made.map_err(|error| BallastError::Io { path, source: io::Error::other(error) })?
 }
 
-/// Sets so much of a group aside.
+/// Reserves ballast in the volume group of an LVM pool.
 pub async fn reserve_in_group(pool: &LvmConfig, size: Bytes) -> Result<Bytes, BallastError> {
     lvm::ballast::reserve(pool, size).await
 }
 
-/// Gives a folder's disk back what was set aside; how much that was.
+/// Releases the ballast of a directory pool, and returns its size.
 pub fn release_in_dir(pool: &DirConfig) -> Result<Bytes, BallastError> {
     dir::ballast::release(pool)
 }
 
-/// Gives a group back what was set aside. Its pool takes of it when it is relieved next.
+/// Releases the ballast of an LVM pool to its volume group. The next extension of the thin pool can use the space.
 pub async fn release_in_group(pool: &LvmConfig) -> Result<Bytes, BallastError> {
     lvm::ballast::release(pool).await
 }

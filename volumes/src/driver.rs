@@ -1,5 +1,5 @@
-//! The trait that every kind of storage implements, and its words. Written so that LVM, whose volumes must be activated
-//! and mounted before use and whose every answer comes from a slow program, fits it as well as plain directories do.
+//! The trait that every storage driver implements, and its result types. It fits plain directories as well as LVM, whose volumes must be
+//! activated and mounted before use, and whose every answer comes from a slow program.
 
 use crate::lvm::keys::KeyError;
 use crate::snapshot::{Forking, NewSnapshot, Snapshot, Snapshotted};
@@ -11,83 +11,85 @@ use pgstead_types::{Bytes, SnapshotId, VolumeId};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// One pool of one node. Every call may be repeated: the second one finds the work done and changes nothing.
+/// One storage pool of one node. Every call is idempotent: a repeated call finds the work done and changes nothing.
 #[async_trait]
 pub trait VolumeDriver: Send + Sync + fmt::Debug {
     /// The driver's name in configuration and messages.
     fn name(&self) -> &'static str;
 
-    /// What this driver offers beyond the methods below. A capability's own methods come with the first driver that
-    /// offers it, so that no driver has to pretend.
+    /// Says whether this driver has an optional capability. A capability's methods are added to the trait together with the first driver
+    /// that supports it.
     fn support(&self, what: Capability) -> Support;
 
-    /// Makes a volume that is complete or not there, whenever the process is killed.
+    /// Creates a volume atomically. If the process is killed, the volume is either complete or absent.
     async fn create(&self, new: NewVolume) -> Result<Creation, VolumeError>;
 
-    /// Makes the volume reachable at its path (LVM activates and mounts it) and describes it; `None` when there is none.
+    /// Makes the volume accessible at its path, which with LVM means activating and mounting it. Returns `None` if the volume does not
+    /// exist.
     async fn open(&self, id: VolumeId) -> Result<Option<Volume>, VolumeError>;
 
-    /// Everything in the pool, read from the storage itself: no note kept elsewhere is trusted.
+    /// Lists the pool's contents. The list is read from the storage itself, never from a separate record.
     async fn list(&self) -> Result<Inventory, VolumeError>;
 
-    /// Takes the volume out of the inventory and, if `how` says so, deletes its data. The tags must be the volume's own.
-    /// Dropping the future stops a long deletion soon; the next call goes on where it stopped.
+    /// Takes the volume out of the inventory and, for a hard removal, deletes its data. `tags` must match the volume's tags.
+    /// Dropping the future stops a long deletion soon, and the next call continues it.
     async fn remove(&self, id: VolumeId, tags: &VolumeTags, how: Removal) -> Result<Removed, VolumeError>;
 
-    /// Makes a part of a volume in use hold as much, its file system included; one that holds as much already is left as it is. A
-    /// growth that is cut short is finished when the volume is opened next.
+    /// Extends a part of a volume and its file system to the size `to`, while it is in use. A part that is large enough is not changed.
+    /// An interrupted extension is finished when the volume is next opened.
     async fn extend(&self, id: VolumeId, part: Part, to: Bytes) -> Result<Extension, VolumeError>;
 
-    /// Takes a copy of a volume in use as it is at one moment, as a power cut then would leave it; or makes a place for a copy that
-    /// the caller makes, who knows what is in the volume. Of a volume with a part for the log it is of two moments, and the caller says
-    /// whether the two fit together. Repeated with its id, it changes nothing once it is finished.
+    /// Takes a crash-consistent snapshot of a volume in use. A driver that cannot do that returns an empty directory, into which the caller
+    /// copies the files. A separate WAL volume is snapshotted after the data, and the caller must check that the two snapshots match.
+    /// Repeating the call for a finished snapshot changes nothing.
     async fn snapshot(&self, new: NewSnapshot) -> Result<Snapshotted, VolumeError>;
 
-    /// The place is filled, and all of it on disk; or its parts fit together. One that is never finished goes with
-    /// [`VolumeDriver::remove_snapshot`], and at the next opening of the pool.
+    /// Completes a snapshot after the caller has copied and synced its files, or has checked that its data and WAL match.
+    /// An unfinished snapshot is deleted by [`VolumeDriver::remove_snapshot`], or when the pool is next opened.
     async fn finish_snapshot(&self, id: SnapshotId) -> Result<Snapshot, VolumeError>;
 
-    /// Makes a volume with what is in a snapshot, and is independent of it from then on; or makes a place for a copy. Complete or not
-    /// there, like any other volume. Repeated with the volume's id, it changes nothing.
+    /// Creates an independent volume from a snapshot, or returns an empty directory into which the caller copies the snapshot.
+    /// Like `create`, the call is atomic, and repeating it with the same volume id changes nothing.
     async fn fork(&self, new: NewVolume, from: SnapshotId) -> Result<Forking, VolumeError>;
 
-    /// The place is filled, and all of it on disk. One that is never finished goes like any unfinished volume.
+    /// Completes a fork after the caller has copied and synced its files. An unfinished fork is deleted like any unfinished volume.
     async fn finish_fork(&self, id: VolumeId) -> Result<Volume, VolumeError>;
 
-    /// All of the pool, in the order in which they were taken.
+    /// Lists all snapshots of the pool, oldest first.
     async fn snapshots(&self) -> Result<Vec<Snapshot>, VolumeError>;
 
-    /// Deletes one; whether it was there. A hard removal of a volume deletes its own.
+    /// Deletes a snapshot, and returns whether it existed. A hard removal of a volume also deletes the volume's snapshots.
     async fn remove_snapshot(&self, id: SnapshotId) -> Result<bool, VolumeError>;
 
-    /// Gives a pool that is getting full more room, where there is some to give; says what it did.
+    /// Extends a pool that is filling up, if spare space exists. Returns a description of the change.
     async fn relieve(&self) -> Result<Option<String>, VolumeError>;
 
-    /// Keeps a copy of what the pool knows of itself and would be lost with, in a folder elsewhere that is this pool's alone: the newest
-    /// few, on disk when it returns. It may take long, and the pool is in use meanwhile.
+    /// Backs up the pool's metadata, without which its volumes would be lost. `to` is a directory outside the pool that only this pool
+    /// uses.
+    /// The newest few backups are kept, and are synced on return. The call may take long, and the pool stays in use meanwhile.
     async fn back_up(&self, to: &Path) -> Result<BackedUp, VolumeError>;
 
-    /// Gives the newest key to what is encrypted and has an older one: to one volume or snapshot a call, so that whoever calls can say how
-    /// far it is. Keeps copies of what an encrypted volume would be lost with, in a folder elsewhere that is for these alone.
+    /// Rotates one encrypted volume or snapshot to the newest key. One per call lets the caller report progress.
+    /// Also backs up the LUKS headers into `headers`, a directory outside the pool that holds nothing else.
     async fn tend_keys(&self, headers: &Path) -> Result<KeysSeen, VolumeError>;
 
-    /// The pool as a whole, now.
+    /// Returns the pool's current size, usage and state.
     async fn usage(&self) -> Result<Usage, VolumeError>;
 
-    /// What [`Self::usage`], [`Self::list`] and [`Self::snapshots`] say, at once: a driver whose answers come from a slow program runs it once.
+    /// Returns [`Self::usage`], [`Self::list`] and [`Self::snapshots`] together, so that the LVM driver needs to run `lvs` only once.
     async fn look(&self) -> Result<Look, VolumeError> {
         let (usage, inventory) = (self.usage().await?, self.list().await?);
         Ok(Look { usage, inventory, snapshots: self.snapshots().await?, wants_room: true })
     }
 }
 
-/// What storage holds of a volume that was not there a moment ago.
+/// What remains in a pool of a volume that an earlier lookup did not find.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Left {
     Nothing,
-    /// A removal was cut short, or a creation, which may have been a long copy.
+    /// An interrupted removal or creation has left data behind. An interrupted creation may have been a large copy.
     Remains,
-    /// It is there after all, whole.
+    /// The volume exists after all, and has not been removed.
     Whole,
 }
 
@@ -101,19 +103,19 @@ pub async fn left_of(driver: &dyn VolumeDriver, id: VolumeId) -> Result<Left, Vo
     Ok(if remains { Left::Remains } else { Left::Nothing })
 }
 
-/// The answer to a request for a volume.
+/// The result of [`VolumeDriver::create`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Creation {
     Made(Volume),
-    /// An earlier call made it, for the same member.
+    /// An earlier call created the volume for the same member.
     AlreadyThere(Volume),
     Refused(Refusal),
 }
 
-/// The answer to a request for more room.
+/// The result of [`VolumeDriver::extend`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Extension {
-    /// It holds so much, which may be a little more than asked for.
+    /// The volume's size now, which may be slightly more than was requested.
     Holds(Bytes),
     NotThere,
     Refused(Refusal),
@@ -122,68 +124,68 @@ pub enum Extension {
     },
 }
 
-/// How far a removal goes.
+/// Whether removing a volume also deletes its data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Removal {
-    /// Set aside: out of the inventory, the data kept until a hard removal.
+    /// Moves the volume into the trash. The data is kept until a hard removal.
     Soft,
-    /// Set aside, then deleted.
+    /// Moves the volume into the trash, and then deletes it.
     Hard,
 }
 
-/// What a removal has come to.
+/// The result of [`VolumeDriver::remove`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Removed {
-    /// It was not there, and nothing of it was set aside.
+    /// Neither the volume nor any trash with its id existed.
     NotThere,
-    /// Its data is kept, out of the inventory.
+    /// The volume is in the trash: it is out of the inventory, but its data is kept.
     SetAside,
-    /// Nothing of it is left.
+    /// The volume and all its data are deleted.
     Deleted,
     Refused(Refusal),
 }
 
-/// What a backup has come to.
+/// The result of a backup of a pool's metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BackedUp {
-    /// It knows nothing but what its volumes say themselves.
+    /// The pool has no metadata to back up: it is a directory, or a thin pool without volumes.
     NothingToKeep,
-    /// The last one says the same.
+    /// The metadata equals the previous backup, so no new backup was kept.
     Unchanged,
     Written(PathBuf),
 }
 
-/// What is encrypted in a pool, and how far a change of its keys is.
+/// The state of a pool's encrypted volumes, and the progress of a key rotation.
 #[derive(Debug, Default)]
 pub struct KeysSeen {
-    /// Volumes, removed ones and snapshots.
+    /// The number of encrypted volumes, including removed volumes and snapshots.
     pub encrypted: usize,
-    /// The number of the key that all are to have.
+    /// The number of the newest key, to which all volumes are rotated.
     pub newest: Option<u32>,
-    /// How many have an older one yet.
+    /// How many volumes and snapshots still have an older key.
     pub pending: usize,
-    /// One was given the newest key by this call.
+    /// This call rotated one volume or snapshot to the newest key.
     pub changed: bool,
-    /// What could not be given the newest key.
+    /// The logical volumes whose key rotation failed, each with its error.
     pub fails: Vec<(String, VolumeError)>,
-    /// Volumes that are to be in use and that no key opens.
+    /// An error for each active volume that no key unlocks.
     pub locked: Vec<VolumeError>,
-    /// Why not all headers are kept elsewhere.
+    /// Why the backup of some LUKS headers failed.
     pub headers_fail: Option<VolumeError>,
-    /// Files of keys that nothing in the pool needs any more.
+    /// Key files that no volume or snapshot in the pool needs any more.
     pub not_needed: Vec<PathBuf>,
 }
 
-/// What storage holds.
+/// The volumes and leftovers in a pool.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Inventory {
-    /// In the order of their ids.
+    /// The complete volumes, sorted by id.
     pub volumes: Vec<Volume>,
-    /// What is ours by its name and is not a complete volume.
+    /// Entries that are named like pgstead's volumes but are not complete volumes.
     pub strays: Vec<Stray>,
 }
 
-/// Something left over. It is reported, and removed only on request, or when it never was a volume.
+/// A leftover in a pool. It is reported, and is deleted only on request or if it never became a complete volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stray {
     pub id: VolumeId,
@@ -193,63 +195,63 @@ pub struct Stray {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StrayKind {
-    /// A creation was cut short; it never held data.
+    /// The remains of an interrupted creation, which no member has used.
     Unfinished,
-    /// Removed, its data still there or partly so. Without tags when they are gone already, which go last.
+    /// A removed volume whose data is not fully deleted. `tags` is `None` if the tags, which are deleted last, are gone already.
     SetAside { tags: Option<VolumeTags> },
-    /// A volume by its name whose tags cannot be read or do not fit. A person must look.
+    /// An entry that is named like a volume but whose tags are unreadable or inconsistent. An operator must inspect it.
     Unreadable { why: String },
 }
 
-/// What [`VolumeDriver::usage`], [`VolumeDriver::list`] and [`VolumeDriver::snapshots`] say.
+/// The results of [`VolumeDriver::usage`], [`VolumeDriver::list`] and [`VolumeDriver::snapshots`] together.
 #[derive(Clone, Debug)]
 pub struct Look {
     pub usage: Usage,
     pub inventory: Inventory,
     pub snapshots: Vec<Snapshot>,
-    /// [`VolumeDriver::relieve`] may have something to do.
+    /// The pool may be full enough for [`VolumeDriver::extend_pool`] to extend it.
     pub wants_room: bool,
 }
 
-/// Space in a pool.
+/// The size, usage and state of a pool.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Usage {
     pub total: Bytes,
     pub used: Bytes,
-    /// Free for us; less than `total - used` where the file system reserves some for root.
+    /// The space available to Postgres. It is less than `total - used` if the file system reserves blocks for root.
     pub free: Bytes,
-    /// Of that, what a copy of a whole volume may take: what is left is for what Postgres writes meanwhile.
+    /// The part of `free` that a copy of a whole volume may use. The rest is kept for Postgres' writes during the copy.
     pub spare: Bytes,
-    /// How full its own bookkeeping is, where that has a size of its own.
+    /// How full the thin pool's metadata is. `None` for a directory pool.
     pub metadata_used: Option<Percent>,
-    /// Set aside, for a person to give back.
+    /// Reserved space that an operator can release when the pool is full.
     pub ballast: Bytes,
     pub state: PoolState,
 }
 
-/// What not every driver can do.
+/// A feature that only some volume drivers have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Capability {
-    /// More room for a volume in use.
+    /// A volume can be extended while it is in use.
     Extend,
-    /// A volume that cannot outgrow its size.
+    /// A volume cannot grow beyond its configured size.
     SizeLimit,
-    /// A snapshot of one moment, whatever is written meanwhile, that takes no copy.
+    /// The driver takes atomic snapshots of a volume that is being written, without copying files.
     Snapshot,
-    /// A snapshot, and a volume made from one, share their blocks with what they are of: neither takes long or needs room.
+    /// Snapshots and forks share blocks with their origin, so creating them is fast and needs no space.
     CopyAtOnce,
-    /// A file system of its own for the log.
+    /// A volume can have a separate file system for WAL.
     WalPart,
 }
 
-/// Whether a driver can do it.
+/// Whether a driver has a [`Capability`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Support {
     Offered,
     Unsupported { why: &'static str },
 }
 
-/// Storage did not do what was asked.
+/// Why a storage operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
     #[error("could not {doing} {}", path.display())]

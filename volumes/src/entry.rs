@@ -1,17 +1,17 @@
-//! What a name in a pool stands for, with every driver: only the prefixes differ.
+//! Builds and parses the names of complete, unfinished and removed volumes in a pool. The drivers differ only in their prefixes.
 
 use pgstead_types::VolumeId;
 
-/// Names that are none of these are not ours.
+/// The meaning of a name in a pool. A name that matches no variant is not pgstead's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Entry {
     Volume(VolumeId),
-    /// Being made; it never held data.
+    /// A volume that is being created, and that no member has used.
     Unfinished(VolumeId),
     Trash(VolumeId),
 }
 
-/// How a driver's names begin.
+/// A driver's name prefixes for complete, unfinished and removed volumes.
 pub struct Prefixes {
     pub volume: &'static str,
     pub unfinished: &'static str,
@@ -41,7 +41,7 @@ impl Prefixes {
     }
 }
 
-/// Only the one spelling that we write: other forms of the same UUID would be a second name for one volume.
+/// Parses a volume id only in its canonical spelling. Other spellings of the UUID would give one volume two names.
 fn exact(text: &str) -> Option<VolumeId> {
     text.parse::<VolumeId>().ok().filter(|id| id.to_string() == text)
 }

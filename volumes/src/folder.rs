@@ -1,4 +1,4 @@
-//! What drivers need of folders: a lock that ends with the process, and whether a user can reach one.
+//! Locks a directory for one process, and checks whether a user has permission to reach a directory.
 
 use crate::volume::Owner;
 use rustix::fs::{FlockOperation, flock};
@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Takes a folder for this process alone. `None`: another one has it.
+/// Takes an exclusive `flock` on a directory. Returns `None` if another process holds the lock.
 pub fn lock(path: &Path) -> io::Result<Option<File>> {
     let file = File::open(path)?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -17,8 +17,8 @@ pub fn lock(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// The topmost folder that `owner` may not pass on its way into `folder`. It knows nothing of supplementary groups and
-/// access lists; on a host that relies on them, the execute permission for others is asked for all the same.
+/// Returns the topmost directory on the way into `dir` for which `owner` lacks execute permission. Supplementary groups and ACLs are
+/// ignored, so a host that relies on them must still grant execute permission to others.
 pub fn blocked_at(folder: &Path, owner: Owner) -> io::Result<Option<PathBuf>> {
     if owner.uid == 0 {
         return Ok(None);

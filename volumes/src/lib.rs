@@ -1,5 +1,5 @@
-//! Where members keep their data: one trait for every kind of storage, and the drivers behind it.
-//! It knows nothing of Postgres; whoever removes a volume has first seen that nothing runs in it.
+//! Storage for members' data: the `VolumeDriver` trait, and its drivers for directories and LVM.
+//! The crate knows nothing of Postgres. Before removing a volume, the caller must check that no Postgres runs on it.
 
 mod ballast;
 pub mod dir;

@@ -1,32 +1,32 @@
-//! Snapshots: read-only copies of volumes as they were at one moment.
+//! The types for snapshots, which are read-only copies of a volume at one instant, and for forks.
 
 use crate::volume::{Refusal, Volume, VolumeTags};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId, VolumeId, WallTime};
 use std::path::PathBuf;
 
-/// More of one volume than this make every write to it dearer, and nobody finds the right one.
+/// The most snapshots of one volume. More would make writes to the volume slower, and the right snapshot hard to find.
 pub const SNAPSHOTS_MAX: usize = 100;
 
-/// Of one pool: LVM keeps all that it knows of a group in an area of a megabyte, and a snapshot takes nearly a thousand bytes of it.
+/// The most snapshots in one pool. A volume group's metadata area has 1 MiB, and each snapshot takes nearly 1000 bytes of it.
 pub const SNAPSHOTS_OF_POOL_MAX: usize = 400;
 
-/// A snapshot as asked for.
+/// A request to take a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewSnapshot {
     pub id: SnapshotId,
     pub of: VolumeId,
     pub why: SnapshotWhy,
-    /// When it may go; `None`: when a person says so.
+    /// When the snapshot may be removed automatically. With `None` it stays until an operator removes it.
     pub expires: Option<WallTime>,
 }
 
-/// A snapshot that is there. What it was taken of may be gone.
+/// An existing snapshot. Its origin volume may have been removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Snapshot {
     pub id: SnapshotId,
     pub of: VolumeId,
-    /// Of the volume, then.
+    /// The origin volume's tags at the time of the snapshot.
     pub tags: VolumeTags,
     pub why: SnapshotWhy,
     pub created: WallTime,
@@ -34,34 +34,34 @@ pub struct Snapshot {
     pub size: Bytes,
 }
 
-/// The answer to a request for a snapshot.
+/// The result of a request for a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Snapshotted {
     Made(Snapshot),
-    /// An earlier call made it, of the same volume.
+    /// An earlier call took this snapshot of the same volume.
     AlreadyThere(Snapshot),
-    /// There is no such volume.
+    /// The volume does not exist.
     NotThere,
     Refused(Refusal),
-    /// The storage cannot copy what is written to meanwhile. The caller can, and says when it has.
+    /// The driver cannot snapshot a volume in use. The caller must copy the files and then call `finish_snapshot`.
     ToFill(ToFill),
-    /// It has the data as it was at one moment, and the log of a moment later. Whoever knows what is in them sees whether that log still
-    /// has what the data needs, and finishes the snapshot or removes it.
+    /// The WAL volume was snapshotted shortly after the data. The caller must check that the WAL snapshot still has all WAL that the data
+    /// needs, and then finish or remove the snapshot.
     ToCheck(Snapshot),
 }
 
-/// The answer to a request for a volume made from a snapshot.
+/// The result of a request to create a volume from a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Forking {
     Made(Volume),
-    /// An earlier call made it, for the same member.
+    /// An earlier call created the volume for the same member.
     AlreadyThere(Volume),
     NoSnapshot,
     Refused(Refusal),
     ToFill(ToFill),
 }
 
-/// A copy to be made: all that is in one folder into another, which is there, empty, and has its owner.
+/// A copy that the caller must make: all contents of `from` into `into`, an empty directory that already has the right owner.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ToFill {
     pub from: PathBuf,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::PathBuf;
 
-/// Whose a volume is; kept with the volume itself, so that the inventory can be rebuilt from storage alone.
+/// The member that a volume belongs to. The tags are stored with the volume, so that the inventory can be rebuilt from storage alone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VolumeTags {
     pub deployment: DeploymentId,
@@ -30,20 +30,20 @@ pub struct Owner {
 /// The file systems of a volume.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Part {
-    /// Every volume has it.
+    /// The file system for the data directory, which every volume has.
     Data,
-    /// For the log of a database, where that is to have one of its own: neither fills the other.
+    /// An optional separate file system for WAL, so that WAL and data cannot take each other's space.
     Wal,
 }
 
-/// A volume as asked for.
+/// A request to create a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewVolume {
     pub id: VolumeId,
     pub tags: VolumeTags,
-    /// How much it may hold; `None` leaves it to the pool. Only a driver with [`Capability::SizeLimit`] enforces it.
+    /// The volume's size. With `None` the pool chooses. Only a driver with [`Capability::SizeLimit`] enforces the size.
     pub size: Option<Bytes>,
-    /// How much its part for the log may hold; `None`: it has none. Without [`Capability::WalPart`] it is made without.
+    /// The size of a separate WAL volume, or `None` for no WAL volume. A driver without [`Capability::WalPart`] ignores it.
     pub wal_size: Option<Bytes>,
     pub owner: Owner,
 }
@@ -56,20 +56,21 @@ pub struct Volume {
     pub size: Option<Bytes>,
     pub owner: Owner,
     pub created: WallTime,
-    /// The folder that belongs to the owner, mode 0700: a mount point, or a plain folder.
+    /// The volume's directory, which belongs to `owner` and has mode 0700.
     pub path: PathBuf,
     pub wal: Option<WalPart>,
 }
 
-/// Where a volume has its log apart.
+/// The separate WAL volume of a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WalPart {
-    /// As the volume's own path: the owner's folder. It lies as far from that in a fork, so that relative links stay right.
+    /// The owner's directory in the WAL volume. Its path relative to the data directory is the same in a fork, so relative links stay
+    /// valid.
     pub path: PathBuf,
     pub size: Bytes,
 }
 
-/// Why a volume is not made, grown or removed. The text is for a person.
+/// Why a volume is not created, extended or removed. The messages are written for the operator.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
     #[error("volume {id} belongs to {found}, not to {asked}; it is left alone")]

@@ -1,4 +1,4 @@
-//! The directory driver on a real file system: the promises of every driver, its own checks, and kills in the middle.
+//! Tests the directory driver on a real file system: the driver contract, the checks of a pool's directory, and kills during an operation.
 
 #![expect(clippy::unwrap_used, reason = "a test may end here; clippy only knows that of functions marked as tests")]
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 struct DirBench {
     pool: PathBuf,
-    /// `None` only while the driver is being made anew.
+    /// `None` only while the driver is being reopened.
     driver: Option<DirDriver>,
     _folder: tempfile::TempDir,
 }
@@ -42,7 +42,7 @@ impl Bench for DirBench {
     }
 }
 
-/// Tests must not depend on how full the disk is.
+/// Opens a pool that requires no free space, so that tests do not depend on how full the disk is.
 fn open(pool: &Path) -> Result<DirDriver, PoolError> {
     DirDriver::open(DirConfig { path: pool.into(), free_min: Bytes(0) })
 }
@@ -119,7 +119,7 @@ async fn data_that_is_set_aside_is_deleted_only_for_its_own_member() {
     assert!(matches!(removed, Removed::Refused(Refusal::OtherTags { .. })), "{removed:?}");
     let trash = bench.pool.join(format!(".trash-{}-1", volume.id));
     assert!(trash.join("data/precious").exists());
-    // A deletion that was cut short after the data has no tags left to compare.
+    // A deletion that was interrupted at its very end has left no tags to compare, and is finished anyway.
     fs::remove_dir_all(trash.join("data")).unwrap();
     fs::remove_file(trash.join("volume.json")).unwrap();
     let removed = bench.driver().remove(volume.id, &volume.tags, Removal::Hard).await.unwrap();
@@ -196,13 +196,13 @@ async fn a_removal_that_was_dropped_in_the_middle_is_finished_by_the_next() {
         fs::write(volume.path.join(file.to_string()), "x").unwrap();
     }
     let remove = || bench.driver().remove(volume.id, &volume.tags, Removal::Hard);
-    // Whether the deadline falls before, in or after the deletion, the outcome must be the same.
+    // The outcome must be the same whether the timeout falls before, during or after the deletion.
     let _ = tokio::time::timeout(Duration::from_millis(3), remove()).await;
     remove().await.unwrap();
     assert_eq!(bench.driver().list().await.unwrap(), Default::default());
 }
 
-/// What is killed in the next test.
+/// The workload of the child process that the next test kills.
 async fn make_and_remove_volumes_for_ever(pool: &Path) {
     let driver = open(pool).unwrap();
     for id in 1.. {
@@ -214,7 +214,7 @@ async fn make_and_remove_volumes_for_ever(pool: &Path) {
     }
 }
 
-/// The test starts itself once more, as the process to be killed.
+/// The test runs its own binary again as a child process, and kills that child.
 #[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "only a process of its own can be killed in the middle")]
 async fn a_kill_at_any_moment_leaves_only_whole_volumes() {
@@ -233,7 +233,7 @@ async fn a_kill_at_any_moment_leaves_only_whole_volumes() {
             .kill_on_drop(true)
             .spawn()
             .unwrap();
-        // Odd volumes stay: the round ends once a few of them are there, at a moment that nobody has chosen.
+        // The child keeps volumes with odd ids. Kill it as soon as a given volume exists, at an arbitrary point of its next operation.
         let wanted = VolumeId::from_u128(u128::from(2 * round + 1)).to_string();
         let waited = tokio::time::timeout(Duration::from_secs(60), async {
             while !pool.join(&wanted).exists() {

@@ -1,5 +1,5 @@
-//! Devices come and go with the activation of their volumes. A pool has hidden parts with devices of their own, and LVM activates neither
-//! it nor its volumes while one of those is there alone.
+//! Activates and deactivates logical volumes, which creates and removes their devices. A thin pool has hidden data and metadata sub-volumes
+//! with devices of their own. LVM activates neither the pool nor its thin volumes while a sub-volume is active without the pool.
 
 use crate::client::{Lvm, LvmError};
 use crate::report::{self, BadReport};
@@ -8,13 +8,14 @@ use crate::valid_names::{GroupName, LvPath};
 const COLUMNS: &str = "lv_name,lv_parent,lv_attr";
 
 impl Lvm {
-    /// What an activation or a deactivation of the pool has left that was cut short, or that met a program reading the pool's metadata,
-    /// does not stand in the way.
+    /// Activates a logical volume. If LVM refuses because sub-volumes of an inactive pool are still active, deactivates them and tries
+    /// again.
+    /// Such sub-volumes remain if the pool's activation or deactivation was interrupted, or if a program was reading the pool's metadata.
     pub async fn activate(&self, path: &LvPath) -> Result<(), LvmError> {
         let change =
             || self.change("lvchange").args(["--ignoreactivationskip", "--activate", "y"]).arg(path.to_string());
         let Err(refused) = self.run(&path.group, change()).await else { return Ok(()) };
-        // What it refused for is what a person has to know, whatever else fails.
+        // If this report fails too, return the activation error: the operator needs that error most.
         let listed = self.report("lvs", COLUMNS, &["--all", path.group.as_str()]).await;
         let left_over = listed.ok().and_then(|text| left_over(&text).ok()).unwrap_or_default();
         if left_over.is_empty() {
@@ -27,7 +28,7 @@ impl Lvm {
         self.run(&path.group, change()).await
     }
 
-    /// Refused by LVM while its device is open.
+    /// LVM refuses to deactivate a volume while its device is open.
     pub async fn deactivate(&self, path: &LvPath) -> Result<(), LvmError> {
         self.deactivate_named(&path.group, path.name.as_str()).await
     }
@@ -37,11 +38,11 @@ impl Lvm {
     }
 }
 
-/// Parts of pools that are active while their pool is not. A person who mends a pool activates its parts too: LVM makes those devices
-/// read-only, and they are left alone.
+/// Returns the sub-volumes that are active while their thin pool is not. Read-only sub-volumes are left out: LVM makes the device read-only
+/// when an operator activates a sub-volume for a repair.
 fn left_over(text: &str) -> Result<Vec<String>, BadReport> {
     let rows = report::rows(text, "lv")?;
-    // The places of permission and state in `lv_attr` (lvs(8)). Its device may be there without a table, which is a state of X.
+    // In `lv_attr`, index 1 is the permission and index 4 the state (lvs(8)). A device that exists without a table has state X.
     let attr =
         |row: &report::Row, place: usize| row.text("lv_attr").and_then(|attr| attr.as_bytes().get(place).copied());
     let is_active = |row: &report::Row| attr(row, 4) != Some(b'-');
@@ -50,7 +51,7 @@ fn left_over(text: &str) -> Result<Vec<String>, BadReport> {
     let is_left = |row: &&report::Row| {
         row.text("lv_parent").is_some_and(idle_pool) && is_active(row) && attr(row, 1) != Some(b'R')
     };
-    // LVM puts what is hidden in brackets.
+    // LVM prints the names of hidden volumes in brackets.
     let name = |row: &report::Row| row.text("lv_name").map(|name| name.trim_matches(['[', ']']).to_string());
     Ok(rows.iter().filter(is_left).filter_map(name).collect())
 }

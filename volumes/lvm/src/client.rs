@@ -1,4 +1,4 @@
-//! The commands. Changes to one group wait for each other; reports do not wait for changes.
+//! Runs LVM's commands. Changes to one volume group run one at a time. Reports do not wait for changes.
 
 use crate::device::{self, PhysicalVolume};
 use crate::group::{self, VolumeGroup};
@@ -16,9 +16,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
-/// A change is waited for so long, and then goes on by itself.
+/// How long the caller waits for an LVM command that changes something. After that the command keeps running in the background.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(600);
-/// Older ones have not been tried; Debian 11 has 2.03.11.
+/// Older LVM versions have not been tested. Debian 11 has 2.03.11.
 const VERSION_MIN: Version = Version { major: 2, minor: 3, patch: 11 };
 
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +58,7 @@ pub enum LvmError {
     Stopped(#[source] tokio::task::JoinError),
 }
 
-/// LVM's version, as 2.03.16.
+/// LVM's version, such as 2.03.16.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Version {
     pub major: u32,
@@ -72,7 +72,7 @@ impl fmt::Display for Version {
 }
 impl FromStr for Version {
     type Err = ();
-    /// From what `lvm version` prints.
+    /// Parses the output of `lvm version`.
     fn from_str(said: &str) -> Result<Self, ()> {
         let line = said.lines().find_map(|line| line.trim().strip_prefix("LVM version:")).ok_or(())?;
         let number = line.trim().split(['(', ' ']).next().ok_or(())?;
@@ -82,7 +82,7 @@ impl FromStr for Version {
     }
 }
 
-/// A thin pool as asked for. Sizes are rounded up to whole extents.
+/// A request to create a thin pool. LVM rounds the sizes up to whole extents.
 #[derive(Clone, Debug)]
 pub struct NewThinPool {
     pub path: LvPath,
@@ -92,7 +92,7 @@ pub struct NewThinPool {
     pub tags: BTreeSet<Tag>,
 }
 
-/// A thin volume as asked for.
+/// A request to create a thin volume.
 #[derive(Clone, Debug)]
 pub struct NewThinVolume {
     pub pool: LvPath,
@@ -101,7 +101,7 @@ pub struct NewThinVolume {
     pub tags: BTreeSet<Tag>,
 }
 
-/// A volume that has its room for itself.
+/// A request to create a linear logical volume, whose extents are all allocated at creation.
 #[derive(Clone, Debug)]
 pub struct NewPlainVolume {
     pub path: LvPath,
@@ -109,7 +109,7 @@ pub struct NewPlainVolume {
     pub tags: BTreeSet<Tag>,
 }
 
-/// A copy of a thin volume as it is now. It has none of its tags.
+/// A request for a thin snapshot. The snapshot does not inherit the tags of its origin.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub of: LvPath,
@@ -118,26 +118,26 @@ pub struct Snapshot {
     pub use_as: SnapshotUse,
 }
 
-/// What a copy is for.
+/// Whether a thin snapshot is kept read-only or used as a writable volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotUse {
-    /// It is read-only and inactive, also after a reboot.
+    /// The snapshot is read-only and inactive, also after a reboot.
     Kept,
-    /// It is a volume like any other, and active when it is made.
+    /// The snapshot is an ordinary writable volume, and is active after its creation.
     Written,
 }
 
-/// LVM on this host. Cheap to clone; all clones wait for each other.
+/// The `lvm` program of this host. Cloning is cheap, and all clones share the locks of the volume groups.
 #[derive(Clone, Debug)]
 pub struct Lvm {
     program: PathBuf,
     version: Version,
-    /// One lock per group that was ever changed.
+    /// One lock for each volume group that this process has changed.
     groups: Arc<Mutex<BTreeMap<GroupName, Arc<AsyncMutex<()>>>>>,
 }
 
 impl Lvm {
-    /// Looks for the program and its version.
+    /// Finds the `lvm` program and checks its version.
     pub async fn find() -> Result<Self, LvmError> {
         let program = program::find("lvm").ok_or(LvmError::NoProgram)?;
         let said = Run::new(&program).arg("version").output().await?.stdout;
@@ -155,21 +155,21 @@ impl Lvm {
 
     // --- reports
 
-    /// Every group that this host sees.
+    /// Lists the volume groups that this host sees.
     pub async fn groups(&self) -> Result<Vec<VolumeGroup>, LvmError> {
         Ok(VolumeGroup::read_all(&self.report("vgs", group::COLUMNS, &[]).await?)?)
     }
 
-    /// The one of that name, if there is one.
+    /// Returns the volume group with this name, if it exists.
     pub async fn group(&self, name: &GroupName) -> Result<Option<VolumeGroup>, LvmError> {
-        // By its name alone: a report of all groups waits for each of them, and the activation of another one may take minutes.
+        // Ask for this volume group only. A report of all groups waits for each group's lock, and an activation can hold one for minutes.
         match self.report("vgs", group::COLUMNS, &[name.as_str()]).await {
             Ok(text) => {
                 if let Some(found) = VolumeGroup::read_all(&text)?.pop() {
                     return Ok(Some(found));
                 }
             }
-            // One that is not there is a failure like any other, and so are two of one name.
+            // `vgs` fails in the same way for a missing volume group and for two groups with one name. The full list tells them apart.
             Err(LvmError::Program(ProgramError::Failed { .. })) => {}
             Err(error) => return Err(error),
         }
@@ -182,21 +182,21 @@ impl Lvm {
         Ok(found.pop())
     }
 
-    /// Every volume of a group that is there, but for hidden parts.
+    /// Lists the logical volumes of a volume group, except hidden sub-volumes.
     pub async fn volumes(&self, group: &GroupName) -> Result<Vec<LogicalVolume>, LvmError> {
         match self.report("lvs", volume::COLUMNS, &[group.as_str()]).await {
             Ok(text) => Ok(LogicalVolume::read_all(&text)?),
-            // LVM skips a name that two groups have; nobody can say which of them is meant.
+            // LVM skips a name that two volume groups share. Report that ambiguity if it is the cause.
             Err(error) => Err(self.group(group).await.err().unwrap_or(error)),
         }
     }
 
-    /// The one of that name, if there is one.
+    /// Returns the logical volume with this name, if it exists.
     pub async fn volume(&self, path: &LvPath) -> Result<Option<LogicalVolume>, LvmError> {
         Ok(self.volumes(&path.group).await?.into_iter().find(|volume| volume.name == path.name))
     }
 
-    /// Every disk that LVM has or had.
+    /// Lists all physical volumes, including missing ones.
     pub async fn devices(&self) -> Result<Vec<PhysicalVolume>, LvmError> {
         Ok(PhysicalVolume::read_all(&self.report("pvs", device::COLUMNS, &[]).await?)?)
     }
@@ -205,7 +205,7 @@ impl Lvm {
         self.report_by("", command, columns, of).await
     }
 
-    /// `settings`: of `lvm.conf`, for this report alone.
+    /// Runs a report. `settings` overrides `lvm.conf` for this report only.
     pub(crate) async fn report_by(
         &self,
         settings: &str,
@@ -213,21 +213,21 @@ impl Lvm {
         columns: &str,
         of: &[&str],
     ) -> Result<String, LvmError> {
-        // A host's own settings may change how lists are told.
+        // The host's `lvm.conf` may set another list separator.
         let settings = format!("report {{ list_item_separator=\",\" }} {settings}");
         let options = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", columns];
         let run = self.plain(command).args(["--config", settings.trim_end()]).args(options);
         Ok(run.args(of.iter().copied()).output().await?.stdout)
     }
 
-    /// A command that changes nothing.
+    /// Starts building an LVM command that changes nothing.
     pub(crate) fn plain(&self, command: &str) -> Run {
         Run::new(&self.program).arg(command)
     }
 
     // --- groups
 
-    /// Makes a group of devices that hold nothing; LVM refuses those in use or with a signature.
+    /// Creates a volume group on empty devices. LVM refuses a device that is in use or has a signature.
     pub async fn create_group(
         &self,
         name: &GroupName,
@@ -238,7 +238,7 @@ impl Lvm {
         self.run(name, command).await
     }
 
-    /// Adds a tag to a group; one that it has already stays as it is.
+    /// Adds a tag to a volume group. Adding an existing tag changes nothing.
     pub async fn tag_group(&self, name: &GroupName, tag: &Tag) -> Result<(), LvmError> {
         self.run(name, self.change("vgchange").args(add_tags(&[tag.clone()].into())).arg(name.as_str())).await
     }
@@ -247,12 +247,13 @@ impl Lvm {
         self.run(name, self.careful("vgextend").arg(name.as_str()).args(device_args(devices)?)).await
     }
 
-    /// With all volumes in it. Refused by LVM while one of them is in use.
+    /// Removes a volume group with all its logical volumes. LVM refuses while any of the volumes is in use.
     pub async fn remove_group(&self, name: &GroupName) -> Result<(), LvmError> {
         self.run(name, self.change("vgremove").arg(name.as_str())).await
     }
 
-    /// Takes LVM's label off those of the devices that have one and are in no group. `lately_of`: the group that they were for.
+    /// Runs `pvremove` on the given devices that have an LVM label and are in no volume group. The command runs under the lock of
+    /// `former_group`.
     pub async fn clear_devices(&self, devices: &[PathBuf], lately_of: &GroupName) -> Result<(), LvmError> {
         let is_asked = |path: &PathBuf| devices.contains(&fs::canonicalize(path).unwrap_or_else(|_| path.clone()));
         let all = self.devices().await?.into_iter().filter(|device| device.is_free);
@@ -265,14 +266,14 @@ impl Lvm {
 
     // --- pools
 
-    /// Makes a thin pool whose writes fail at once when it is full, instead of waiting for a minute and failing then.
+    /// Creates a thin pool that fails writes at once when it is full. By default LVM queues such writes for a minute and then fails them.
     pub async fn create_thin_pool(&self, new: &NewThinPool) -> Result<(), LvmError> {
         let create = self
             .change("lvcreate")
             .args(["--type", "thin-pool", "--size"])
             .arg(size(new.data))
             .args(["--poolmetadatasize".to_string(), size(new.metadata), "--chunksize".to_string(), size(new.chunk)])
-            // The option for it is known to `lvchange` alone.
+            // Only `lvchange` has the option `--errorwhenfull`, so `lvcreate` gets the setting through `--config`.
             .args(["--config", "activation { error_when_full=1 }", "--discards", "passdown", "--name"])
             .arg(new.path.name.as_str())
             .args(add_tags(&new.tags))
@@ -280,12 +281,12 @@ impl Lvm {
         self.run(&new.path.group, create).await
     }
 
-    /// Also for a pool that somebody else has made.
+    /// Makes an existing thin pool fail writes at once when it is full, also if pgstead did not create the pool.
     pub async fn set_error_when_full(&self, pool: &LvPath) -> Result<(), LvmError> {
         self.run(&pool.group, self.change("lvchange").args(["--errorwhenfull", "y"]).arg(pool.to_string())).await
     }
 
-    /// Grows a pool's metadata to that size.
+    /// Extends a thin pool's metadata volume to the size `to`.
     pub async fn extend_metadata(&self, pool: &LvPath, to: Bytes) -> Result<(), LvmError> {
         let extend = self.change("lvextend").arg("--poolmetadatasize").arg(size(to)).arg(pool.to_string());
         self.run(&pool.group, extend).await
@@ -293,7 +294,7 @@ impl Lvm {
 
     // --- volumes
 
-    /// Inactive, and with whatever was there before.
+    /// Creates an inactive linear volume. Its extents are not zeroed and keep their old contents.
     pub async fn create_plain_volume(&self, new: &NewPlainVolume) -> Result<(), LvmError> {
         let as_it_is = ["--type", "linear", "--activate", "n", "--zero", "n", "--wipesignatures", "n", "--size"];
         let create = self.change("lvcreate").args(as_it_is).arg(size(new.size)).arg("--name");
@@ -301,7 +302,7 @@ impl Lvm {
         self.run(&new.path.group, create).await
     }
 
-    /// Active when it is made.
+    /// Creates a thin volume, which is active afterwards.
     pub async fn create_thin_volume(&self, new: &NewThinVolume) -> Result<(), LvmError> {
         let create = self
             .change("lvcreate")
@@ -314,9 +315,9 @@ impl Lvm {
         self.run(&new.pool.group, create).await
     }
 
-    /// As the volume is at this instant.
+    /// Takes a thin snapshot of a volume.
     pub async fn snapshot(&self, snapshot: &Snapshot) -> Result<(), LvmError> {
-        // A host that starts activates all that does not skip it.
+        // At boot, LVM activates every volume that lacks the activation skip flag.
         let use_as = match snapshot.use_as {
             SnapshotUse::Kept => ["--activate", "n", "--setactivationskip", "y", "--permission", "r"],
             SnapshotUse::Written => ["--activate", "y", "--setactivationskip", "n", "--permission", "rw"],
@@ -332,25 +333,25 @@ impl Lvm {
         self.run(&snapshot.of.group, create).await
     }
 
-    /// Grows a volume, or a pool's data, to that size.
+    /// Extends a logical volume, or a thin pool's data, to the size `to`.
     pub async fn extend(&self, path: &LvPath, to: Bytes) -> Result<(), LvmError> {
         self.run(&path.group, self.change("lvextend").arg("--size").arg(size(to)).arg(path.to_string())).await
     }
 
-    /// Of a snapshot that is kept, for a change of what is not its data.
+    /// Sets the permission of a read-only snapshot, so that something other than its data, such as its LUKS header, can be changed.
     pub async fn set_writable(&self, path: &LvPath, writable: bool) -> Result<(), LvmError> {
         let permission = if writable { "rw" } else { "r" };
         let change = self.change("lvchange").args(["--permission", permission]).arg(path.to_string());
         self.run(&path.group, change).await
     }
 
-    /// One change of LVM's metadata: whoever looks sees the old name or the new one.
+    /// Renames a logical volume atomically: a report shows either the old name or the new name.
     pub async fn rename(&self, path: &LvPath, to: &LvName) -> Result<(), LvmError> {
         let rename = self.change("lvrename").arg(path.group.as_str()).arg(path.name.as_str()).arg(to.as_str());
         self.run(&path.group, rename).await
     }
 
-    /// One change of LVM's metadata.
+    /// Adds and removes tags in one atomic change of LVM's metadata.
     pub async fn change_tags(
         &self,
         path: &LvPath,
@@ -362,24 +363,25 @@ impl Lvm {
         self.run(&path.group, change).await
     }
 
-    /// Removes it with what is in it. Refused by LVM while its device is open.
+    /// Removes a logical volume and its data. LVM refuses while the device is open.
     pub async fn remove(&self, path: &LvPath) -> Result<(), LvmError> {
         self.run(&path.group, self.change("lvremove").arg(path.to_string())).await
     }
 
-    /// `-y`: nobody is there to be asked, and what would be asked was judged before.
+    /// Starts building a command that answers LVM's prompts with yes (`-y`). No operator can be asked, and the caller has already checked
+    /// the change.
     pub(crate) fn change(&self, command: &str) -> Run {
         self.careful(command).arg("-y")
     }
-    /// Whatever it asks is answered with no: whether a signature that it has found may be wiped.
+    /// Starts building a command that answers LVM's prompts with no, such as the prompt to wipe an existing signature.
     pub(crate) fn careful(&self, command: &str) -> Run {
-        // The first activation after a crash reads all of a pool's metadata.
+        // The deadline is long because the first activation after a crash reads all of a thin pool's metadata.
         Run::new(&self.program).args([command, "--quiet"]).lasting().deadline(CHANGE_DEADLINE)
     }
 
     pub(crate) async fn run(&self, group: &GroupName, command: Run) -> Result<(), LvmError> {
         let lock = {
-            // It guards a table of locks: a panic elsewhere leaves nothing broken behind it.
+            // The mutex guards only a map of locks, so a panic in another thread cannot leave the map inconsistent.
             let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(groups.entry(group.clone()).or_default())
         };
@@ -389,7 +391,7 @@ impl Lvm {
     }
 }
 
-/// In whole sectors: LVM refuses a part of one, and rounds up to whole extents what is given to it.
+/// Formats a size for LVM, rounded up to whole sectors. LVM refuses a partial sector, and itself rounds up to whole extents.
 fn size(bytes: Bytes) -> String {
     const SECTOR: u64 = 512;
     format!("{}b", bytes.0.div_ceil(SECTOR).saturating_mul(SECTOR).min(u64::MAX - SECTOR + 1))
@@ -407,13 +409,13 @@ fn device_args(devices: &[PathBuf]) -> Result<Vec<String>, LvmError> {
     devices.iter().map(text).collect()
 }
 
-/// For tests of what LVM is asked for, and of what is made of its answers.
+/// A fake `lvm` program, to test which commands are run and how their output is parsed.
 #[cfg(test)]
 pub(crate) mod fake {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
 
-    /// What stands for LVM, until it is dropped.
+    /// A shell script that replaces `lvm`. The script is deleted when this value is dropped.
     pub struct Fake {
         lvm: Lvm,
         folder: tempfile::TempDir,
@@ -425,14 +427,14 @@ pub(crate) mod fake {
         }
     }
     impl Fake {
-        /// Its arguments, a line for each time that it was run.
+        /// Returns the arguments of each run of the fake program, one line per run.
         pub fn runs(&self) -> Vec<String> {
             let text = fs::read_to_string(self.folder.path().join("runs")).unwrap_or_default();
             text.lines().map(str::to_string).collect()
         }
     }
 
-    /// `answer`: what it does, as a script of the shell.
+    /// Creates a fake `lvm` that runs the shell script `answer`.
     pub fn lvm(answer: &str) -> Fake {
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join("lvm");

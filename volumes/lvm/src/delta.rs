@@ -1,5 +1,5 @@
-//! What has changed between two thin volumes of a pool, by the pool's own metadata: no block of theirs is read. `thin_delta` of the
-//! thin-provisioning-tools compares them and says so in XML, a line per range.
+//! Finds the blocks that differ between two thin volumes of one pool. `thin_delta` of the thin-provisioning-tools compares their mappings
+//! in the pool's metadata, without reading data, and prints XML with one line per range.
 
 use crate::client::{Lvm, LvmError};
 use crate::metadata::{find, metadata_device};
@@ -10,11 +10,11 @@ use pgstead_types::Bytes;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-/// Far more than a line of it has.
+/// The longest line that is read from `thin_delta`. Its real lines are far shorter.
 const LINE_BYTES_MAX: u64 = 1024;
 const SECTOR: u64 = 512;
 
-/// Blocks of the later volume, one after the other, that are not as in the earlier one.
+/// Consecutive blocks of the later thin volume that differ from the earlier volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChangedRange {
     pub from: Bytes,
@@ -24,16 +24,18 @@ pub struct ChangedRange {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// There is other data.
+    /// The later volume has other data in this range.
     Written,
-    /// It was given back, and reads as zeros.
+    /// The range was discarded in the later volume, and reads as zeros.
     Discarded,
 }
 
 impl Lvm {
-    /// Tells `each` of every range that `later` has otherwise than `earlier`, in their order. What it was told is only right, and
-    /// complete, if this ends well. Meanwhile a state of the pool's metadata is held, one at a time of a pool: what is deleted gives no room back. A
-    /// dropped future leaves it to go on to its end; only a process that is killed leaves the metadata held.
+    /// Calls `each`, in ascending order, for every range in which `later` differs from `earlier`. The ranges are correct and complete only
+    /// if the call returns `Ok`.
+    ///
+    /// The comparison holds a metadata snapshot. A thin pool allows only one, and frees no deleted blocks while it is held. The comparison
+    /// runs to its end even if the future is dropped. Only a killed process leaves the metadata snapshot held.
     pub async fn changed_ranges(
         &self,
         earlier: &LogicalVolume,
@@ -49,7 +51,7 @@ impl Lvm {
         let compared = tokio::spawn(async move {
             lvm.hold_metadata(&pool).await?;
             let compared = compare(&pool, ids, deadline, each).await;
-            // What went wrong first says more.
+            // If both fail, return the comparison's error, which says more than the release's.
             let released = lvm.release_metadata(&pool).await;
             compared.and(released)
         });
@@ -57,7 +59,7 @@ impl Lvm {
     }
 }
 
-/// Their pool, and their numbers in it.
+/// Returns the thin pool that both volumes are in, and their thin device ids.
 fn pair(earlier: &LogicalVolume, later: &LogicalVolume) -> Result<(LvPath, [u64; 2]), LvmError> {
     match (&earlier.kind, &later.kind) {
         (Kind::Thin { pool, thin_id: left, .. }, Kind::Thin { pool: other, thin_id: right, .. })
@@ -75,7 +77,7 @@ async fn compare(
     deadline: Duration,
     mut each: impl FnMut(ChangedRange) + Send,
 ) -> Result<(), LvmError> {
-    // The device comes first: what follows the option without its number must not be taken for one.
+    // The device comes first, because `--metadata-snap` takes an optional value and would consume the next argument.
     let run = Run::new(find("thin_delta", "thin-provisioning-tools")?)
         .arg(metadata_device(pool).to_string_lossy())
         .arg("--metadata-snap")
@@ -97,7 +99,7 @@ async fn compare(
     }
 }
 
-/// Reads `thin_delta`'s XML line by line, and holds no more than where it is.
+/// Parses the XML of `thin_delta` line by line, and keeps only its position in the document.
 struct Reader {
     ids: [u64; 2],
     at: At,
@@ -106,9 +108,9 @@ struct Reader {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum At {
     Beginning,
-    /// In the superblock, whose blocks have so many bytes.
+    /// Inside `<superblock>`. The value is the pool's block size in bytes.
     Superblock(u64),
-    /// In the comparison: the next range begins at this block or after it.
+    /// Inside `<diff>`. The next range must not begin before block `next`.
     Diff {
         block: u64,
         next: u64,
@@ -126,7 +128,7 @@ impl Reader {
         self.at == At::Done
     }
 
-    /// Breaks at a line that cannot be.
+    /// Parses one line. Returns `Break` with the reason if the line is not valid at this position.
     fn read(&mut self, line: &str, each: &mut impl FnMut(ChangedRange)) -> ControlFlow<String> {
         match self.next(line.trim(), each) {
             Some(at) => {
@@ -171,7 +173,7 @@ impl Reader {
     }
 }
 
-/// A number among `name="17"` of a tag.
+/// Reads a numeric XML attribute such as `name="17"`.
 fn attribute(line: &str, name: &str) -> Option<u64> {
     let (_, rest) = line.split_once(&format!(" {name}=\""))?;
     let (number, _) = rest.split_once('"')?;
@@ -192,7 +194,7 @@ mod tests {
         if reader.is_done() { Ok(found) } else { Err("it ends too early".to_string()) }
     }
 
-    /// By thin_delta 0.9.0.
+    /// Output recorded from thin_delta 0.9.0.
     const RECORDED: &str = include_str!("../tests/reports/2.03.16/thin-delta.xml");
 
     #[test]

@@ -1,4 +1,4 @@
-//! Physical volumes: the disks, partitions or loop files that groups are made of.
+//! Physical volumes as `pvs` reports them: the disks, partitions or loop devices that volume groups consist of.
 
 use crate::report::{self, BadReport, Row};
 use crate::valid_names::GroupName;
@@ -11,12 +11,12 @@ pub(crate) const COLUMNS: &str = "pv_name,pv_uuid,vg_name,pv_size,pv_free,pv_mis
 /// One physical volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PhysicalVolume {
-    /// `None`: this host does not see it now.
+    /// `None` if the device is missing on this host.
     pub device: Option<PathBuf>,
     pub uuid: String,
-    /// `None`: in no group, or in one whose name we would not take.
+    /// `None` if the physical volume is in no volume group, or if the group's name is not a valid [`GroupName`].
     pub group: Option<GroupName>,
-    /// In no group, whatever its name.
+    /// The physical volume is in no volume group at all, not even one with an invalid name.
     pub is_free: bool,
     pub size: Bytes,
     pub free: Bytes,
@@ -29,7 +29,7 @@ impl PhysicalVolume {
 
     fn read(row: &Row) -> Result<Self, BadReport> {
         let device = row.required("pv_name")?;
-        // `[unknown]` stands where a device was.
+        // LVM prints `[unknown]` as the name of a missing device.
         let there = device.starts_with('/') && !row.is_set("pv_missing");
         Ok(Self {
             device: there.then(|| PathBuf::from(device)),

@@ -1,4 +1,4 @@
-//! Volume groups as LVM reports them.
+//! Volume groups as `vgs` reports them.
 
 use crate::report::{self, BadReport, Row};
 use crate::valid_names::{GroupName, Tag};
@@ -13,23 +13,23 @@ pub(crate) const COLUMNS: &str =
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VolumeGroup {
     pub name: GroupName,
-    /// LVM's own; two groups of one name differ in it.
+    /// LVM's UUID, which distinguishes two volume groups with the same name.
     pub uuid: String,
     pub size: Bytes,
-    /// Not given to any logical volume.
+    /// Space that is not allocated to any logical volume.
     pub free: Bytes,
-    /// Sizes of its volumes are multiples of this.
+    /// The extent size. The size of every logical volume in the group is a multiple of it.
     pub extent: Bytes,
-    /// Disks of it that this host does not see now.
+    /// The number of the group's physical volumes that are missing on this host.
     pub missing_devices: u64,
     pub writable: bool,
-    /// Taken out for another host by `vgexport`.
+    /// The volume group was exported with `vgexport`, to be moved to another host.
     pub exported: bool,
     pub tags: BTreeSet<Tag>,
 }
 
 impl VolumeGroup {
-    /// Groups whose names we would not take are other people's, and left out.
+    /// Parses a `vgs` report. Volume groups whose names are not a valid [`GroupName`] are not pgstead's, and are left out.
     pub(crate) fn read_all(text: &str) -> Result<Vec<Self>, BadReport> {
         report::rows(text, "vg")?.iter().map(Self::read).filter_map(Result::transpose).collect()
     }
@@ -43,7 +43,7 @@ impl VolumeGroup {
             uuid: row.required("vg_uuid")?.to_string(),
             size: row.bytes("vg_size")?,
             free: row.bytes("vg_free")?,
-            // It divides sizes; a group without one would be no group.
+            // Callers divide by the extent size, so it must not be zero. No real volume group reports zero.
             extent: Bytes(extent.0.max(1)),
             missing_devices: row.number("vg_missing_pv_count")?.unwrap_or(0),
             writable: attr.first() == Some(&b'w'),

@@ -1,17 +1,17 @@
-//! Groups that lie on this host's disks and that LVM leaves out of its reports here. Only whoever misses one asks for them.
+//! Finds volume groups that are on this host's disks but that LVM omits from its reports. This explains why a configured group is missing.
 
 use crate::client::{Lvm, LvmError};
 use crate::report;
 use crate::valid_names::GroupName;
 use std::path::PathBuf;
 
-/// Has LVM look at disks that it is told not to use here. An older version does not know the first, and says so without failing.
+/// Makes LVM scan the disks that its devices file or filters exclude. Older LVM versions warn about `use_devicesfile` but do not fail.
 const ALL_DISKS: &str = r#"devices { use_devicesfile=0 filter=["a|.*|"] global_filter=["a|.*|"] }"#;
 
-/// Why LVM leaves a group alone on this host, and what a person may do.
+/// Why LVM ignores a volume group on this host. Each message tells the operator what to do.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HiddenGroup {
-    /// lvmsystemid(7).
+    /// The volume group has another host's system ID. See lvmsystemid(7).
     #[error(
         "the volume group {group} belongs to another host: its system id is {system_id:?}, and this host's is \
          {own:?}. LVM does not use it here. If that host is permanently gone, or was this host under another name, \
@@ -19,19 +19,19 @@ pub enum HiddenGroup {
          --systemid \"{own}\" {group}` assigns the group to this host"
     )]
     OfAnotherHost { group: GroupName, system_id: String, own: String },
-    /// lvmlockd(8).
+    /// The volume group is shared between hosts. See lvmlockd(8).
     #[error(
         "the volume group {group} is shared between hosts through lvmlockd, expected a group that only this host \
          uses; to stop sharing it, run `vgchange --lock-type none {group}` on the last host that uses it"
     )]
     Shared { group: GroupName },
-    /// vgexport(8).
+    /// The volume group is exported. See vgexport(8).
     #[error(
         "the volume group {group} was exported for another host with vgexport; to use it here, run `vgimport \
          {group}`"
     )]
     Exported { group: GroupName },
-    /// lvmdevices(8), and filters in lvm.conf(5).
+    /// LVM's devices file or a filter excludes the group's disks. See lvmdevices(8) and lvm.conf(5).
     #[error(
         "the volume group {group} is on {}, which LVM does not use on this host: the disk is not in /etc/lvm/devices/system.devices \
          (`lvmdevices --adddev <disk>` adds it), or a filter in lvm.conf leaves it out",
@@ -45,7 +45,7 @@ fn listed(disks: &[PathBuf]) -> String {
 }
 
 impl Lvm {
-    /// Why a group that is on this host's disks is not in LVM's reports; `None` where there is none of that name at all.
+    /// Says why a volume group on this host's disks is missing from LVM's reports. Returns `None` if no hidden group has this name.
     pub async fn hidden_group(&self, name: &GroupName) -> Result<Option<HiddenGroup>, LvmError> {
         let group = name.clone();
         let all = ["--foreign", "--shared"];
@@ -59,7 +59,7 @@ impl Lvm {
                     own: self.system_id().await?,
                 }),
                 (None, Some("sanlock" | "dlm" | "idm")) => Some(HiddenGroup::Shared { group }),
-                // It has come back meanwhile.
+                // The volume group has become visible since the caller's report.
                 (None, _) => None,
             });
         }
@@ -70,7 +70,7 @@ impl Lvm {
         Ok((!disks.is_empty()).then_some(HiddenGroup::OnUnusedDisks { group, disks }))
     }
 
-    /// This host's, which is empty where it has none.
+    /// Returns this host's LVM system ID, or an empty string if the host has none.
     async fn system_id(&self) -> Result<String, LvmError> {
         let said = self.plain("systemid").output().await?.stdout;
         Ok(said.split_once(':').map(|(_, id)| id.trim().to_string()).unwrap_or_default())

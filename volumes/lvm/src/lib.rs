@@ -1,8 +1,8 @@
-//! LVM2 with types. LVM has no library that is kept up; its command line with JSON reports is its supported interface, so
-//! that is what this crate drives: one command at a time per volume group, every column asked for by name, sizes in bytes,
-//! and errors that hold what was run and what it said.
+//! A typed interface to LVM2. LVM has no maintained library, and its supported interface is the command line with JSON reports.
+//! This crate runs one change at a time per volume group, requests every column by name and sizes in bytes, and returns errors that contain
+//! the command and its output.
 //!
-//! It knows nothing of file systems, of Postgres, or of what a volume is for: whoever uses it says so in [`Tag`]s.
+//! The crate knows nothing of file systems or Postgres. Callers record the purpose of a volume in [`Tag`]s.
 
 pub mod program;
 pub mod report;

@@ -1,5 +1,5 @@
-//! What LVM's own commands do not reach of a thin pool: its metadata, which says what block is whose. The kernel holds a state of it
-//! still while it is read; one at a time, until it is released.
+//! Reads a thin pool's metadata, which maps blocks to thin volumes and which LVM's own commands cannot read. The metadata of an active pool
+//! is read from a metadata snapshot. The kernel holds at most one per pool, until it is released.
 
 use crate::client::{Lvm, LvmError};
 use crate::program::{self, Run};
@@ -9,24 +9,25 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 impl Lvm {
-    /// Writes LVM's description of a group into a file, as `vgcfgrestore` takes it.
+    /// Writes LVM's metadata of a volume group to a file that `vgcfgrestore` can read.
     pub async fn back_up_group(&self, group: &GroupName, to: &Path) -> Result<(), LvmError> {
         self.run(group, self.careful("vgcfgbackup").arg("--file").arg(file_arg(to)?).arg(group.as_str())).await
     }
 
-    /// The pool's own name in the device mapper, which is below the device of its name as soon as it has volumes.
+    /// Returns the device-mapper name of the thin-pool target. Once the pool has thin volumes, that is the `-tpool` device below the pool's
+    /// logical volume.
     pub async fn pool_device(&self, pool: &LvPath) -> Result<String, LvmError> {
         pool_device(pool).await
     }
 
-    /// Whether a state of the pool's metadata is held.
+    /// Returns whether the kernel holds a metadata snapshot of the thin pool.
     pub async fn holds_metadata(&self, pool: &LvPath) -> Result<bool, LvmError> {
         let device = pool_device(pool).await?;
         let said = dmsetup()?.args(["status", "--noflush"]).arg(device).output().await?.stdout;
         parse_held(&said).ok_or_else(|| LvmError::NoPoolStatus { pool: pool.clone(), said: one_line(&said) })
     }
 
-    /// Until it is released, what is deleted gives no room back.
+    /// Takes a metadata snapshot. Until the snapshot is released, the thin pool frees no deleted blocks.
     pub async fn hold_metadata(&self, pool: &LvPath) -> Result<(), LvmError> {
         message(pool, "reserve_metadata_snap").await
     }
@@ -35,7 +36,7 @@ impl Lvm {
         message(pool, "release_metadata_snap").await
     }
 
-    /// Writes what is held as text, as `thin_restore` takes it. It is ended where that has more bytes than `most`.
+    /// Writes the held metadata snapshot as XML that `thin_restore` can read. `thin_dump` is killed if the file exceeds `size_max`.
     pub async fn dump_metadata(
         &self,
         pool: &LvPath,
@@ -44,7 +45,7 @@ impl Lvm {
         deadline: Duration,
     ) -> Result<(), LvmError> {
         let dump = find("thin_dump", "thin-provisioning-tools")?;
-        // The device comes first: what follows the option without its number must not be taken for one.
+        // The device comes first, because `--metadata-snap` takes an optional value and would consume the next argument.
         let run = Run::new(find("prlimit", "util-linux")?)
             .arg(format!("--fsize={}", most.0))
             .arg(dump.to_string_lossy())
@@ -77,8 +78,9 @@ async fn pool_device(pool: &LvPath) -> Result<String, LvmError> {
     found.ok().flatten().ok_or_else(|| LvmError::NotActive { pool: pool.clone() })
 }
 
-/// By what the kernel shows of its devices: `dmsetup` fails where any of them goes away while it lists them. LVM ends the UUID of the
-/// device that is the pool with its kind; the one that it puts on top has the pool's name then, and another ending.
+/// Returns whether the named device is a thin-pool target. Reads sysfs, because `dmsetup` fails if any device disappears while it lists
+/// them.
+/// LVM ends the target's UUID with `-tpool`. The device that LVM stacks on top has the pool's name and another UUID suffix.
 fn is_thin_pool(name: &str) -> bool {
     let Ok(devices) = std::fs::read_dir("/sys/block") else { return false };
     let read = |folder: &Path, what: &str| std::fs::read_to_string(folder.join("dm").join(what)).unwrap_or_default();
@@ -91,13 +93,13 @@ fn mapper_name(pool: &LvPath) -> String {
     pool.device().file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-/// There while the pool is active.
+/// Returns the path of the pool's metadata device, which exists while the thin pool is active.
 pub(crate) fn metadata_device(pool: &LvPath) -> PathBuf {
     PathBuf::from(format!("{}_tmeta", pool.device().display()))
 }
 
-/// A line of the kernel's (thin-provisioning.rst, "Status"): `0 4194304 thin-pool 1 14/4096 0/32768 - rw no_discard_passdown ...`,
-/// where the dash is the place of what is held.
+/// Parses the kernel's status line of a thin pool (thin-provisioning.rst, "Status"), such as
+/// `0 4194304 thin-pool 1 14/4096 0/32768 - rw no_discard_passdown ...`. The dash means that no metadata snapshot is held.
 fn parse_held(status: &str) -> Option<bool> {
     let mut fields = status.split_whitespace().skip_while(|field| *field != "thin-pool").skip(4);
     Some(fields.next()? != "-")
@@ -107,7 +109,7 @@ fn one_line(said: &str) -> String {
     said.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(200).collect()
 }
 
-/// LVM puts the group's name in the place of `%s`.
+/// Checks a file path for LVM's command line. `%` is refused because LVM replaces `%s` with the volume group's name.
 fn file_arg(path: &Path) -> Result<String, LvmError> {
     let fits =
         |text: &&str| Path::new(text).is_absolute() && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'%');

@@ -1,5 +1,5 @@
-//! The one place where outside programs are run. An error holds the arguments, the exit status, what the program said and
-//! how long it took. Secrets go through standard input: arguments and the environment can be read by others.
+//! Runs all external programs of the volume drivers. An error contains the arguments, the exit status, the error output and the elapsed
+//! time. Secrets go through standard input, because other users can read arguments and the environment.
 
 use pgstead_types::Tick;
 use std::io;
@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdout, Command};
 
-/// Long enough for a busy host's disks, and a hang is noticed within the patience of whoever waits.
+/// The default time limit for a program. It is long enough for busy disks, and short enough to report a hang while the caller still waits.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(60);
-/// A report of ten thousand volumes is some 10 MB; more than this is no report.
+/// The limit for a program's standard output. An LVM report of ten thousand volumes has about 10 MB.
 const STDOUT_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Of what a program says on standard error, this much is kept: enough for any error, and bounded.
+/// How much of a program's standard error is kept. This is enough for any error message.
 const STDERR_BYTES_MAX: u64 = 16 * 1024;
 
 #[derive(Debug, thiserror::Error)]
@@ -33,14 +33,14 @@ pub enum ProgramError {
 }
 
 impl ProgramError {
-    /// What the program itself said.
+    /// Returns the program's error output, or an empty string if the program did not run to its end.
     pub fn stderr(&self) -> &str {
         match self {
             Self::Failed { stderr, .. } => stderr,
             Self::Spawn { .. } | Self::TooSlow { .. } | Self::TooMuch { .. } => "",
         }
     }
-    /// Its exit status, if it came to one.
+    /// Returns the program's exit code, if it exited with one.
     pub fn code(&self) -> Option<i32> {
         match self {
             Self::Failed { status, .. } => status.code(),
@@ -49,25 +49,25 @@ impl ProgramError {
     }
 }
 
-/// A program about to be run.
+/// A builder for one run of an external program.
 #[derive(Debug)]
 pub struct Run {
     program: PathBuf,
     args: Vec<String>,
     stdin: Vec<u8>,
     deadline: Duration,
-    /// It is left to itself at the deadline.
+    /// The program is not killed at the deadline.
     lasting: bool,
-    /// Exit statuses beside 0 that are answers and no failures.
+    /// Exit codes other than 0 that count as results and not as failures.
     answers: Vec<i32>,
 }
 
-/// What a program that succeeded has said.
+/// The output of a program that succeeded.
 #[derive(Debug)]
 pub struct Output {
     pub stdout: String,
     pub stderr: String,
-    /// 0, or one of those that were named as answers.
+    /// 0, or an exit code that was passed to [`Run::allow_exit_codes`].
     pub code: i32,
 }
 
@@ -90,7 +90,7 @@ impl Run {
         self.args.extend(args.into_iter().map(Into::into));
         self
     }
-    /// Never shown in errors.
+    /// Sets the program's standard input, which never appears in errors.
     pub fn stdin(mut self, bytes: Vec<u8>) -> Self {
         self.stdin = bytes;
         self
@@ -99,23 +99,23 @@ impl Run {
         self.deadline = deadline;
         self
     }
-    /// Not killed at its deadline, only waited for no longer: a change of storage that is cut short may leave a device
-    /// suspended, and everything that uses it hangs.
+    /// At the deadline, stops waiting for the program but does not kill it. An interrupted storage change may leave a device suspended, and
+    /// then every user of the device hangs.
     pub fn lasting(mut self) -> Self {
         self.lasting = true;
         self
     }
-    /// An exit status that is an answer, such as those of `fsck`.
+    /// Treats these exit codes as results and not as failures, as `fsck` needs.
     pub fn answers(mut self, codes: impl IntoIterator<Item = i32>) -> Self {
         self.answers.extend(codes);
         self
     }
 
-    /// Runs it to its end, at most to its deadline; then it is killed, unless it is lasting. A dropped future leaves it running: half of a change
-    /// to storage is worse than a whole one that nobody waits for.
+    /// Runs the program until it exits. At the deadline the program is killed, unless [`Run::never_kill`] was called.
+    /// Dropping the future leaves the program running, because half a storage change is worse than a whole change that no caller waits for.
     pub async fn output(self) -> Result<Output, ProgramError> {
         let ended = self.run_to_end(|stdout| read_some(stdout, STDOUT_BYTES_MAX)).await?;
-        // Some say on standard output what went wrong.
+        // Some programs print their error message on standard output.
         let code = ended.code(&ended.stdout.0)?;
         match ended.stdout {
             (stdout, true) => Ok(Output { stdout, stderr: ended.stderr, code }),
@@ -123,8 +123,8 @@ impl Run {
         }
     }
 
-    /// The same for a program that may say more than anybody wants to hold: each of its lines is given to `each` as it comes, and only
-    /// the end tells whether it was right. A line that is longer than `longest` ends the reading: it comes cut, and nothing after it.
+    /// Like [`Run::output`], but passes each line to `each` as it arrives, for output too large to keep. The lines are valid only if the
+    /// call returns `Ok`. A line longer than `longest` is passed truncated, and all later output is dropped.
     pub async fn each_line(self, longest: u64, each: impl FnMut(&str) + Send) -> Result<(), ProgramError> {
         let ended = self.run_to_end(|stdout| read_lines(stdout, longest, each)).await?;
         ended.code("").map(drop)
@@ -141,7 +141,7 @@ impl Run {
         let mut command = Command::new(&self.program);
         command.args(&self.args).env_clear().envs(plain_environment()).current_dir("/");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        // A group of its own: the terminal's interrupt is for the daemon, which then waits for what is under way.
+        // The program gets its own process group, so that Ctrl-C reaches only the daemon, which then waits for running programs.
         command.process_group(0);
         let spawned = command.spawn();
         let spawn_error = |error| ProgramError::Spawn { command: command_text.clone(), error };
@@ -152,7 +152,7 @@ impl Run {
         let reading = read(stdout);
         let work = async {
             let feed = async {
-                // A program that ends without reading everything is judged by its exit status.
+                // Ignore write errors: if the program exits without reading all input, its exit status decides.
                 let _ = stdin.write_all(&self.stdin).await;
                 drop(stdin);
             };
@@ -171,7 +171,7 @@ impl Run {
                 if !self.lasting
                     && let Some(pid) = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()))
                 {
-                    // It may have ended meanwhile. One that waits for a dead disk ends when the kernel lets it.
+                    // The program may have exited already. A program that is blocked on a dead disk dies only when the kernel unblocks it.
                     let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
                 }
                 Err(ProgramError::TooSlow { command: command_text, lasting: self.lasting, elapsed })
@@ -180,7 +180,7 @@ impl Run {
     }
 }
 
-/// A program that has ended by itself.
+/// The result of a program that exited before its deadline.
 struct Ended<T> {
     stdout: T,
     stderr: String,
@@ -191,7 +191,7 @@ struct Ended<T> {
 }
 
 impl<T> Ended<T> {
-    /// Its exit status where that is no failure. `said`: what it said beside standard error.
+    /// Returns the exit code, or an error if the code means failure. The error quotes `stdout` if standard error is empty.
     fn code(&self, said: &str) -> Result<i32, ProgramError> {
         let code = self.status.code().filter(|code| *code == 0 || self.answers.contains(code));
         code.ok_or_else(|| {
@@ -202,7 +202,8 @@ impl<T> Ended<T> {
     }
 }
 
-/// At most so much of it, and whether that was all; the rest is read and dropped, so that the program is not held up.
+/// Reads up to `size_max` bytes, and says whether that was all. The rest is read and dropped, so that the program does not block on the
+/// pipe.
 async fn read_some(mut from: impl AsyncRead + Unpin, most: u64) -> io::Result<(String, bool)> {
     let mut bytes = Vec::new();
     (&mut from).take(most).read_to_end(&mut bytes).await?;
@@ -210,7 +211,7 @@ async fn read_some(mut from: impl AsyncRead + Unpin, most: u64) -> io::Result<(S
     Ok((String::from_utf8_lossy(&bytes).into_owned(), rest == 0))
 }
 
-/// The rest after a line that is too long is read and dropped, so that the program is not held up.
+/// Passes each line to `each`. After a line that is too long, the rest is read and dropped, so that the program does not block on the pipe.
 async fn read_lines(from: ChildStdout, longest: u64, mut each: impl FnMut(&str)) -> io::Result<()> {
     let mut from = BufReader::new(from);
     let mut line = Vec::new();
@@ -226,14 +227,14 @@ async fn read_lines(from: ChildStdout, longest: u64, mut each: impl FnMut(&str))
     }
 }
 
-/// Lines that are always there say nothing about this failure.
+/// Joins the error output into one line, without LVM's routine warnings about leaked file descriptors.
 fn one_line(stderr: &str) -> String {
     let noise = |line: &&str| line.is_empty() || line.starts_with("File descriptor ");
     let lines: Vec<&str> = stderr.lines().map(str::trim).filter(|line| !noise(line)).collect();
     lines.join("; ")
 }
 
-/// Nothing of the daemon's own environment, which may hold secrets, and messages in one language.
+/// The environment for external programs. It sets the C locale, and has none of the daemon's own variables, which may hold secrets.
 fn plain_environment() -> [(&'static str, &'static str); 4] {
     [
         ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
@@ -243,7 +244,7 @@ fn plain_environment() -> [(&'static str, &'static str); 4] {
     ]
 }
 
-/// Where a program is, in the places where a system has its programs.
+/// Searches for a program in the standard system directories.
 pub fn find(name: &str) -> Option<PathBuf> {
     let (_, path) = plain_environment()[0];
     path.split(':').map(|folder| Path::new(folder).join(name)).find(|file| file.exists())

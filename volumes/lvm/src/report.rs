@@ -1,6 +1,6 @@
-//! Reading LVM's reports. A column may be missing in an older LVM, empty where it does not apply, `-1` where it is not
-//! known, and a number, a list or `null` in the newer format: each reader says what it takes, and anything else is an
-//! error that names the column.
+//! Parses LVM's JSON reports. A column may be missing in an older LVM, empty if it does not apply, or `-1` if it is unknown.
+//! In the `json_std` format it may be a number, a list or `null`. Each accessor says which forms it accepts, and any other form is an error
+//! that names the column.
 
 use crate::valid_names::Tag;
 use pgstead_types::Bytes;
@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// A report that is not what LVM prints.
+/// An LVM report that does not have the expected format.
 #[derive(Debug, thiserror::Error)]
 pub enum BadReport {
     #[error("LVM's report is not JSON ({why}); it begins with {begins:?}")]
@@ -19,7 +19,7 @@ pub enum BadReport {
     Column { column: &'static str, value: String, expected: &'static str },
 }
 
-/// Hundredths of a percent, as exact as LVM tells it.
+/// A percentage in hundredths of a percent, which is the precision of LVM's reports.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Percent(u32);
 
@@ -33,7 +33,7 @@ impl Percent {
     pub const fn hundredths(self) -> u32 {
         self.0
     }
-    /// That much of a size, rounded up: what is used is never told too small.
+    /// Returns this percentage of a size, rounded up so that used space is never understated.
     pub fn of(self, whole: Bytes) -> Bytes {
         let part = (u128::from(whole.0) * u128::from(self.0)).div_ceil(10_000);
         Bytes(u64::try_from(part).unwrap_or(u64::MAX))
@@ -51,14 +51,14 @@ impl fmt::Display for Percent {
     }
 }
 
-/// One line of a report.
+/// One row of an LVM report.
 #[derive(Clone, Debug)]
 pub struct Row(Map<String, Value>);
 
-/// The lines of one kind (`vg`, `lv`, `pv`). Both of LVM's JSON formats are read.
+/// Returns a report's rows of one kind (`vg`, `lv` or `pv`). Accepts the formats `json` and `json_std`.
 pub fn rows(text: &str, kind: &'static str) -> Result<Vec<Row>, BadReport> {
     let begins = || text.chars().take(120).collect::<String>();
-    // Some versions print a line or two before it.
+    // Some LVM versions print one or two lines before the JSON.
     let json = text.find('{').map_or("", |at| &text[at..]);
     let whole: Value =
         serde_json::from_str(json).map_err(|error| BadReport::NotJson { why: error.to_string(), begins: begins() })?;
@@ -79,7 +79,7 @@ pub fn rows(text: &str, kind: &'static str) -> Result<Vec<Row>, BadReport> {
 }
 
 impl Row {
-    /// `None` when it is empty or not there.
+    /// Returns `None` if the column is empty or missing.
     pub fn text(&self, column: &'static str) -> Option<&str> {
         self.0.get(column).and_then(Value::as_str).map(str::trim).filter(|text| !text.is_empty())
     }
@@ -88,7 +88,7 @@ impl Row {
         self.text(column).ok_or_else(|| self.bad(column, "some text"))
     }
 
-    /// `None` when it is empty, not there, or the `-1` that stands for "not known".
+    /// Returns `None` if the column is empty, missing, or `-1`, which LVM prints for an unknown value.
     pub fn number(&self, column: &'static str) -> Result<Option<u64>, BadReport> {
         match self.0.get(column) {
             None | Some(Value::Null) => Ok(None),
@@ -96,7 +96,7 @@ impl Row {
             Some(Value::Number(number)) => number.as_u64().map(Some).ok_or_else(|| self.bad(column, "a whole number")),
             Some(Value::String(text)) => match text.trim() {
                 "" | "-1" => Ok(None),
-                // Sizes are asked for without a unit; some versions print it all the same.
+                // Some LVM versions print the unit `B` in spite of `--nosuffix`.
                 text => text.trim_end_matches('B').parse().map(Some).map_err(|_| self.bad(column, "a whole number")),
             },
             Some(_) => Err(self.bad(column, "a whole number")),
@@ -120,7 +120,7 @@ impl Row {
         }
     }
 
-    /// Words that LVM joins with commas, or a list.
+    /// Reads a list column, which is either comma-separated text or a JSON array.
     pub fn words(&self, column: &'static str) -> Result<Vec<String>, BadReport> {
         match self.0.get(column) {
             None | Some(Value::Null) => Ok(Vec::new()),
@@ -135,12 +135,12 @@ impl Row {
         }
     }
 
-    /// Other people's tags may have characters that ours may not: those are left out.
+    /// Reads a column of tags. Tags of other software may contain characters that [`Tag`] refuses, and are left out.
     pub fn tags(&self, column: &'static str) -> Result<BTreeSet<Tag>, BadReport> {
         Ok(self.words(column)?.iter().filter_map(|word| word.parse().ok()).collect())
     }
 
-    /// A column that has its own name in words when it is so (`open`, `missing`), a number, or is empty.
+    /// Reads a boolean column. LVM prints true as a word (`open`, `missing`) or as 1, and false as 0 or an empty string.
     pub fn is_set(&self, column: &'static str) -> bool {
         match self.0.get(column) {
             Some(Value::Number(number)) => number.as_i64() == Some(1),

@@ -1,16 +1,16 @@
-//! Names that LVM takes, checked before they reach its command line: what begins with a dash would be an option there.
+//! Validated names for LVM's command line. For example, a name that begins with a dash is refused, because LVM would read it as an option.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// Device mapper joins the names of group and volume, doubles their dashes, and has room for 127 bytes.
+/// The longest name of a volume group or logical volume. The device mapper joins both names, doubles their dashes, and allows 127 bytes.
 const NAME_BYTES_MAX: usize = 60;
 /// LVM's own limit for a tag.
 const TAG_BYTES_MAX: usize = 1024;
 
-/// Parts of names that LVM keeps for its own hidden volumes. lvm(8) leaves some out; these are all of `lib/misc/lvm-string.c`, of 2.03.16
-/// and 2.03.31 alike.
+/// Substrings that LVM reserves for the names of its hidden volumes. The list is from `lib/misc/lvm-string.c`, which is the same in 2.03.16
+/// and 2.03.31. The list in lvm(8) is incomplete.
 const RESERVED_PARTS: [&str; 17] = [
     "_cdata", "_cmeta", "_corig", "_cpool", "_cvol", "_wcorig", "_mimage", "_mlog", "_rimage", "_rmeta", "_tdata",
     "_tmeta", "_vdata", "_imeta", "_iorig", "_pmspare", "_vorigin",
@@ -51,17 +51,17 @@ macro_rules! name {
 }
 
 name!(
-    /// A volume group's.
+    /// The name of a volume group.
     GroupName,
     check_group
 );
 name!(
-    /// A logical volume's, without its group.
+    /// The name of a logical volume, without its volume group.
     LvName,
     check_volume
 );
 name!(
-    /// A word that LVM keeps with a volume or a group, in its own metadata on the disks.
+    /// A label that LVM stores with a logical volume or volume group, in its metadata on the disks.
     Tag,
     check_tag
 );
@@ -74,9 +74,9 @@ pub struct LvPath {
 }
 
 impl LvPath {
-    /// Its device while it is active.
+    /// Returns the path of the volume's device, which exists while the volume is active.
     pub fn device(&self) -> PathBuf {
-        // The mapper's name is there without udev as well; links under /dev/<group> are not always.
+        // The name under /dev/mapper exists even without udev. The links under /dev/<group> may not.
         let double = |name: &str| name.replace('-', "--");
         PathBuf::from(format!("/dev/mapper/{}-{}", double(self.group.as_str()), double(self.name.as_str())))
     }

@@ -1,4 +1,4 @@
-//! Logical volumes as LVM reports them: thin pools, thin volumes, snapshots, and whatever else is there.
+//! Logical volumes as `lvs` reports them: thin pools, thin volumes, snapshots and all other kinds.
 
 use crate::report::{self, BadReport, Percent, Row};
 use crate::valid_names::{GroupName, LvName, LvPath, Tag};
@@ -11,31 +11,31 @@ pub(crate) const COLUMNS: &str = "lv_name,vg_name,lv_uuid,lv_attr,lv_size,lv_met
     metadata_percent,lv_tags,lv_active_locally,lv_device_open,lv_health_status,lv_when_full,thin_id,lv_kernel_major,\
     lv_kernel_minor,chunk_size,lv_layout,lv_skip_activation,lv_check_needed";
 
-/// One logical volume. Hidden parts of pools are not listed.
+/// One logical volume. The hidden sub-volumes of thin pools are not listed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogicalVolume {
     pub group: GroupName,
     pub name: LvName,
     pub uuid: String,
     pub kind: Kind,
-    /// Of a thin volume: as large as it looks, whatever is stored.
+    /// For a thin volume this is the virtual size, regardless of how much is allocated.
     pub size: Bytes,
     pub tags: BTreeSet<Tag>,
     pub active: bool,
-    /// Somebody has its device open: a file system is mounted, or a program reads it.
+    /// The volume's device is open, for example because it is mounted or a program reads it.
     pub open: bool,
     pub read_only: bool,
-    /// It is activated only where one insists, as LVM has it for snapshots.
+    /// The activation skip flag is set, as by default on snapshots. LVM activates the volume only with `--ignoreactivationskip`.
     pub skips_activation: bool,
     pub health: Health,
-    /// Major and minor number of its device while it is active.
+    /// The major and minor number of the volume's device, while the volume is active.
     pub device_number: Option<(u32, u32)>,
 }
 
-/// What kind of volume it is, with what only that kind has.
+/// The type of a logical volume, with the fields that only this type has.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// Percentages are known while it is active.
+    /// LVM reports the two usage percentages only while the thin pool is active.
     ThinPool {
         data_used: Option<Percent>,
         metadata_used: Option<Percent>,
@@ -45,39 +45,39 @@ pub enum Kind {
     },
     Thin {
         pool: LvName,
-        /// What it was made from as a snapshot, while that is there.
+        /// The volume of which this volume is a snapshot, as long as that origin exists.
         origin: Option<LvName>,
-        /// Its number within the pool, by which `thin_delta` knows it.
+        /// The thin device id within the pool, by which `thin_delta` identifies the volume.
         thin_id: u64,
         data_used: Option<Percent>,
     },
     Other,
 }
 
-/// What a full pool does with writes.
+/// What a full thin pool does with writes that need new blocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WhenFull {
-    /// They fail at once.
+    /// Writes fail at once.
     Error,
-    /// They wait for a minute, and fail then.
+    /// Writes are queued for a minute, and then fail.
     Queue,
 }
 
-/// LVM's own judgement.
+/// The health of a logical volume as LVM reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Health {
     Fine,
-    /// A pool that has no room left: writes of new blocks fail or wait.
+    /// The thin pool has no free data blocks. Writes that need new blocks fail or are queued.
     OutOfData,
-    /// The pool's metadata cannot be changed any more, until it was repaired.
+    /// The thin pool's metadata is read-only until it is repaired.
     MetadataReadOnly,
-    /// The pool's metadata is to be checked before anything else.
+    /// The kernel has flagged the thin pool's metadata as needing `thin_check` before further use.
     NeedsCheck,
-    /// Some of the disks that it lies on are missing.
+    /// Some of the volume's physical volumes are missing.
     Partial,
-    /// It gave up; it must be deactivated and repaired.
+    /// The thin pool or volume has failed, and must be deactivated and repaired.
     Failed,
-    /// Another word of LVM's.
+    /// Any other value of `lv_health_status`.
     Other(String),
 }
 
@@ -100,12 +100,12 @@ impl LogicalVolume {
         LvPath { group: self.group.clone(), name: self.name.clone() }
     }
 
-    /// Whether it is a thin volume of that pool.
+    /// Returns whether this is a thin volume in the given thin pool.
     pub fn is_in_pool(&self, pool: &LvName) -> bool {
         matches!(&self.kind, Kind::Thin { pool: of, .. } if of == pool)
     }
 
-    /// Volumes whose names we would not take are other people's or LVM's own, and left out.
+    /// Parses an `lvs` report. Volumes whose names are not a valid [`LvName`] belong to LVM or other software, and are left out.
     pub(crate) fn read_all(text: &str) -> Result<Vec<Self>, BadReport> {
         report::rows(text, "lv")?.iter().map(Self::read).filter_map(Result::transpose).collect()
     }
@@ -153,7 +153,7 @@ impl LogicalVolume {
             tags: row.tags("lv_tags")?,
             active: row.is_set("lv_active_locally"),
             open: row.is_set("lv_device_open"),
-            // The permission of one that is not active is called unknown in its own column.
+            // The permission is read from `lv_attr`, because LVM's permission column says "unknown" for an inactive volume.
             read_only: matches!(attr(1), b'r' | b'R'),
             skips_activation: row.is_set("lv_skip_activation"),
             health: health(row, attr(8)),
@@ -165,14 +165,14 @@ impl LogicalVolume {
 fn health(row: &Row, attr: u8) -> Health {
     match row.text("lv_health_status") {
         Some("failed") => Health::Failed,
-        // Its metadata is read-only as well, and more room for it is of no use then.
+        // This takes precedence: metadata that needs a check is read-only too, but extending it would not help.
         _ if row.is_set("lv_check_needed") => Health::NeedsCheck,
         Some("out_of_data") => Health::OutOfData,
         Some("metadata_read_only") => Health::MetadataReadOnly,
         Some("needs_check") => Health::NeedsCheck,
         Some("partial") => Health::Partial,
         Some(other) => Health::Other(other.to_string()),
-        // The attribute knows more in some versions (lvs(8), "lv_attr").
+        // Some LVM versions report these states only in `lv_attr` (lvs(8)).
         None => match attr {
             b'F' => Health::Failed,
             b'D' => Health::OutOfData,

@@ -6,7 +6,7 @@ use pgstead_types::Bytes;
 use std::io;
 use std::path::PathBuf;
 
-/// Why nothing is set aside or given back. The text is for the person who asked for it.
+/// Why ballast was not reserved or released. The messages are written for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum BallastError {
     #[error(transparent)]

@@ -1,4 +1,4 @@
-//! A file that only takes room.
+//! The ballast of a directory pool: a preallocated file that an operator deletes to free space when the disk is full.
 
 use super::DirConfig;
 use crate::ballast::error::BallastError;
@@ -16,7 +16,7 @@ pub(super) fn size(pool: &Path) -> Bytes {
     fs::metadata(file(pool)).map_or(Bytes(0), |found| Bytes(found.len()))
 }
 
-/// Sets so much aside, whole or not at all, and no more where there is some already.
+/// Creates the ballast file atomically. Existing ballast is never enlarged.
 pub(crate) fn reserve(config: &DirConfig, asked: Bytes) -> Result<Bytes, BallastError> {
     let pool = &config.path;
     let failed = |source| BallastError::Io { path: file(pool), source };
@@ -33,7 +33,7 @@ pub(crate) fn reserve(config: &DirConfig, asked: Bytes) -> Result<Bytes, Ballast
     if asked.0.saturating_add(config.free_min.0) > free.0 {
         return Err(BallastError::NoRoom { place: pool.display().to_string(), free, asked });
     }
-    // Under another name until it has all of its room: what a crash leaves is made anew.
+    // The file has a temporary name until it is fully allocated. After a crash, the next attempt overwrites it.
     let unfinished = pool.join(".ballast");
     let made =
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished).and_then(|made| {
@@ -42,7 +42,7 @@ pub(crate) fn reserve(config: &DirConfig, asked: Bytes) -> Result<Bytes, Ballast
             fs::rename(&unfinished, file(pool))
         });
     if let Err(source) = made {
-        // It only takes room that is short now.
+        // Remove the partial file, which only uses scarce space.
         if let Err(error) = fs::remove_file(&unfinished)
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -53,7 +53,7 @@ pub(crate) fn reserve(config: &DirConfig, asked: Bytes) -> Result<Bytes, Ballast
     Ok(asked)
 }
 
-/// Gives it back; how much that was.
+/// Deletes the ballast file, and returns its size.
 pub(crate) fn release(config: &DirConfig) -> Result<Bytes, BallastError> {
     let held = size(&config.path);
     match fs::remove_file(file(&config.path)) {

@@ -3,16 +3,16 @@
 use pgstead_types::Bytes;
 use std::path::PathBuf;
 
-/// Free space that a new volume must leave. A fresh member writes some 40 MiB and then up to 1 GiB of WAL between two
-/// checkpoints: below that the first busy hour fills the disk; far above it small disks are refused for nothing.
+/// The free space that must remain when a volume is created. A new member writes about 40 MiB, and then up to 1 GiB of WAL between two
+/// checkpoints. With a lower value the first busy hour fills the disk. A much higher value refuses small disks needlessly.
 pub const FREE_MIN_DEFAULT: Bytes = Bytes(1 << 30);
 
-/// A directory as a pool.
+/// The configuration of a directory pool.
 #[derive(Clone, Debug)]
 pub struct DirConfig {
-    /// Absolute. Made when it is not there.
+    /// The absolute path of the pool's directory, which is created if it is missing.
     pub path: PathBuf,
-    /// Free space below which no volume is made.
+    /// No volume is created while the file system has less free space than this.
     pub free_min: Bytes,
 }
 

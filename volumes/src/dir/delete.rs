@@ -1,5 +1,5 @@
-//! Deleting a folder in turns. The contents were another user's, who may still change them: every step goes through
-//! an open folder and never follows a symbolic link, so nothing outside the folder can be reached.
+//! Deletes a directory tree in batches. The contents belong to another user, who may still change them. Every step therefore uses an open
+//! directory and follows no symbolic link, so that nothing outside the tree can be deleted.
 
 use crate::driver::VolumeError;
 use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -8,7 +8,8 @@ use rustix::io::Errno;
 use std::ffi::{CStr, CString};
 use std::path::Path;
 
-/// Postgres' own folders are four deep. One open folder per level: the limit keeps a hostile tree from taking them all.
+/// The deepest tree that is deleted. Postgres' directories are four levels deep. Each level needs a file descriptor, and the limit keeps a
+/// hostile tree from using them all.
 const DEPTH_MAX: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,8 +18,8 @@ pub enum Progress {
     MoreLeft,
 }
 
-/// Deletes at most about `entries` entries of the folder `name` under `parent`, the folder itself last. `first` names an
-/// entry that goes before the others, so that the file that says whose the folder was stays until the end.
+/// Deletes up to about `entries` entries of the directory `name` under `parent`, and the directory itself last. The entry `first` is
+/// deleted before the others, so that the tags file, which names the owner, stays until the end.
 pub fn delete_some(parent: &Path, name: &str, first: &str, entries: usize) -> Result<Progress, VolumeError> {
     let path = parent.join(name);
     let fail = |why: Failure| match why {
@@ -59,7 +60,7 @@ fn open_folder(parent: BorrowedFd<'_>, name: impl rustix::path::Arg) -> Result<O
     openat(parent, name, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// Anything: tried as a file first, for unlinking a link or a file never harms what it points to.
+/// Deletes an entry of any type. `unlink` is tried first, because it never affects the target of a symbolic link.
 fn delete_entry(parent: BorrowedFd<'_>, name: &CStr, budget: &mut usize, depth: usize) -> Result<Progress, Failure> {
     match unlinkat(parent, name, AtFlags::empty()) {
         Ok(()) => *budget = budget.saturating_sub(1),
@@ -79,7 +80,7 @@ fn delete_folder(parent: BorrowedFd<'_>, name: &CStr, budget: &mut usize, depth:
         if *budget == 0 {
             return Ok(Progress::MoreLeft);
         }
-        // Names first, deletions after: a listing that changes under its reader may leave some out.
+        // Read the names before deleting any: `readdir` may skip entries if the directory changes meanwhile.
         let names = some_names(&folder, *budget)?;
         if names.is_empty() {
             unlinkat(parent, name, AtFlags::REMOVEDIR)?;

@@ -1,4 +1,4 @@
-//! Names within a pool and the file of tags. Nothing else writes or reads `volume.json`.
+//! The directory names in a directory pool, and each volume's tags file. Only this module reads or writes `volume.json`.
 
 use crate::driver::VolumeError;
 use crate::entry::{Entry, Prefixes};
@@ -11,7 +11,7 @@ use std::path::Path;
 
 pub const TAGS: &str = "volume.json";
 pub const DATA: &str = "data";
-/// Of the file of tags. A reader that meets another one leaves the volume alone.
+/// The format version of `volume.json`. A volume with another version is not touched.
 const VERSION: u32 = 1;
 
 const NAMES: Prefixes = Prefixes { volume: "", unfinished: ".new-", trash: ".trash-" };
@@ -29,7 +29,7 @@ pub fn trash_name(id: VolumeId, number: u32) -> String {
     NAMES.trash(id, number)
 }
 
-/// Why a folder with a volume's name is not one.
+/// Why a directory that is named like a volume cannot be read as a volume.
 pub struct Unreadable(pub String);
 
 #[derive(Serialize, Deserialize)]
@@ -45,7 +45,7 @@ struct TagsFile {
     created_unix_ms: WallTime,
 }
 
-/// Writes the tags into a folder that is still being made, and sees them on disk.
+/// Writes and syncs `volume.json` in the directory of an unfinished volume.
 pub fn write_tags(folder: &Path, new: &NewVolume, created: WallTime) -> Result<(), VolumeError> {
     let path = folder.join(TAGS);
     let tags = TagsFile {
@@ -59,7 +59,7 @@ pub fn write_tags(folder: &Path, new: &NewVolume, created: WallTime) -> Result<(
     write_json(&path, &tags)
 }
 
-/// On disk when it returns; not at once, so only where nobody looks yet.
+/// Writes and syncs a JSON file. The write is not atomic, so use it only in a directory that has no readers yet.
 pub fn write_json(path: &Path, what: &impl Serialize) -> Result<(), VolumeError> {
     let mut text = serde_json::to_vec_pretty(what).expect("a struct of ids and numbers is always JSON");
     text.push(b'\n');
@@ -68,7 +68,7 @@ pub fn write_json(path: &Path, what: &impl Serialize) -> Result<(), VolumeError>
     file.sync_all().map_err(VolumeError::io("sync", path))
 }
 
-/// Reads a volume whose name says `id`; the reason when it is not one.
+/// Reads the volume `id` from its directory, and checks that its data directory exists.
 pub fn read_volume(folder: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
     let volume = read_tags(folder, id)?;
     match fs::symlink_metadata(&volume.path) {
@@ -78,7 +78,7 @@ pub fn read_volume(folder: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
     }
 }
 
-/// Reads what the tags say, whether the data is there or not.
+/// Reads a volume's `volume.json`, without checking that its data directory exists.
 pub fn read_tags(folder: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
     let text = fs::read(folder.join(TAGS)).map_err(|error| Unreadable(format!("{TAGS}: {error}")))?;
     let file: TagsFile = serde_json::from_slice(&text).map_err(|error| Unreadable(format!("{TAGS}: {error}")))?;
@@ -99,7 +99,7 @@ pub fn read_tags(folder: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
     })
 }
 
-/// Makes renames and new names in a folder durable.
+/// Makes renames and new entries in a directory durable.
 pub fn sync_folder(folder: &Path) -> Result<(), VolumeError> {
     File::open(folder).and_then(|file| file.sync_all()).map_err(VolumeError::io("sync", folder))
 }

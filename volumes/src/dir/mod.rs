@@ -1,13 +1,13 @@
-//! The driver for plain directories: laptops, CI, and hosts whose file system is somebody else's care.
+//! The volume driver for plain directories. It is for laptops, CI, and hosts whose file systems pgstead does not manage.
 //!
 //! ```text
-//! <pool>/<volume id>/volume.json     the tags, written once, the daemon's own
-//! <pool>/<volume id>/data/           the volume's path, the owner's, mode 0700
-//! <pool>/.new-<volume id>/           being made; becomes <volume id> by one rename
-//! <pool>/.trash-<volume id>-<n>/     removed by one rename; deleted piece by piece
-//! <pool>/snap-<snapshot id>/         the same for snapshots, with snapshot.json; made under .new-snap-, removed under .trash-snap-
+//! <pool>/<volume id>/volume.json     the tags, written once, owned by the daemon
+//! <pool>/<volume id>/data/           the volume's path, owned by Postgres' user, mode 0700
+//! <pool>/.new-<volume id>/           being created; renamed to <volume id> when complete
+//! <pool>/.trash-<volume id>-<n>/     removed by a rename, then deleted in batches
+//! <pool>/snap-<snapshot id>/         a snapshot, with snapshot.json; created as .new-snap-, removed as .trash-snap-
 //! ```
-//! Both renames are the moment at which the thing is true; whatever a kill leaves beside them is never a volume.
+//! The renames are the commit points of creation and removal. A killed process never leaves a partial volume under a volume's name.
 
 pub(crate) mod ballast;
 mod config;
@@ -31,24 +31,24 @@ use pool::{Pool, Taken};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Entries deleted per turn: a few milliseconds each, so that a dropped removal stops soon and others get their turn.
+/// Directory entries deleted per batch. A batch takes a few milliseconds, so a cancelled removal stops soon and other work is not delayed.
 const DELETE_BATCH: usize = 500;
 
 const NO_EXTEND: &str = "a directory has no size of its own; it grows with its file system";
 
-/// A pool that is a directory. It holds the pool's lock until it is dropped.
+/// The driver of one directory pool. It holds the pool's lock until it is dropped.
 #[derive(Clone, Debug)]
 pub struct DirDriver {
     pool: Arc<Pool>,
 }
 
 impl DirDriver {
-    /// Checks the directory, takes its lock and clears away what interrupted creations have left. Blocks shortly.
+    /// Checks and locks the pool's directory, and removes the remains of interrupted creations. Blocks briefly.
     pub fn open(config: DirConfig) -> Result<Self, PoolError> {
         Ok(Self { pool: Arc::new(Pool::open(config)?) })
     }
 
-    /// File calls block, so they run beside the runtime's own threads.
+    /// Runs blocking file system calls on tokio's blocking threads.
     async fn on_pool<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Pool) -> Result<T, VolumeError> + Send + 'static,
@@ -57,7 +57,7 @@ impl DirDriver {
         tokio::task::spawn_blocking(move || work(&pool)).await.map_err(VolumeError::Stopped)?
     }
 
-    /// Of what is set aside already, in turns.
+    /// Deletes, in batches, directories that were already renamed into the trash.
     async fn delete(&self, names: Vec<String>) -> Result<(), VolumeError> {
         for name in names {
             loop {

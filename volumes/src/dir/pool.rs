@@ -1,5 +1,5 @@
-//! One directory as a pool: its checks, and the calls that change it. Everything here blocks; `dir` moves it off the
-//! runtime. One process at a time works in a pool, which its lock sees to.
+//! Checks a directory pool, and creates, lists and removes its volumes. All calls block, so `DirDriver` runs them on blocking threads. A
+//! lock on the directory ensures that only one process uses the pool.
 
 use super::DirConfig;
 use super::delete::{self, Progress};
@@ -17,7 +17,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// A directory that cannot serve as a pool. The text is for the person who configured it.
+/// Why a directory cannot be used as a pool. The messages are written for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum PoolError {
     #[error("the pool path {} is not absolute; expected one that begins with /", path.display())]
@@ -52,17 +52,17 @@ pub enum PoolError {
 pub struct Pool {
     path: PathBuf,
     free_min: Bytes,
-    /// Whether its file system can: xfs and btrfs mostly do. Not known of one that was full ever since.
+    /// Whether the file system supports reflinks, as xfs and btrfs usually do. Unset if the disk has been full since the pool was opened.
     shares_blocks: OnceLock<bool>,
-    /// The open directory, with an exclusive lock that ends with the process.
+    /// The open pool directory, with an exclusive `flock` that the kernel releases when the process exits.
     _lock: File,
-    /// Held while names change. Deleting what is already set aside needs none.
+    /// Held while directories are created or renamed in the pool. Deleting the trash does not need it.
     names: Mutex<()>,
 }
 
-/// A volume, taken out of the inventory.
+/// The result of moving a volume into the trash.
 pub enum Taken {
-    /// The folders of it that are set aside, this and earlier ones.
+    /// The names of all trash directories of this volume, including those of earlier removals.
     Trash(Vec<String>),
     Refused(Refusal),
 }
@@ -93,7 +93,7 @@ impl Pool {
         let names = Mutex::new(());
         let pool = Self { path, free_min: config.free_min, shares_blocks: OnceLock::new(), _lock: lock, names };
         match pool.probe() {
-            // It is told of as full, and must be open for anything to be removed.
+            // A full pool must still open, so that it can be reported as full and volumes can be removed.
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {}
             Err(source) => return Err(PoolError::NotWritable { path: pool.path, source }),
             Ok(_) => {}
@@ -130,7 +130,7 @@ impl Pool {
         }))
     }
 
-    /// A volume without its name yet; where its data belongs.
+    /// Creates a volume's directory under its temporary name, and returns the path of its data directory.
     pub(super) fn begin(&self, new: &NewVolume, created: WallTime) -> Result<PathBuf, VolumeError> {
         let unfinished = unfinished_name(new.id);
         self.delete_whole(&unfinished)?;
@@ -152,7 +152,7 @@ impl Pool {
     pub(super) fn shares_blocks(&self) -> bool {
         self.shares_blocks.get().copied().unwrap_or(false)
     }
-    /// Tried until it is known.
+    /// Tests whether the pool is writable and supports reflinks. The first successful result is cached.
     fn probe(&self) -> io::Result<bool> {
         match self.shares_blocks.get() {
             Some(known) => Ok(*known),
@@ -163,7 +163,7 @@ impl Pool {
         &self.path
     }
 
-    /// `None` when there is no such name; an error when there is one that is not readable as a volume.
+    /// Returns `None` if the volume's directory does not exist, and an error if it exists but cannot be read as a volume.
     pub fn find(&self, id: VolumeId) -> Result<Option<Volume>, VolumeError> {
         let folder = self.path.join(volume_name(id));
         match fs::symlink_metadata(&folder) {
@@ -202,10 +202,10 @@ impl Pool {
         Ok(inventory)
     }
 
-    /// Renames the volume out of the inventory, if it is there, and names all that is set aside of it.
+    /// Renames the volume into the trash, if it exists, and returns all trash directories with its id.
     pub fn set_aside(&self, id: VolumeId, tags: &VolumeTags) -> Result<Taken, VolumeError> {
         let _names = self.lock_names();
-        // A copy that was to become this volume.
+        // Delete an unfinished fork that was to become this volume.
         self.delete_whole(&unfinished_name(id))?;
         if let Some(volume) = self.find(id)? {
             if volume.tags != *tags {
@@ -226,7 +226,7 @@ impl Pool {
             match layout::read_tags(&folder, id) {
                 Ok(volume) if volume.tags == *tags => {}
                 Ok(volume) => return Ok(Taken::Refused(Refusal::other_tags(id, volume.tags, *tags))),
-                // The tags go last: without data, a deletion was cut short at its very end.
+                // The tags file is deleted last. If the data is gone too, a deletion was interrupted at its very end.
                 Err(_) if !folder.join(DATA).exists() => {}
                 Err(Unreadable(why)) => return Err(VolumeError::Unreadable { path: folder, why }),
             }
@@ -240,7 +240,7 @@ impl Pool {
     }
 
     pub fn usage(&self) -> Result<Usage, VolumeError> {
-        // As long as it is full there is no answer.
+        // Retry the reflink test, which fails for as long as the disk is full.
         let _ = self.probe();
         let found = statvfs(&self.path).map_err(|errno| VolumeError::io("measure", &self.path)(errno.into()))?;
         let bytes = |blocks: u64| Bytes(blocks.saturating_mul(found.f_frsize));
@@ -277,7 +277,7 @@ impl Pool {
         }))
     }
 
-    /// An unfinished volume never held data: its name changes before anyone is told of it.
+    /// Deletes unfinished volumes. No member has used them, because a volume is renamed before it is returned to the caller.
     fn clear_unfinished(&self) -> Result<(), VolumeError> {
         for (name, entry) in self.entries()? {
             if let Entry::Unfinished(id) = entry {
@@ -308,7 +308,7 @@ impl Pool {
     }
 
     pub(super) fn lock_names(&self) -> MutexGuard<'_, ()> {
-        // It guards names on disk, not memory: a panic elsewhere leaves nothing broken behind it.
+        // The mutex guards names on disk and no data in memory, so poisoning can be ignored.
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -321,11 +321,11 @@ fn lock(path: &Path) -> Result<File, PoolError> {
     }
 }
 
-/// Permissions alone do not tell: root passes them all, and a file system may be mounted read-only or out of inodes.
-/// Whether a copy of a file there can share its blocks.
+/// Writes a test file, and returns whether the file system supports reflinks. Permissions do not prove that a pool is writable: root passes
+/// all checks, and the file system may be read-only or out of inodes.
 fn probe_writing(pool: &Path) -> io::Result<bool> {
     let (probe, copy) = (pool.join(".probe"), pool.join(".probe-copy"));
-    // More than what fits beside a file's name, which is not shared.
+    // The file must be too large to be stored inline in the metadata, because inline data is not shared.
     let written = fs::write(&probe, [b'p'; 8192]);
     let shared = File::create(&copy).and_then(|copy| Ok(rustix::fs::ioctl_ficlone(copy, File::open(&probe)?)?));
     let removed = fs::remove_file(&copy).and(fs::remove_file(&probe));
@@ -335,13 +335,13 @@ fn probe_writing(pool: &Path) -> io::Result<bool> {
 
 fn make_folder(path: &Path, mode: u32) -> Result<(), VolumeError> {
     fs::create_dir(path).map_err(VolumeError::io("make", path))?;
-    // Set, not asked for at creation: the umask must not have a say.
+    // Set the mode after the creation, so that the umask cannot change it.
     fs::set_permissions(path, Permissions::from_mode(mode)).map_err(VolumeError::io("set the mode of", path))
 }
 
-/// A folder with an empty one for data in it, which is the owner's.
+/// Creates a volume's or snapshot's directory with an empty data directory that belongs to `owner`. Returns the data directory.
 pub(super) fn make_place(folder: &Path, owner: Owner) -> Result<PathBuf, VolumeError> {
-    // Nobody else gets in until it is whole: what is copied into it is copied by root.
+    // Other users get no access until the volume is complete, because root copies files into it.
     make_folder(folder, 0o700)?;
     let data = folder.join(DATA);
     make_folder(&data, 0o700)?;

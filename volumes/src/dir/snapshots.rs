@@ -1,5 +1,5 @@
-//! Snapshots of directories, and volumes made from them: copies, for which the driver makes the place and gives the name. Whoever asks
-//! fills the place in between, and knows how what is in the volume is copied while it is in use.
+//! Snapshots and forks in a directory pool are file copies. The driver creates the target directory and later gives it its final name. The
+//! caller copies the files in between, because only the caller knows how to copy a running Postgres.
 
 use super::layout::{self, DATA, Unreadable, unfinished_name, volume_name};
 use super::pool::Pool;
@@ -16,7 +16,7 @@ use std::path::Path;
 
 const TAGS: &str = "snapshot.json";
 const VERSION: u32 = 1;
-/// Of a whole snapshot; one that is being made or removed has a dot before it.
+/// The name prefix of a complete snapshot. The names of unfinished and removed snapshots begin with a dot.
 const WHOLE: &str = "snap-";
 const UNFINISHED: &str = ".new-snap-";
 const TRASH: &str = ".trash-snap-";
@@ -89,7 +89,8 @@ impl Pool {
         Ok(Snapshotted::ToFill(ToFill { from: volume.path, into }))
     }
 
-    /// It shows what was there until now: the copy ends with what was written while it was made.
+    /// Gives a copied snapshot its final name. Its creation time is set to now, because the copy includes the writes made while it was
+    /// taken.
     pub fn finish_snapshot(&self, id: SnapshotId) -> Result<Snapshot, VolumeError> {
         let _names = self.lock_names();
         if let Some(found) = self.find_snapshot(id)? {
@@ -113,7 +114,7 @@ impl Pool {
         self.whole_snapshots()
     }
 
-    /// In the order in which they were taken. What cannot be read is left out, and left alone.
+    /// Lists the complete snapshots, oldest first. Unreadable snapshots are skipped and not touched.
     fn whole_snapshots(&self) -> Result<Vec<Snapshot>, VolumeError> {
         let read = |name: &String| {
             let id = id_of(name, WHOLE)?;
@@ -136,7 +137,7 @@ impl Pool {
         }
     }
 
-    /// Out of the list at once; names what is to be deleted, and says whether it was there. Also one that was never finished.
+    /// Renames a snapshot into the trash. Returns whether it existed, and the directories to delete, including an unfinished copy.
     pub fn set_snapshot_aside(&self, id: SnapshotId) -> Result<(bool, Vec<String>), VolumeError> {
         let _names = self.lock_names();
         let there = self.find_snapshot(id)?.is_some();
@@ -151,7 +152,7 @@ impl Pool {
         Ok((there, left))
     }
 
-    /// What interrupted copies and removals have left, when the pool is opened.
+    /// Deletes the remains of interrupted snapshot copies and removals. Runs when the pool is opened.
     pub(super) fn clear_snapshots(&self) -> Result<(), VolumeError> {
         let left = |name: &&String| id_of(name, UNFINISHED).or_else(|| id_of(name, TRASH)).is_some();
         self.names()?.iter().filter(left).try_for_each(|name| self.delete_whole(name))
@@ -165,7 +166,7 @@ impl Pool {
                 false => Forking::Refused(Refusal::other_tags(new.id, volume.tags, new.tags)),
             });
         }
-        // What an earlier copy has left takes the room that this one is to have.
+        // Delete the remains of an earlier attempt first, because this copy needs their space.
         self.delete_whole(&unfinished_name(new.id))?;
         if self.find_snapshot(from)?.is_none() {
             return Ok(Forking::NoSnapshot);
@@ -216,7 +217,7 @@ fn told(file: TagsFile) -> Snapshot {
     }
 }
 
-/// Bytes below a folder, also those that it shares with others. Everything in it is on disk when this returns.
+/// Returns the disk usage of a directory tree, including blocks shared by reflinks. Also syncs every directory in the tree.
 fn stored(folder: &Path) -> io::Result<u64> {
     let (mut bytes, mut open) = (0, vec![folder.to_path_buf()]);
     while let Some(folder) = open.pop() {

@@ -1,5 +1,5 @@
-//! Backups of what a pool knows of itself, for a person who mends it (docs/operating/repair.md): LVM's description of the group, and the
-//! thin pool's own metadata, without which nobody knows what block belongs to which volume.
+//! Backs up an LVM pool's metadata for manual repairs (docs/operating/repair.md): the volume group's metadata, and the thin pool's
+//! metadata, which records the blocks of each volume.
 
 mod kept;
 
@@ -12,20 +12,20 @@ use pgstead_types::storage::PoolState;
 use std::path::Path;
 use std::time::Duration;
 
-/// It reads all of the pool's metadata, which has 16 GiB at most, beside what Postgres reads and writes.
+/// The time limit for `thin_dump`, which reads up to 16 GiB of metadata while Postgres uses the same disks.
 const DUMP_DEADLINE: Duration = Duration::from_secs(1800);
 
 impl Inner {
     pub async fn back_up(&self, to: &Path) -> Result<BackedUp, VolumeError> {
         let not_now = |why: String| VolumeError::NotBackedUp { pool: self.pool_path(), why };
         let all = self.lvm.volumes(&self.config.group).await?;
-        // LVM takes the pool down and up again for its first volume, and cannot while its metadata is read.
+        // Skip an empty thin pool. LVM reactivates the pool for its first thin volume, which fails while a dump reads the metadata.
         if !all.iter().any(|held| held.is_in_pool(&self.config.pool)) {
             return Ok(BackedUp::NothingToKeep);
         }
         let kept = Kept::new(to);
         let pool = self.path(self.config.pool.clone());
-        // First: as long as it is held, nothing that is deleted gives any room back.
+        // Release a leftover metadata snapshot first: while it is held, the thin pool frees no deleted blocks.
         if self.lvm.holds_metadata(&pool).await? {
             if !kept.was_cut_short() {
                 return Err(not_now(format!(
@@ -38,16 +38,16 @@ impl Inner {
         }
         match self.pool_among(&all).await?.state() {
             PoolState::Fine | PoolState::NearlyFull { .. } => {}
-            // What is damaged must not take the place of what is good, and what is full needs all that is deleted at once.
+            // Damaged metadata must not displace good backups. A full pool needs freed blocks at once, and a metadata snapshot delays that.
             PoolState::Full { why } | PoolState::Brimming { why } | PoolState::Unwell { why } => {
                 return Err(not_now(why));
             }
         }
         let begun = kept.clone();
-        // On disk before the metadata is held: only by this does the next attempt know that it was ours.
+        // Create the `.new` directory before taking the metadata snapshot. After a crash, only `.new` shows that the snapshot is pgstead's.
         let most = blocking(move || begun.begin()).await?.map_err(not_now)?;
         let written = self.write(&kept, most).await;
-        // What is still held is released by the next attempt, which has to find this one.
+        // Keep `.new` if the metadata snapshot is still held, so that the next attempt releases the snapshot.
         if written.is_err() && self.lvm.holds_metadata(&pool).await.is_ok_and(|held| !held) {
             let begun = kept.clone();
             blocking(move || begun.discard()).await?;

@@ -1,4 +1,4 @@
-//! A part of a group that its pool gets only when a person says so.
+//! The ballast of an LVM pool: a linear volume that keeps space from the thin pool until an operator releases it.
 
 use super::{LvmConfig, group, tags};
 use crate::ballast::error::BallastError;
@@ -11,13 +11,13 @@ fn name() -> LvName {
     NAME.parse().expect("it is a name that LVM takes")
 }
 
-/// Of all that a group has.
+/// Returns the size of the ballast, given all logical volumes of the volume group.
 pub(super) fn size_among(all: &[LogicalVolume]) -> Bytes {
     let ours = all.iter().find(|held| held.name.as_str() == NAME && tags::is_ballast(held));
     ours.map_or(Bytes(0), |held| held.size)
 }
 
-/// Sets so much aside, and no more where there is some already. What the pool's metadata and its spare may yet need stays free.
+/// Creates the ballast volume from the volume group's free space. Existing ballast is never enlarged.
 pub(crate) async fn reserve(config: &LvmConfig, asked: Bytes) -> Result<Bytes, BallastError> {
     let lvm = Lvm::find().await?;
     let group = group::find(&lvm, &config.group).await?;
@@ -40,7 +40,7 @@ pub(super) async fn make(lvm: &Lvm, group: &GroupName, size: Bytes) -> Result<()
     lvm.create_plain_volume(&NewPlainVolume { path, size, tags: tags::of_ballast() }).await
 }
 
-/// Gives it back to the group; how much that was.
+/// Removes the ballast volume, and returns its size.
 pub(crate) async fn release(config: &LvmConfig) -> Result<Bytes, BallastError> {
     let lvm = Lvm::find().await?;
     let all = lvm.volumes(&config.group).await?;
@@ -49,7 +49,7 @@ pub(crate) async fn release(config: &LvmConfig) -> Result<Bytes, BallastError> {
     Ok(held.size)
 }
 
-/// What has its name is it, or is not touched.
+/// Finds the ballast volume. A volume with the ballast's name but without its tag is an error, and is never touched.
 fn held<'a>(all: &'a [LogicalVolume], group: &GroupName) -> Result<Option<&'a LogicalVolume>, BallastError> {
     match all.iter().find(|held| held.name.as_str() == NAME) {
         Some(held) if !tags::is_ballast(held) => {

@@ -1,4 +1,4 @@
-//! What a pool in a thin pool is configured with, and why it cannot be used.
+//! The configuration of an LVM pool, and the errors from opening the pool.
 
 use super::{FileSystemKind, KeyError, LoopFileError, NoGroup, luks};
 use pgstead_lvm::{GroupName, LvName, LvPath, LvmError};
@@ -6,29 +6,29 @@ use pgstead_types::{Bytes, NodeId};
 use std::io;
 use std::path::PathBuf;
 
-/// One thin pool as a pool for volumes.
+/// The configuration of a pool that is an LVM thin pool.
 #[derive(Clone, Debug)]
 pub struct LvmConfig {
     pub group: GroupName,
-    /// The thin pool within the group.
+    /// The thin pool within the volume group.
     pub pool: LvName,
-    /// Whose the group is: no other node works in it. `None`: whoever opens it.
+    /// The node that claims the volume group, so that no other node uses it. With `None`, ownership is neither claimed nor checked.
     pub node: Option<NodeId>,
-    /// Where volumes are mounted. Absolute; made when it is not there. It belongs to this pool alone.
+    /// The absolute path under which volumes are mounted. The directory is created if it is missing, and only this pool may use it.
     pub mounts: PathBuf,
-    /// For new volumes.
+    /// The file system for new volumes.
     pub file_system: FileSystemKind,
-    /// Files that stand for the group's disks, of a pool that is for trying it out. Absolute.
+    /// The absolute paths of files that back the volume group through loop devices, in a trial pool.
     pub loop_files: Vec<PathBuf>,
-    /// For new volumes that are asked for without a size; `None`: as large as the pool.
+    /// The size of a new volume that is requested without a size. `None` means the size of the thin pool.
     pub size_default: Option<Bytes>,
-    /// Whether new volumes are encrypted. Those that are there stay as they are.
+    /// Whether new volumes are encrypted. Existing volumes are not changed.
     pub encrypts: bool,
-    /// The folder of keys. Absolute; made with a first key where new volumes are encrypted and nothing is yet.
+    /// The absolute path of the key directory. It is created with a first key if the pool encrypts and has no encrypted volumes yet.
     pub keys: PathBuf,
 }
 
-/// A thin pool that cannot be used. The text is for the person who configured it.
+/// Why an LVM pool cannot be opened. The messages are written for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum LvmPoolError {
     #[error(transparent)]

@@ -1,4 +1,4 @@
-//! Volumes are made under another name, and get their own when they are complete.
+//! Creates a thin volume and its file system under a temporary name, and renames the volume when it is complete.
 
 use super::filesystem::FileSystemKind;
 use super::keys::Key;
@@ -38,7 +38,7 @@ impl Inner {
         let layout = Layout { file_system: self.config.file_system, key: key.as_ref().map(|key| key.number) };
         let wal = new.wal_size.map(|size| (tags::free_wal_name(&held, new.id), size));
         let log = Log::apart(wal.as_ref().map(|(name, _)| name.clone()));
-        // What names the log is there before it.
+        // Create the data volume first. Its tags name the WAL volume, so an interrupted creation leaves no unreferenced WAL volume.
         let data = (Part::Data, tags::unfinished_name(new.id), self.size_of(new, &pool), log);
         let pieces = [Some(data), wal.map(|(name, size)| (Part::Wal, name, size, Log::Itself))];
         for (part, name, size, log) in pieces.into_iter().flatten() {
@@ -56,7 +56,7 @@ impl Inner {
         Ok(Creation::Made(found.volume))
     }
 
-    /// What an earlier making has left.
+    /// Deletes the unfinished logical volumes that an interrupted creation of this volume has left.
     pub(super) async fn clear_left(&self, all: &[LogicalVolume], id: VolumeId) -> Result<(), VolumeError> {
         let name = tags::unfinished_name(id);
         let Some(left) = all.iter().find(|volume| volume.name == name) else { return Ok(()) };
@@ -81,14 +81,14 @@ impl Inner {
         };
         let kind = self.config.file_system;
         filesystem::make(kind, &device).await?;
-        // At a place of its own: the name of its device goes with the renaming, and so does, on some hosts, what is mounted by it.
+        // Use a temporary mount point. The rename changes the device's name, and some hosts then unmount the device.
         let (place, owner) = (self.scratch(of), new.owner);
         let holds_another = of.part == Part::Data && new.wal_size.is_some();
         let within = holds_another.then_some(parts::WAL);
         blocking(move || prepare(kind, &device, &place, parts::folder_name(of.part), within, owner)).await
     }
 
-    /// From now on it is a volume.
+    /// Renames an unfinished volume to its final name. This is the commit point of the creation.
     pub(super) async fn give_name(&self, id: VolumeId) -> Result<Found, VolumeError> {
         self.lvm.rename(&self.path(tags::unfinished_name(id)), &tags::volume_name(id)).await?;
         self.made_now(id).await
@@ -132,7 +132,7 @@ impl Inner {
     }
 }
 
-/// The owner's folder in a new file system, and the one that another is mounted on, on disk before the volume has its name.
+/// Creates the owner's directory in a new file system, and the mount point for a WAL volume. Both are synced before the volume is renamed.
 fn prepare(
     kind: FileSystemKind,
     device: &Path,
@@ -152,7 +152,7 @@ fn prepare(
 
 fn make_data(data: &Path, owner: Owner) -> Result<(), VolumeError> {
     make_folder(data)?;
-    // Set, not asked for at creation: the umask must not have a say.
+    // Set the mode after the creation, so that the umask cannot change it.
     fs::set_permissions(data, Permissions::from_mode(0o700)).map_err(VolumeError::io("set the mode of", data))?;
     chown(data, Some(owner.uid), Some(owner.gid))
         .map_err(VolumeError::io("make the Postgres user the owner of the directory", data))?;

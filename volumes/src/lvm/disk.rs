@@ -1,5 +1,5 @@
-//! A disk that a pool is to be made of: whether anything uses it, and what it holds. Only what lies on one disk and belongs to one
-//! host may be deleted; of anything else other disks, or other hosts, may need this one.
+//! Checks a disk before it becomes part of a pool: whether it is in use, and which signatures it has. Only contents that belong to a single
+//! disk and a single host may be wiped. Other disks or hosts may depend on any other contents.
 
 use pgstead_lvm::{ProgramError, Run};
 use pgstead_types::Bytes;
@@ -8,7 +8,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Why a disk is left alone.
+/// Why a disk cannot be used for a new pool.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     #[error(transparent)]
@@ -36,8 +36,8 @@ pub enum DiskError {
     HasPartitions { path: PathBuf, parts: Vec<String> },
 }
 
-/// By the names of libblkid (`wipefs --output TYPE`): file systems of one host on one disk, swap, and tables of partitions. A name that is
-/// not among them, such as one of a later version, stands for something larger.
+/// The signatures that may be wiped, as libblkid names them (`wipefs --output TYPE`): local single-disk file systems, swap and partition
+/// tables. Any other signature, such as one from a later libblkid, is assumed to span several disks or hosts.
 const OF_ONE_DISK: [&str; 43] = [
     "ext2",
     "ext3",
@@ -84,20 +84,20 @@ const OF_ONE_DISK: [&str; 43] = [
     "unixware",
 ];
 
-/// What the `wipefs` of Debian 12 does not know yet, by what stands where.
+/// Signatures that the `wipefs` of Debian 12 does not know, each with its offset and magic bytes.
 const NOT_KNOWN_TO_ALL: [(&str, u64, &[u8]); 2] = [
     ("bcachefs", 4096 + 24, b"\xc6\x85\x73\xf6\x66\xce\x90\xa9\xd9\x6a\x60\xcf\x80\x3d\xf7\xef"),
     ("scoutfs", 65_536 + 4, b"\x8b\x42\x3c\x10"),
 ];
 
-/// A disk that nothing uses, with what it holds. `wipe`: whether that may be deleted.
+/// Checks that a disk is unused, and returns its size and signatures. A disk that is not empty is refused unless `wipe` is set.
 pub async fn observe_unused(path: &Path, wipe: bool) -> Result<DeviceSeen, DiskError> {
     let size = size(path)?;
     let parts = partitions(path);
     if !parts.is_empty() {
         return Err(DiskError::HasPartitions { path: path.into(), parts });
     }
-    // open(2): on a block device, O_EXCL fails while the system uses it or a part of it.
+    // open(2): on a block device, O_EXCL fails while the system uses the device or one of its partitions.
     let exclusive = i32::try_from(rustix::fs::OFlags::EXCL.bits()).expect("it is a flag of open(2)");
     match OpenOptions::new().read(true).write(true).custom_flags(exclusive).open(path) {
         Ok(_) => {}
@@ -147,7 +147,7 @@ fn is_part_of_more(signature: &str) -> bool {
     signature != UNKNOWN && !OF_ONE_DISK.contains(&signature)
 }
 
-/// `signatures`: as `wipefs` lists them, a line each.
+/// Lists the contents of a disk. `signatures` is the output of `wipefs`, with one signature per line.
 fn contents(signatures: &str, disk: &File, size: Bytes) -> io::Result<Vec<String>> {
     let mut holds: Vec<String> =
         signatures.lines().map(str::trim).filter(|line| !line.is_empty()).map(String::from).collect();
@@ -163,7 +163,7 @@ fn contents(signatures: &str, disk: &File, size: Bytes) -> io::Result<Vec<String
     Ok(holds)
 }
 
-/// Whether there is anything at its beginning or its end, where what has no signature begins and ends too.
+/// Returns whether the first or last MiB of a disk has a non-zero byte. This detects most data that has no known signature.
 fn has_bytes(disk: &File, size: Bytes) -> io::Result<bool> {
     const LOOK: u64 = 1 << 20;
     for from in [0, size.0.saturating_sub(LOOK)] {
@@ -180,17 +180,17 @@ fn read_some(mut disk: &File, from: u64, most: u64) -> io::Result<Vec<u8>> {
     disk.take(most).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
-/// Below this not one volume has room.
+/// The smallest device for a pool. A smaller device cannot hold even one volume.
 pub(super) const DEVICE_MIN: Bytes = Bytes(1 << 30);
 
-/// A device as it was found.
+/// A block device as it was when the pool was planned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeviceSeen {
     pub path: PathBuf,
     pub size: Bytes,
-    /// What it holds by its signatures, such as `ext4` or `gpt`; nothing where it holds nothing.
+    /// The signatures on the device, such as `ext4` or `gpt`. The list is empty for an empty device.
     pub holds: Vec<String>,
-    /// The kernel's number for it: another disk may come to have the same name.
+    /// The kernel's device number, which detects that the path has come to mean another disk.
     pub number: u64,
 }
 
@@ -205,7 +205,7 @@ mod tests {
             ["LVM2_member", "linux_raid_member", "zfs_member", "btrfs", "bcachefs", "vdo", "stratis", "apfs"];
         let many_hosts =
             ["oracleasm", "ocfs", "ocfs2", "gfs", "gfs2", "VMFS", "VMFS_volume_member", "scoutfs_meta", "vxfs"];
-        // The log of a file system on another disk, what has a key, and what nobody knew when this was written.
+        // The external journal of another disk's file system, encrypted or verified devices, and an unknown signature.
         let others = ["jbd", "xfs_external_log", "crypto_LUKS", "BitLocker", "DM_verity_hash", "a later one"];
         for signature in many_disks.into_iter().chain(many_hosts).chain(others) {
             assert!(is_part_of_more(signature), "{signature}");

@@ -1,5 +1,5 @@
-//! Volumes that are encrypted: the device that is mounted is a mapping by dm-crypt, of the volume's name, on the logical volume. Whether it
-//! is there, and on what, is asked of the kernel: a daemon that died leaves it open, and it is used again.
+//! Opens and closes encrypted volumes. The mounted device is a dm-crypt mapping on the logical volume, named after the volume's id.
+//! The driver asks the kernel whether a mapping exists and on which device, so it reuses a mapping that a dead daemon left open.
 
 use super::keys::{Key, KeyFolder};
 use super::part_of::PartOf;
@@ -13,25 +13,26 @@ use pgstead_types::{Bytes, VolumeId};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// What is mounted of a volume.
+/// The device to mount for a volume: the dm-crypt mapping if the volume is encrypted, and otherwise the logical volume.
 pub(super) struct Attached {
     pub device: PathBuf,
     pub number: (u32, u32),
 }
 
 impl Layout {
-    /// What of the logical volume is not for the file system.
+    /// Returns the bytes of the logical volume that the LUKS header takes from the file system.
     pub fn overhead(self) -> Bytes {
         if self.key.is_some() { luks::HEADER } else { Bytes(0) }
     }
-    /// How large a logical volume has to be for so much.
+    /// Returns the size of the logical volume that a file system of `size` needs.
     pub fn with_overhead(self, size: Bytes) -> Bytes {
         Bytes(size.0.saturating_add(self.overhead().0))
     }
 }
 
 impl Inner {
-    /// Makes the first key of a pool that encrypts and holds nothing yet that is: to what there is, a new key would be a wrong one.
+    /// Creates the first key of a pool that encrypts. No key is created if encrypted volumes exist already, because it could not unlock
+    /// them.
     pub async fn open_keys(&self) -> Result<(), LvmPoolError> {
         let keys = self.keys().all()?;
         if !self.config.encrypts {
@@ -58,7 +59,7 @@ impl Inner {
         KeyFolder::new(&self.config.keys)
     }
 
-    /// The one for a new volume, where those are encrypted.
+    /// Returns the newest key for a new volume, or `None` if the pool does not encrypt new volumes.
     pub async fn key_for_new(&self, id: VolumeId) -> Result<Option<Key>, VolumeError> {
         if !self.config.encrypts {
             return Ok(None);
@@ -81,11 +82,11 @@ impl Inner {
         blocking(move || Ok(keys.all()?)).await
     }
 
-    /// Encrypts an unfinished volume, and opens it.
+    /// Formats an unfinished volume with LUKS, opens it, and returns the device of the mapping.
     pub async fn make_encrypted(&self, made: &Path, id: PartOf, key: &Key) -> Result<PathBuf, VolumeError> {
         luks::format(made, key).await?;
         let name = luks::name(id);
-        // Of a volume that had this id before, and was not this one.
+        // An earlier volume with the same id may have left its dm-crypt mapping open.
         self.close_mapping(id).await?;
         if !luks::open(made, key, &name).await? {
             return Err(unusable(id, "it was just encrypted, but its key does not open it"));
@@ -94,7 +95,7 @@ impl Inner {
         mapping.map(|mapping| mapping.device).ok_or_else(|| not_listed(id))
     }
 
-    /// The device to mount of an active volume; opened where it is encrypted and not open yet.
+    /// Returns the device to mount for an active volume. Opens the dm-crypt mapping if the volume is encrypted and not open yet.
     pub async fn attach(&self, piece: &Piece) -> Result<Attached, VolumeError> {
         let Piece { held, of: id, layout } = piece;
         let id = *id;
@@ -131,7 +132,7 @@ impl Inner {
         unusable(id, why)
     }
 
-    /// The one that it was given first: it is the right one but while a key is being changed.
+    /// Returns all keys, beginning with key `number` from the volume's tag. That key is the right one except during a key rotation.
     async fn keys_in_order(&self, number: u32) -> Result<Vec<Key>, VolumeError> {
         let mut keys = self.all_keys().await?;
         keys.sort_by_key(|key| key.number != number);
@@ -146,7 +147,7 @@ impl Inner {
         }
     }
 
-    /// Has the mapping take all of a volume that has grown.
+    /// Resizes the dm-crypt mapping to fill its logical volume, after the volume was extended.
     pub async fn fill_volume(&self, piece: &Piece, attached: &Path) -> Result<(), VolumeError> {
         let (held, id, layout) = (&piece.held, piece.of, piece.layout);
         let Some(number) = layout.key else { return Ok(()) };
@@ -167,7 +168,7 @@ impl Inner {
         Err(self.no_key(id, number))
     }
 
-    /// LVM has the file system write what it holds before a snapshot, but it does not see one above a mapping.
+    /// Syncs an encrypted volume's file system. LVM flushes a file system before a snapshot, but does not see one on a dm-crypt mapping.
     pub async fn sync_mounted(&self, piece: &Piece) -> Result<(), VolumeError> {
         if piece.layout.key.is_none() {
             return Ok(());

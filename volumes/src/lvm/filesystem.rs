@@ -1,4 +1,4 @@
-//! File systems on devices: made, checked, mounted, unmounted. A mount is believed only by the kernel's own list of them.
+//! Creates, checks, grows, mounts and unmounts ext4 and xfs file systems. Only the kernel's mount table says what is mounted.
 
 use crate::driver::VolumeError;
 use pgstead_lvm::Run;
@@ -12,16 +12,16 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Of both kinds.
+/// The first bytes of a device that contain the superblock, for both ext4 and xfs.
 const SUPERBLOCK_END: usize = 2048;
 const EXT4_AT: usize = 1024;
 const EXT4_MAGIC: [u8; 2] = [0x53, 0xef];
-/// Of `s_feature_incompat`.
+/// The flag for 64-bit block numbers in ext4's `s_feature_incompat`.
 const EXT4_64BIT: u32 = 0x80;
 
-/// A check of a large file system after a crash reads much of it.
+/// The time limit for `e2fsck` and `xfs_repair`, which read much of a large file system after a crash.
 const CHECK_DEADLINE: Duration = Duration::from_secs(3600);
-/// Of what a check has found; the first of it says what kind of damage it is.
+/// How much of the output of `xfs_repair` is kept. Its beginning shows the kind of damage.
 const SAID_CHARS_MAX: usize = 600;
 const MAKE_DEADLINE: Duration = Duration::from_secs(600);
 
@@ -39,14 +39,14 @@ impl FileSystemKind {
             Self::Xfs => "xfs",
         }
     }
-    /// mkfs.xfs(8) makes none below 300 MB; Postgres' own files take some 40 MiB, and its log as much again.
+    /// The smallest volume with this file system. mkfs.xfs(8) needs 300 MB. Postgres needs about 40 MiB for its files, and as much for WAL.
     pub const fn least(self) -> Bytes {
         match self {
             Self::Ext4 => Bytes(128 << 20),
             Self::Xfs => Bytes(304 << 20),
         }
     }
-    /// The programs that it needs.
+    /// The programs that the driver needs for this file system.
     pub const fn programs(self) -> &'static [&'static str] {
         match self {
             Self::Ext4 => &["mkfs.ext4", "e2fsck", "resize2fs"],
@@ -55,10 +55,10 @@ impl FileSystemKind {
     }
     fn options(self) -> &'static str {
         match self {
-            // After an error nothing more is written: Postgres stops, and another member leads.
-            // What is deleted goes back to the pool, and tables of inodes that nobody uses are not written.
+            // `errors=remount-ro` stops all writes after an error, so Postgres stops and another member takes over.
+            // `discard` returns deleted blocks to the thin pool, and `noinit_itable` keeps unused inode tables from taking space.
             Self::Ext4 => "errors=remount-ro,discard,noinit_itable",
-            // A snapshot has its origin's UUID, and both may be mounted.
+            // `nouuid`: a fork has the same UUID as its origin, and both may be mounted.
             Self::Xfs => "nouuid,discard",
         }
     }
@@ -74,10 +74,10 @@ impl FromStr for FileSystemKind {
     }
 }
 
-/// Makes one on a device whose content is of no use.
+/// Creates a file system on a device, and destroys the device's contents.
 pub async fn make(kind: FileSystemKind, device: &Path) -> Result<(), VolumeError> {
     let run = match kind {
-        // Tables are written when they are used: it takes little room.
+        // Inode tables and the journal are initialised lazily, so that a new file system takes little space in the thin pool.
         FileSystemKind::Ext4 => {
             Run::new("mkfs.ext4").args(["-q", "-F", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1"])
         }
@@ -88,27 +88,27 @@ pub async fn make(kind: FileSystemKind, device: &Path) -> Result<(), VolumeError
     run.output().await.map(drop).map_err(failed)
 }
 
-/// How far a check goes.
+/// Whether a file system check is forced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Check {
-    /// Nothing, where it was unmounted in good order.
+    /// Skips the check if the file system was unmounted cleanly.
     IfDirty,
-    /// Everything, whatever it says of itself.
+    /// Checks the whole file system, even if it is marked clean.
     Whole,
 }
 
-/// Brings one that was not unmounted back into order, without a guess that could lose something.
+/// Checks an unmounted file system, and makes only repairs that cannot lose data.
 pub async fn check(kind: FileSystemKind, device: &Path, check: Check) -> Result<(), VolumeError> {
     match (kind, check) {
         (FileSystemKind::Ext4, _) => check_ext4(device, check).await,
-        // Mounting replays its log, before which there is nothing to be found.
+        // xfs replays its log at mount time, and cannot be checked before that.
         (FileSystemKind::Xfs, Check::IfDirty) => Ok(()),
         (FileSystemKind::Xfs, Check::Whole) => check_xfs(device).await,
     }
 }
 
 async fn check_ext4(device: &Path, check: Check) -> Result<(), VolumeError> {
-    // e2fsck(8): a sum of bits. 1 and 2: errors were corrected; 4: some were not. From 8 on it could not do its work.
+    // The exit code of e2fsck(8) is a bit mask. 1 and 2: errors were corrected. 4: errors remain. 8 and above: the check failed to run.
     let whole = (check == Check::Whole).then_some("-f");
     let run =
         Run::new("e2fsck").arg("-p").args(whole).arg(device.to_string_lossy()).answers(1..8).deadline(CHECK_DEADLINE);
@@ -121,9 +121,9 @@ async fn check_ext4(device: &Path, check: Check) -> Result<(), VolumeError> {
     Err(VolumeError::Damaged { device: device.into(), said: said.split_whitespace().collect::<Vec<_>>().join(" ") })
 }
 
-/// Finds damage, and mends none: what xfs_repair mends, it mends by guesses.
+/// Checks an xfs file system without repairing it, because the repairs of `xfs_repair` are guesses.
 async fn check_xfs(device: &Path) -> Result<(), VolumeError> {
-    // xfs_repair(8): with -n it changes nothing, and ends with 1 where it would have.
+    // With -n, xfs_repair(8) changes nothing, and exits with 1 if it finds damage.
     let run = Run::new("xfs_repair").arg("-n").arg(device.to_string_lossy()).answers([1]).deadline(CHECK_DEADLINE);
     let failed = |source| VolumeError::FileSystem { doing: "check the file system on", path: device.into(), source };
     let output = run.output().await.map_err(failed)?;
@@ -133,7 +133,7 @@ async fn check_xfs(device: &Path) -> Result<(), VolumeError> {
     Err(VolumeError::Damaged { device: device.into(), said: found_by_xfs(&[output.stderr, output.stdout].concat()) })
 }
 
-/// What it says beside the steps that it takes, in one line.
+/// Joins the findings of `xfs_repair` into one line, without its progress messages.
 fn found_by_xfs(said: &str) -> String {
     let step =
         |line: &str| line.is_empty() || ["Phase ", "- ", "No modify flag set"].iter().any(|own| line.starts_with(own));
@@ -141,7 +141,7 @@ fn found_by_xfs(said: &str) -> String {
     found.join("; ").chars().take(SAID_CHARS_MAX).collect()
 }
 
-/// Has one that is mounted take all of its device; without effect where it does.
+/// Grows a mounted file system to fill its device. Changes nothing if it already fills the device.
 pub async fn grow(kind: FileSystemKind, device: &Path, place: &Path) -> Result<(), VolumeError> {
     let run = match kind {
         FileSystemKind::Ext4 => Run::new("resize2fs").arg(device.to_string_lossy()),
@@ -151,13 +151,13 @@ pub async fn grow(kind: FileSystemKind, device: &Path, place: &Path) -> Result<(
     run.lasting().deadline(MAKE_DEADLINE).output().await.map(drop).map_err(failed)
 }
 
-/// How much a device holds.
+/// Returns the size of a block device.
 pub fn device_size(device: &Path) -> Result<Bytes, VolumeError> {
     let seek = |device| File::open(device)?.seek(SeekFrom::End(0));
     seek(device).map(Bytes).map_err(VolumeError::io("find the size of", device))
 }
 
-/// Whether a file system takes all of its device, but for what is less than a block.
+/// Returns whether a file system fills its device, except for a remainder of less than one block.
 pub fn fills(kind: FileSystemKind, device: &Path) -> Result<bool, VolumeError> {
     let mut superblock = [0; SUPERBLOCK_END];
     let read = |superblock: &mut [u8]| File::open(device)?.read_exact(superblock);
@@ -170,8 +170,8 @@ pub fn fills(kind: FileSystemKind, device: &Path) -> Result<bool, VolumeError> {
     Ok(device_size(device)?.0 < blocks.saturating_add(1).saturating_mul(block))
 }
 
-/// How many blocks a file system has, and how large each is, by the beginning of its device. ext4: the kernel's documentation of its
-/// super block, from byte 1024 on, little-endian; xfs: the disk format's `xfs_sb`, from the beginning, big-endian.
+/// Reads the block count and block size from a superblock. The ext4 superblock starts at byte 1024 and is little-endian (see the kernel's
+/// ext4 documentation). The xfs superblock `xfs_sb` starts at byte 0 and is big-endian.
 fn blocks(kind: FileSystemKind, device: &[u8]) -> Option<(u64, u64)> {
     let four = |at: usize| device.get(at..at + 4)?.try_into().ok();
     match kind {
@@ -196,24 +196,24 @@ fn blocks(kind: FileSystemKind, device: &[u8]) -> Option<(u64, u64)> {
     }
 }
 
-/// Something that the kernel has mounted.
+/// One entry of the kernel's mount table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mounted {
     pub device_number: (u32, u32),
     pub at: PathBuf,
     pub read_only: bool,
-    /// As the kernel names what is mounted.
+    /// The mount source as the kernel reports it, usually a device path.
     pub source: String,
 }
 
-/// Every mount that this process sees, the last of each place being the one that is seen there.
+/// Lists the mounts that this process sees. If a mount point has several entries, the last entry is the visible mount.
 pub fn mounts() -> Result<Vec<Mounted>, VolumeError> {
     let path = Path::new("/proc/self/mountinfo");
     let text = fs::read_to_string(path).map_err(VolumeError::io("read", path))?;
     Ok(text.lines().filter_map(parse_mount).collect())
 }
 
-/// A line of proc_pid_mountinfo(5): `36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext3 /dev/root rw,errors=continue`.
+/// Parses a line of proc_pid_mountinfo(5): `36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext3 /dev/root rw,errors=continue`.
 fn parse_mount(line: &str) -> Option<Mounted> {
     let (before, after) = line.split_once(" - ")?;
     let mut fields = before.split(' ').skip(2);
@@ -227,7 +227,7 @@ fn parse_mount(line: &str) -> Option<Mounted> {
     Some(Mounted { device_number: (major.parse().ok()?, minor.parse().ok()?), at: at.into(), read_only, source })
 }
 
-/// Blanks and the like stand as three octal digits.
+/// Decodes the octal escapes, such as `\040` for a space, in a field of mountinfo.
 fn unescape(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
@@ -249,8 +249,8 @@ fn unescape(text: &str) -> String {
     out
 }
 
-/// Whether the file system that is mounted there has given up after an error. The kernel need not list it as read-only then; but it
-/// begins no change any more, not even the removal of an attribute that is not there, which changes nothing.
+/// Returns whether a mounted file system has shut down after an error. The mount table does not always show it as read-only then.
+/// The test removes an extended attribute that does not exist. That changes nothing, but a file system that has shut down refuses it.
 pub fn has_stopped(place: &Path) -> Result<bool, VolumeError> {
     use rustix::io::Errno;
     match rustix::fs::removexattr(place, "trusted.pgstead-none") {
@@ -260,7 +260,7 @@ pub fn has_stopped(place: &Path) -> Result<bool, VolumeError> {
     }
 }
 
-/// Blocks while a log is replayed.
+/// Mounts a volume. The call blocks while the file system replays its journal.
 pub fn mount_at(kind: FileSystemKind, device: &Path, path: &Path) -> Result<(), VolumeError> {
     let flags = MountFlags::NOATIME | MountFlags::NODEV | MountFlags::NOSUID;
     let options = CString::new(kind.options()).expect("our own options have no NUL");
@@ -268,22 +268,22 @@ pub fn mount_at(kind: FileSystemKind, device: &Path, path: &Path) -> Result<(), 
         .map_err(|errno| VolumeError::io("mount a volume at", path)(errno.into()))
 }
 
-/// Whether something was mounted there.
+/// Unmounts `path`, and returns whether anything was mounted there.
 pub fn unmount_from(path: &Path) -> Result<bool, VolumeError> {
     match unmount(path, UnmountFlags::empty()) {
         Ok(()) => Ok(true),
-        // Nothing is mounted there, or there is no such folder.
+        // Nothing is mounted at the path, or the directory does not exist.
         Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOENT) => Ok(false),
         Err(errno) => Err(VolumeError::io("unmount", path)(errno.into())),
     }
 }
 
-/// The programs of a kind that this host lacks.
+/// Returns the programs for this file system that are not installed on this host.
 pub fn missing_programs(kind: FileSystemKind) -> Vec<&'static str> {
     kind.programs().iter().copied().filter(|name| program::find(name).is_none()).collect()
 }
 
-/// Removes a folder that nothing is mounted on; one that has other people's files in it stays.
+/// Removes an unused mount point. A directory that contains files is kept, because the files are not pgstead's.
 pub fn remove_folder(path: &Path) -> Result<(), VolumeError> {
     match fs::remove_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {

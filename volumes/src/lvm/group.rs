@@ -1,8 +1,8 @@
-//! The volume group of a pool, and why there is none to work in.
+//! Finds the volume group of a pool, or explains why this host cannot use it.
 
 use pgstead_lvm::{GroupName, HiddenGroup, Lvm, LvmError, VolumeGroup};
 
-/// The text is for the person who named the group.
+/// Why a configured volume group cannot be used. The messages are written for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum NoGroup {
     #[error(transparent)]
@@ -16,7 +16,7 @@ pub enum NoGroup {
     NotThere { group: GroupName },
 }
 
-/// One that LVM can work in here.
+/// Returns the volume group if LVM can use it on this host. An exported or hidden group is an error.
 pub async fn find(lvm: &Lvm, name: &GroupName) -> Result<VolumeGroup, NoGroup> {
     match lvm.group(name).await? {
         Some(found) if found.exported => Err(HiddenGroup::Exported { group: name.clone() }.into()),

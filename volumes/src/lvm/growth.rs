@@ -1,5 +1,5 @@
-//! Volumes grow while they are in use: first the device, then the file system on it. One that was cut short between the two is told by
-//! a file system that is smaller than its device, and finished.
+//! Extends a volume while it is in use: first the logical volume, then its file system. A file system that is smaller than its device shows
+//! that an extension was interrupted, and the driver then finishes the extension.
 
 use super::parts::Piece;
 use super::tasks::blocking;
@@ -11,7 +11,7 @@ use pgstead_types::{Bytes, VolumeId};
 use std::path::Path;
 
 impl Inner {
-    /// Each run of LVM's program is felt by whoever waits for the room: there are two.
+    /// Extends a part of a volume. It runs only `lvs` and `lvextend`, because each LVM command delays a Postgres that is short of space.
     pub async fn extend(&self, id: VolumeId, part: Part, to: Bytes) -> Result<Extension, VolumeError> {
         let turn = self.turn(id);
         let _turn = turn.lock().await;
@@ -19,13 +19,13 @@ impl Inner {
         let Some(found) = self.find(&all, id)? else { return Ok(Extension::NotThere) };
         let Some(piece) = found.part(part) else { return Ok(Extension::NotThere) };
         if part == Part::Wal {
-            // It is mounted within.
+            // The WAL volume's mount point is inside the data volume, so the data volume must be mounted first.
             self.ensure_mounted(&found.data).await?;
         }
         let device = self.ensure_mounted(piece).await?;
         let lv_size = piece.layout.with_overhead(to);
         if piece.held.size >= lv_size {
-            // An earlier growth may have come as far as the device alone.
+            // An interrupted extension may have extended the logical volume but not its file system.
             self.fill_device(piece, &device).await?;
             return Ok(Extension::Holds(piece.size()));
         }
@@ -47,7 +47,7 @@ impl Inner {
         Ok(Extension::Holds(grown))
     }
 
-    /// Has the mounted file system take all of its device.
+    /// Grows the dm-crypt mapping, if any, and the mounted file system to fill the logical volume.
     async fn fill_device(&self, piece: &Piece, device: &Path) -> Result<(), VolumeError> {
         self.fill_volume(piece, device).await?;
         let (kind, looked_at) = (piece.layout.file_system, device.to_path_buf());
@@ -57,9 +57,9 @@ impl Inner {
         filesystem::grow(kind, device, &self.mount_point(piece.of)).await
     }
 
-    /// A growth may have been cut short between the device and its file system.
+    /// Finishes an extension that was interrupted after `lvextend` and before the file system was grown.
     pub async fn ensure_grown(&self, piece: &Piece, device: &Path) {
-        // What is there can be used as it is.
+        // A failure is only logged, because the volume is still usable at its old size.
         if let Err(error) = self.fill_device(piece, device).await {
             tracing::warn!(volume = %piece.of, %error, "a file system cannot be grown to fill its volume; will try again when the volume is next opened");
         }

@@ -1,8 +1,8 @@
-//! Copies of the headers of encrypted volumes, without which no key opens anything: one of each volume, as of its last change of keys.
+//! Backs up LUKS headers, without which no key unlocks a volume. Each volume has one header backup, taken after its last key rotation.
 //!
 //! ```text
-//! <folder>/<volume id>-<key number>.luks        for luksHeaderRestore, mode 0600
-//! <folder>/<volume id>-wal-<key number>.luks    of the volume's log, where that is apart
+//! <directory>/<volume id>-<key number>.luks        for luksHeaderRestore, mode 0600
+//! <directory>/<volume id>-wal-<key number>.luks    the same for a separate WAL volume
 //! ```
 
 use super::part_of::PartOf;
@@ -16,11 +16,11 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
 const NEW: &str = ".new";
-/// Those of volumes that are not there now are kept for a while: LVM's own list of them may be what is lost.
+/// How many header backups of volumes that no longer exist are kept. A volume may seem gone only because LVM's metadata was lost.
 const GONE_MAX: usize = 64;
 
 impl Inner {
-    /// Of volumes in use, with the number of the key that each was given last.
+    /// Backs up the LUKS headers of the active volumes. Each volume comes with the number of its current key.
     pub async fn save_headers(&self, folder: &Path, volumes: Vec<(PartOf, LvName, u32)>) -> Result<(), VolumeError> {
         if volumes.is_empty() {
             return Ok(());
@@ -39,7 +39,7 @@ impl Inner {
             }
             let (new, device) = (folder.join(NEW), self.path(name.clone()).device());
             remove(&new)?;
-            // One that is damaged keeps nobody else from being saved, and its earlier copy is the last one.
+            // One damaged header must not stop the backup of the other headers. The damaged volume keeps its earlier backup.
             match luks::save_header(&device, &new).await {
                 Ok(()) => {
                     blocking(move || put(&new, &to)).await?;
@@ -73,7 +73,7 @@ fn put(new: &Path, to: &Path) -> Result<(), VolumeError> {
     sync(to.parent().unwrap_or(to))
 }
 
-/// A header from before a change of keys is opened by the key that was taken away.
+/// Deletes header backups from before a key rotation, which the retired key would still unlock. Also limits the backups of removed volumes.
 fn prune(folder: &Path, volumes: &[(PartOf, u32)]) -> Result<(), VolumeError> {
     let mut gone = Vec::new();
     for entry in fs::read_dir(folder).map_err(VolumeError::io("list", folder))? {

@@ -1,9 +1,9 @@
-//! The keys of a pool: files of random bytes in a folder of root's, by number. The newest is the one for new volumes, and each that is
-//! there is tried when a volume is opened. What is in them goes to `cryptsetup` by their paths, and is never in an argument or an error.
+//! The encryption keys of a pool: numbered files of random bytes in a directory that root owns. New volumes get the newest key, and all
+//! keys are tried to open a volume. `cryptsetup` gets the path of a key file, so no key appears in an argument or an error.
 //!
 //! ```text
-//! <folder>/000001.key    mode 0600
-//! <folder>/.new          being made, or cut short
+//! <directory>/000001.key    mode 0600
+//! <directory>/.new          being written, or interrupted
 //! ```
 
 use crate::folder;
@@ -13,16 +13,16 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Twice what the cipher takes: nobody guesses it, however little the derivation costs.
+/// The size of a generated key: twice the 256 bits of AES. Such a key cannot be guessed, however cheap the key derivation is.
 const KEY_BYTES: usize = 64;
 const KEY_BYTES_MIN: u64 = 32;
-/// A passphrase that a person has put there has less, and anything else is a mistake.
+/// The largest key file that is accepted. An operator's own passphrase is shorter, so a larger file is a mistake.
 const KEY_BYTES_MAX: u64 = 8192;
-/// Each is tried in turn, at a program's run each.
+/// The most keys in one key directory. Opening a volume may try each key, with one run of `cryptsetup` per key.
 const KEYS_MAX: usize = 16;
 const NEW: &str = ".new";
 
-/// What is wrong with a folder of keys.
+/// Why the key directory or a key file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     #[error("could not {doing} {}", path.display())]
@@ -57,7 +57,7 @@ impl KeyError {
     }
 }
 
-/// The file of one key, not what is in it.
+/// The number and path of a key file. The key itself is not loaded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Key {
     pub number: u32,
@@ -76,12 +76,12 @@ impl KeyFolder {
     pub fn path(&self) -> &Path {
         &self.path
     }
-    /// Where the key of that number is, if it is there.
+    /// Returns the path of the key file with this number, which need not exist.
     pub fn file(&self, number: u32) -> PathBuf {
         self.path.join(format!("{number:06}.key"))
     }
 
-    /// The newest first; none where there is no folder. One that others may read is refused, and so are all with it.
+    /// Lists the keys, newest first. A missing directory has no keys. The call fails if other users can read any key.
     pub fn all(&self) -> Result<Vec<Key>, KeyError> {
         if !self.path.is_absolute() {
             return Err(KeyError::NotAbsolute { path: self.path.clone() });
@@ -106,7 +106,7 @@ impl KeyFolder {
         Ok(keys)
     }
 
-    /// Makes one more, newer than all that are there; on disk when it returns.
+    /// Generates a new key with the next number. The key file is synced on return.
     pub fn add(&self) -> Result<Key, KeyError> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path).map_err(KeyError::io("make", &self.path))?;
         let lock = folder::lock(&self.path).map_err(KeyError::io("lock", &self.path))?;
@@ -122,7 +122,7 @@ impl KeyFolder {
             _ => {}
         }
         write_random(&new).map_err(KeyError::io("write a key to", &new))?;
-        // A link, which takes nobody's place.
+        // Use a hard link, because a rename could overwrite an existing key.
         fs::hard_link(&new, &path).map_err(KeyError::io("name a key", &path))?;
         fs::remove_file(&new).map_err(KeyError::io("remove", &new))?;
         let sync = |folder: &Path| File::open(folder).and_then(|folder| folder.sync_all());
@@ -155,7 +155,7 @@ fn check_key(path: &Path) -> Result<(), KeyError> {
     check_private(path, "600").map(drop)
 }
 
-/// Taking away the older of two that are the same would take the newer one too.
+/// Refuses two key files with the same contents. A rotation that removes the older key from a volume would remove the newer key too.
 fn check_different(keys: &[Key]) -> Result<(), KeyError> {
     let read = |key: &Key| fs::read(&key.path).map_err(KeyError::io("read", &key.path));
     for (at, key) in keys.iter().enumerate() {
@@ -172,7 +172,7 @@ fn check_different(keys: &[Key]) -> Result<(), KeyError> {
 fn write_random(path: &Path) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     let mut bytes = [0; KEY_BYTES];
-    // Up to 256 bytes come whole.
+    // getrandom(2) never returns a short result for up to 256 bytes.
     if getrandom(&mut bytes, GetRandomFlags::empty())? != KEY_BYTES {
         return Err(io::Error::other("the kernel gave fewer random bytes than asked for"));
     }

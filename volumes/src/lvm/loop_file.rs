@@ -1,4 +1,4 @@
-//! Files that stand for disks, to try LVM on a host that has none to spare.
+//! Creates files and attaches them as loop devices, so that LVM can be tried on a host without a spare disk.
 
 use super::disk::DEVICE_MIN;
 use pgstead_lvm::{Lvm, LvmError, ProgramError, Run};
@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// What keeps a file from standing for a disk. The text is for the person who asked for it.
+/// Why a file cannot be used as a loop device. The messages are written for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum LoopFileError {
     #[error("{} is not absolute; expected a path that begins with /", path.display())]
@@ -37,7 +37,7 @@ pub enum LoopFileError {
     Several { path: PathBuf, devices: String },
 }
 
-/// Whether the file is there already. Changes nothing.
+/// Checks the path and size of a loop file, and returns whether the file exists. Changes nothing.
 pub async fn plan_loop_file(path: &Path, size: Bytes) -> Result<bool, LoopFileError> {
     if !path.is_absolute() {
         return Err(LoopFileError::NotAbsolute { path: path.into() });
@@ -49,7 +49,7 @@ pub async fn plan_loop_file(path: &Path, size: Bytes) -> Result<bool, LoopFileEr
     Ok(path.exists())
 }
 
-/// Makes the file with room for all of it, so that what is written to the disk always has a place. `false`: it is there already.
+/// Creates a loop file and preallocates it, so that writes to the loop device cannot run out of space. Returns `false` if the file exists.
 pub fn make_loop_file(path: &Path, size: Bytes) -> Result<bool, LoopFileError> {
     let failed = |source| LoopFileError::Io { path: path.into(), source };
     if !path.is_absolute() {
@@ -70,13 +70,13 @@ pub fn make_loop_file(path: &Path, size: Bytes) -> Result<bool, LoopFileError> {
             .map_err(failed),
     };
     if made.is_err() {
-        // It holds nothing yet.
+        // The file was just created and holds no data, so it is safe to remove.
         fs::remove_file(path).map_err(failed)?;
     }
     made.map(|()| true)
 }
 
-/// The device that the file stands for, after a reboot a new one.
+/// Returns the file's loop device. Attaches the file first if it has no device, as after a reboot.
 pub async fn attach_loop_file(path: &Path) -> Result<PathBuf, LoopFileError> {
     let failed = |source| LoopFileError::Io { path: path.into(), source };
     let found = match fs::metadata(path) {

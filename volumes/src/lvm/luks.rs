@@ -1,4 +1,4 @@
-//! `cryptsetup`, which is to dm-crypt what LVM's program is to LVM. Keys reach it by the paths of their files.
+//! Runs `cryptsetup` to format, open and resize LUKS2 volumes and to change their keys. Keys are passed as paths of key files.
 
 use super::keys::Key;
 use super::part_of::PartOf;
@@ -13,14 +13,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Before the data. Seven keys have room in it; cryptsetup's own 16 MiB would be kept of each volume as a copy.
+/// The size of the LUKS header before the data. It has space for seven keys. The default of 16 MiB would make every header backup that
+/// large.
 pub const HEADER: Bytes = Bytes(4 << 20);
 const HEADER_SECTORS: &str = "8192";
-/// The keys are random: there is nothing to guess, and what makes guessing slow would make a failover slow. cryptsetup takes no fewer.
+/// The cheapest key derivation that cryptsetup accepts. Random keys cannot be guessed, and a slow derivation would only slow down
+/// failovers.
 const DERIVATION: [&str; 4] = ["--pbkdf", "pbkdf2", "--pbkdf-force-iterations", "1000"];
-/// cryptsetup(8), "RETURN CODES": no permission, which is a wrong key.
+/// The exit code of cryptsetup(8) for "no permission", which means a wrong key.
 const WRONG_KEY: i32 = 2;
-/// A disk under load is slow to write a header, and whoever is interrupted there leaves it half done.
+/// The time limit for `cryptsetup`. A busy disk writes a LUKS header slowly, and an interruption would leave the header half written.
 const DEADLINE: Duration = Duration::from_secs(600);
 pub const PROGRAM: &str = "cryptsetup";
 
@@ -43,7 +45,7 @@ fn device_arg(device: &Path) -> String {
     device.to_string_lossy().into_owned()
 }
 
-/// Makes a header on a device whose content is of no use.
+/// Writes a new LUKS header to a device, which destroys the device's contents.
 pub async fn format(device: &Path, key: &Key) -> Result<(), VolumeError> {
     let run = cryptsetup("luksFormat")?
         .args(["--batch-mode", "--type", "luks2", "--cipher", "aes-xts-plain64", "--key-size", "512"])
@@ -55,10 +57,10 @@ pub async fn format(device: &Path, key: &Key) -> Result<(), VolumeError> {
     run.output().await.map(drop).map_err(failed("encrypt", device))
 }
 
-/// Whether the key is one of its keys; then it is open under that name.
+/// Opens a LUKS device as the dm-crypt mapping `name`. Returns `false` if the key is wrong.
 pub async fn open(device: &Path, key: &Key, name: &str) -> Result<bool, VolumeError> {
     let run = cryptsetup("open")?
-        // What is deleted goes back to the pool.
+        // Discards must pass through dm-crypt, so that deleted blocks return to the thin pool.
         .args(["--type", "luks2", "--allow-discards"])
         .args(key_file(key))
         .args([device_arg(device), name.to_string()])
@@ -66,19 +68,19 @@ pub async fn open(device: &Path, key: &Key, name: &str) -> Result<bool, VolumeEr
     run.output().await.map(|output| output.code == 0).map_err(failed("open the encrypted volume on", device))
 }
 
-/// Refused by the kernel while something uses it.
+/// Closes a dm-crypt mapping. The kernel refuses while the mapping is in use.
 pub async fn close(name: &str) -> Result<(), VolumeError> {
     let run = cryptsetup("close")?.arg(name);
     run.output().await.map(drop).map_err(failed("close the encrypted volume at", &device(name)))
 }
 
-/// Has what is open take all of its device. Whether the key is one of its keys.
+/// Resizes an open dm-crypt mapping to fill its device. Returns `false` if the key is wrong.
 pub async fn resize(name: &str, key: &Key) -> Result<bool, VolumeError> {
     let run = cryptsetup("resize")?.args(key_file(key)).arg(name).answers([WRONG_KEY]);
     run.output().await.map(|output| output.code == 0).map_err(failed("enlarge the encrypted volume at", &device(name)))
 }
 
-/// The slot that the key opens, if it is one of its keys.
+/// Returns the LUKS key slot that the key unlocks, or `None` if the key is wrong.
 pub async fn slot_of(device: &Path, key: &Key) -> Result<Option<u32>, VolumeError> {
     let run = cryptsetup("open")?
         .args(["--test-passphrase", "--verbose", "--type", "luks2"])
@@ -97,13 +99,13 @@ pub async fn slot_of(device: &Path, key: &Key) -> Result<Option<u32>, VolumeErro
     slot.map(Some).ok_or_else(unread)
 }
 
-/// From what `--verbose` says: `Key slot 0 unlocked.`
+/// Reads the slot number from the output of `cryptsetup --verbose`: `Key slot 0 unlocked.`
 fn unlocked(said: &str) -> Option<u32> {
     let line = said.lines().find_map(|line| line.trim().strip_prefix("Key slot ")?.strip_suffix(" unlocked."));
     line?.parse().ok()
 }
 
-/// Gives it one more key, with one that it has.
+/// Adds the key `new` to a LUKS header. `with` must be a key that the header already has.
 pub async fn add_key(device: &Path, with: &Key, new: &Key) -> Result<(), VolumeError> {
     let run = cryptsetup("luksAddKey")?
         .arg("--batch-mode")
@@ -113,13 +115,13 @@ pub async fn add_key(device: &Path, with: &Key, new: &Key) -> Result<(), VolumeE
     run.output().await.map(drop).map_err(failed("give another key to", device))
 }
 
-/// Empties a slot. cryptsetup itself refuses where `with` does not open another one.
+/// Wipes a LUKS key slot. cryptsetup refuses unless `with` unlocks another slot.
 pub async fn kill_slot(device: &Path, with: &Key, slot: u32) -> Result<(), VolumeError> {
     let run = cryptsetup("luksKillSlot")?.args(key_file(with)).args([device_arg(device), slot.to_string()]);
     run.output().await.map(drop).map_err(failed("take a key from", device))
 }
 
-/// Into a file that is not there.
+/// Backs up a LUKS header to the file `to`, which must not exist.
 pub async fn save_header(device: &Path, to: &Path) -> Result<(), VolumeError> {
     let run = cryptsetup("luksHeaderBackup")?
         .arg(device_arg(device))
@@ -127,12 +129,12 @@ pub async fn save_header(device: &Path, to: &Path) -> Result<(), VolumeError> {
     run.output().await.map(drop).map_err(failed("save the header of", device))
 }
 
-/// What is open of an encrypted volume.
+/// The dm-crypt mapping of an open encrypted volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mapping {
     pub device: PathBuf,
     pub number: (u32, u32),
-    /// The devices that it lies on, by their numbers.
+    /// The major and minor numbers of the devices under the mapping.
     pub below: BTreeSet<(u32, u32)>,
 }
 
@@ -144,7 +146,7 @@ fn device(name: &str) -> PathBuf {
     Path::new("/dev/mapper").join(name)
 }
 
-/// By the kernel's own list, which costs no run of a program.
+/// Finds a dm-crypt mapping by name. Reads sysfs, which is cheaper than running a program.
 pub async fn find(name: String) -> Result<Option<Mapping>, VolumeError> {
     blocking(move || find_in(Path::new("/sys/block"), &name)).await
 }
@@ -152,7 +154,7 @@ pub async fn find(name: String) -> Result<Option<Mapping>, VolumeError> {
 fn find_in(blocks: &Path, name: &str) -> Result<Option<Mapping>, VolumeError> {
     for entry in fs::read_dir(blocks).map_err(VolumeError::io("list", blocks))? {
         let block = entry.map_err(VolumeError::io("list", blocks))?.path();
-        // What is no mapping has no such file, and what has gone since has none any more.
+        // Devices outside the device mapper have no `dm/name`, and neither has a device that was removed meanwhile.
         if fs::read_to_string(block.join("dm/name")).is_ok_and(|found| found.trim_end() == name) {
             return read(&block, name)
                 .map(Some)
@@ -175,7 +177,7 @@ fn read(block: &Path, name: &str) -> io::Result<Mapping> {
     Ok(Mapping { device: device(name), number: number(block)?, below })
 }
 
-/// Whether something has claimed it for itself, such as a mount.
+/// Returns whether a block device is held exclusively, for example by a mount.
 pub fn is_claimed(device: &Path) -> Result<bool, VolumeError> {
     let flags = OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC;
     match rustix::fs::open(device, flags, Mode::empty()) {

@@ -1,5 +1,5 @@
-//! Makes a pool of disks that hold nothing: a volume group, and the thin pool in it. First it is planned, which changes nothing;
-//! cut short, it goes on where it stopped when it is asked for again.
+//! Creates an LVM pool on empty disks: a volume group with a thin pool. `plan_pool` changes nothing, and `make_pool` executes the plan.
+//! Repeating an interrupted creation continues it.
 
 use super::disk;
 use super::disk::{DEVICE_MIN, DeviceSeen, DiskError};
@@ -9,36 +9,37 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
-/// The smallest that LVM makes: a page that is written after a snapshot copies little. Metadata of its largest size takes account of less than 16 TiB
-/// in such chunks, so that a larger pool has larger ones.
+/// LVM's smallest chunk size, so that the first write to a page after a snapshot copies little. With this size the largest metadata volume
+/// maps less than 16 TiB, so larger pools get larger chunks.
 const CHUNK_MIN: Bytes = Bytes(64 << 10);
-/// lvmthin(7): no less than 2 MiB are of use.
+/// The smallest metadata volume that pgstead creates. lvmthin(7) gives 2 MiB as the minimum.
 const METADATA_MIN: Bytes = Bytes(16 << 20);
-/// 15.875 GiB. Of more LVM uses no more (`DEFAULT_THIN_POOL_MAX_METADATA_SIZE_V1_KB`), and refuses what would need it.
+/// 15.875 GiB, the most metadata that LVM uses (`DEFAULT_THIN_POOL_MAX_METADATA_SIZE_V1_KB`). LVM refuses a pool that would need more.
 pub(super) const METADATA_MAX: Bytes = Bytes(16_256 << 20);
-/// Some 64 for each chunk, and as much again for what snapshots share, and for growth.
+/// Metadata bytes per chunk: about 64 for the mapping, and as many again for snapshots and for growth.
 const METADATA_OF_CHUNK: u64 = 128;
-/// Of the group, for the pool's data. What is left takes the pool's growth, and the second copy of its metadata that a repair needs.
+/// The share of the volume group for the thin pool's data. The rest is for extending the pool, and for the spare metadata that a repair
+/// needs.
 const DATA_PERCENT: u64 = 90;
 
-/// Of the group, for a person to give back: half of what the data leaves.
+/// The default share of the volume group for ballast: about half of the space that the pool's data leaves.
 const BALLAST_PERCENT: u64 = 4;
 const BALLAST_MAX: Bytes = Bytes(32 << 30);
 
-/// A pool as asked for.
+/// A request to create an LVM pool.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PoolRequest {
     pub group: GroupName,
     pub pool: LvName,
-    /// Whole disks or partitions, by absolute paths.
+    /// The absolute paths of whole disks or partitions.
     pub devices: Vec<PathBuf>,
-    /// Whether what they hold is of no use.
+    /// Whether existing contents of the devices may be wiped.
     pub wipe: bool,
-    /// How much is set aside for the day when the pool is full; `None`: [`BALLAST_PERCENT`] of the group.
+    /// The space that is reserved for the day when the pool is full. `None` means [`BALLAST_PERCENT`] of the volume group.
     pub ballast: Option<Bytes>,
 }
 
-/// What is going to be done.
+/// The devices and sizes with which [`make_pool`] will create a pool.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PoolPlan {
     pub request: PoolRequest,
@@ -50,17 +51,17 @@ pub struct PoolPlan {
     pub ballast: Bytes,
 }
 
-/// How far an earlier attempt has come.
+/// How much of a pool an earlier attempt has already created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PoolBegun {
     Nothing,
-    /// The group is there.
+    /// The volume group exists, but the thin pool does not.
     Group,
-    /// Everything is.
+    /// The volume group and the thin pool exist.
     Whole,
 }
 
-/// Why no pool is made. The text is for the person who asked for it; nothing was changed, unless a program failed on the way.
+/// Why a pool was not created. The messages are written for the operator. Nothing was changed, unless a program failed part-way.
 #[derive(Debug, thiserror::Error)]
 pub enum MakePoolError {
     #[error(transparent)]
@@ -118,12 +119,12 @@ fn tag(text: String) -> Tag {
     text.parse().expect("the name of a pool makes a tag that LVM takes")
 }
 
-/// Both the group and the pool in it have them.
+/// The tags for both the volume group and its thin pool.
 fn tags(request: &PoolRequest) -> BTreeSet<Tag> {
     [tag("pgstead".to_string()), tag(format!("pgstead.pool={}", request.pool.as_str()))].into()
 }
 
-/// Looks at everything, and changes nothing.
+/// Checks the request and its devices, and calculates the pool's sizes. Changes nothing.
 pub async fn plan_pool(mut request: PoolRequest) -> Result<PoolPlan, MakePoolError> {
     if !rustix::process::geteuid().is_root() {
         return Err(MakePoolError::NotRoot);
@@ -132,7 +133,7 @@ pub async fn plan_pool(mut request: PoolRequest) -> Result<PoolPlan, MakePoolErr
         return Err(MakePoolError::NoDevice);
     }
     for device in &mut request.devices {
-        // One device has many names under /dev; LVM and this compare by one.
+        // A device has many names under /dev, so compare canonical paths, also with LVM's reports.
         *device =
             fs::canonicalize(&*device).map_err(|source| DiskError::Unreadable { path: device.clone(), source })?;
     }
@@ -159,7 +160,7 @@ pub async fn plan_pool(mut request: PoolRequest) -> Result<PoolPlan, MakePoolErr
     let Sizes { data, metadata, chunk } = sizes(Bytes(total));
     let by_itself = Bytes(total / 100 * BALLAST_PERCENT).min(BALLAST_MAX);
     let ballast = request.ballast.unwrap_or(by_itself);
-    // What the pool leaves, but for the spare copy of its metadata and what LVM itself takes of each device.
+    // The space left for ballast: the total minus the data, the metadata, the spare metadata, and LVM's overhead on each device.
     let left = total.saturating_sub(data.0 + 2 * metadata.0).saturating_sub((seen.len() as u64 + 1) * (8 << 20));
     if ballast.0 > left {
         return Err(MakePoolError::TooMuchBallast { asked: ballast, left: Bytes(left) });
@@ -167,13 +168,13 @@ pub async fn plan_pool(mut request: PoolRequest) -> Result<PoolPlan, MakePoolErr
     Ok(PoolPlan { request, devices: seen, state, data, metadata, chunk, ballast })
 }
 
-/// Does what was planned. A pool that could not be made leaves nothing, unless an earlier attempt has begun it.
+/// Creates the planned pool. A failed creation is rolled back, unless an earlier attempt had begun the pool.
 pub async fn make_pool(plan: &PoolPlan) -> Result<(), MakePoolError> {
     let (request, lvm) = (&plan.request, Lvm::find().await?);
     if plan.state != PoolBegun::Nothing {
         return fill(&lvm, plan).await.map_err(|why| MakePoolError::NotWhole(Box::new(why)));
     }
-    // All are looked at again before the first is touched: a person has been asked in between.
+    // Check all devices again before changing any, because they may have changed while the operator was asked to confirm.
     for device in &plan.devices {
         if disk::observe_unused(&device.path, request.wipe).await? != *device {
             return Err(MakePoolError::Changed { path: device.path.clone() });
@@ -183,7 +184,7 @@ pub async fn make_pool(plan: &PoolPlan) -> Result<(), MakePoolError> {
         Run::new("wipefs").args(["--all", "--quiet"]).arg(device.path.to_string_lossy()).lasting().output().await?;
     }
     if let Err(why) = lvm.create_group(&request.group, &request.devices, &tags(request)).await {
-        // A group of that name is not the one that was to be made.
+        // Do not remove a volume group with this name: `vgcreate` failed, so this attempt did not create it.
         return Err(take_back(&lvm, request, why.into(), false).await);
     }
     match fill(&lvm, plan).await {
@@ -192,12 +193,12 @@ pub async fn make_pool(plan: &PoolPlan) -> Result<(), MakePoolError> {
     }
 }
 
-/// Makes what the group lacks.
+/// Creates the ballast and the thin pool in the volume group, if they are missing.
 async fn fill(lvm: &Lvm, plan: &PoolPlan) -> Result<(), MakePoolError> {
     let request = &plan.request;
     let path = LvPath { group: request.group.clone(), name: request.pool.clone() };
     let all = lvm.volumes(&request.group).await?;
-    // Before the pool, which is what makes all of it whole.
+    // Create the ballast first, because an existing thin pool marks the creation as complete.
     if plan.state != PoolBegun::Whole && plan.ballast > Bytes(0) && super::ballast::size_among(&all) == Bytes(0) {
         super::ballast::make(lvm, &request.group, plan.ballast).await?;
     }
@@ -212,11 +213,11 @@ async fn fill(lvm: &Lvm, plan: &PoolPlan) -> Result<(), MakePoolError> {
     Ok(())
 }
 
-/// Removes what this attempt has made, whose disks held nothing any more. `why`: it failed.
+/// Removes what this failed attempt has created, and returns the error to report. The disks were empty before, so no data is lost.
 async fn take_back(lvm: &Lvm, request: &PoolRequest, why: MakePoolError, has_group: bool) -> MakePoolError {
     let why = Box::new(why);
     if let MakePoolError::Lvm(LvmError::Program(ProgramError::TooSlow { .. })) = &*why {
-        // It goes on by itself.
+        // The LVM command is still running, so nothing can be rolled back.
         return MakePoolError::NotWhole(why);
     }
     let undone = async {
@@ -250,16 +251,16 @@ async fn begun(lvm: &Lvm, request: &PoolRequest) -> Result<PoolBegun, MakePoolEr
     Ok(if whole { PoolBegun::Whole } else { PoolBegun::Group })
 }
 
-/// Of a pool.
+/// The sizes of a new thin pool.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Sizes {
     data: Bytes,
-    /// There is a second copy of it, for repairs.
+    /// The volume group needs this space twice, because LVM keeps a spare metadata volume for repairs.
     metadata: Bytes,
     chunk: Bytes,
 }
 
-/// In a group of so much.
+/// Calculates the sizes of a thin pool for a volume group of the given size.
 fn sizes(group: Bytes) -> Sizes {
     const EXTENT: u64 = 4 << 20;
     let needed = |chunk: Bytes| Bytes((group.0 / chunk.0).saturating_mul(METADATA_OF_CHUNK));
@@ -291,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_pool_of_any_size_has_chunks_that_its_metadata_can_take_account_of() {
-        // `_estimate_max_data_size` of LVM's thin_manip.c, with the metadata as large as LVM uses it.
+        // The formula is `_estimate_max_data_size` in LVM's thin_manip.c, with the largest metadata that LVM uses.
         let most = |chunk: Bytes| u128::from(METADATA_MAX.0) / 64 * u128::from(chunk.0);
         for (tib, kib) in [(1u64, 64), (7, 64), (8, 128), (15, 128), (16, 256), (30, 256), (100, 1024), (1000, 8192)] {
             let Sizes { data, chunk, .. } = sizes(Bytes(tib << 40));

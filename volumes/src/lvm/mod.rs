@@ -1,16 +1,16 @@
-//! The driver for LVM: each volume is a file system in a thin logical volume of one pool, mounted on this host.
+//! The volume driver for LVM. Each volume is a file system on a thin logical volume, and is mounted on this host.
 //!
 //! ```text
-//! <group>/vol-<volume id>            a volume, its tags in LVM's own metadata
-//! <group>/new-<volume id>            being made; becomes vol-<volume id> by one rename
-//! <group>/trash-<volume id>-<n>      removed by one rename; kept until a hard removal
-//! <group>/wal-<volume id>            the log of a volume, or of a removed one, that has it apart: its tags name it
-//! <mounts>/<volume id>/data/         the volume's path, the owner's, mode 0700
-//! <mounts>/<volume id>/wal/log/      the same of its log, in a file system that is mounted within
-//! /dev/mapper/pgstead-<volume id>    what is mounted of a volume that is encrypted; of its log, with -wal
+//! <group>/vol-<volume id>            a volume; its tags are in LVM's metadata
+//! <group>/new-<volume id>            being created; renamed to vol-<volume id> when complete
+//! <group>/trash-<volume id>-<n>      removed by a rename; kept until a hard removal
+//! <group>/wal-<volume id>            the separate WAL volume of a volume or of trash, whose tags name it
+//! <mounts>/<volume id>/data/         the volume's path, owned by Postgres' user, mode 0700
+//! <mounts>/<volume id>/wal/log/      the same for the WAL volume, which is mounted at wal/
+//! /dev/mapper/pgstead-<volume id>    the dm-crypt mapping of an encrypted volume; with -wal, of its WAL volume
 //! ```
-//! Each rename is one change of LVM's metadata, and the moment at which the thing is true. What is mounted is asked of the
-//! kernel, and what there is of LVM: this node's own files may all be gone.
+//! Each rename is one atomic change of LVM's metadata, and is the commit point. The driver asks the kernel for mounts and LVM for volumes,
+//! because the node's own files may all be lost.
 
 mod backup;
 pub(crate) mod ballast;
@@ -69,22 +69,22 @@ use tasks::whole;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
-/// From here on a pool takes no new volume: what is there needs the rest, to be written to and to be copied on write.
+/// At this usage a thin pool accepts no new volumes. Existing volumes need the rest for their writes and for copy-on-write.
 const ADMISSION_LIMIT: Percent = Percent::whole(80);
-/// From here on what is there is in danger: a pool that is full fails writes of everything on it.
+/// At this usage a thin pool counts as full. When it runs out of space, writes fail on all its volumes.
 const FULL_LIMIT: Percent = Percent::whole(95);
 const BRIM_LIMIT: Percent = Percent::whole(98);
-/// A copy ends well before the pool counts as full.
+/// The share of a thin pool that a copy of a volume must leave free, so that the copy stops well before the pool counts as full.
 const COPY_LEAVES: Percent = Percent::whole(10);
-/// What the Postgres of a volume may still write when it takes no writes any more, mostly log up to a checkpoint (`max_wal_size`):
-/// so much is to be free for each as well, up to a tenth of the pool, and a quarter of that at the brim.
+/// The space that a volume's Postgres may still write after it stops accepting writes, mostly WAL up to a checkpoint (`max_wal_size`).
+/// A pool is `Full` below this reserve per volume, capped at a tenth of the pool, and `Brimming` below a quarter of the reserve.
 const RESERVE: Bytes = Bytes(1 << 30);
 const RESERVE_MAX: Percent = Percent::whole(10);
 const DATA: &str = "data";
-/// Whoever opens a volume waits so long for what is done to it. Most of it takes a second or two.
+/// How long `open` waits for another operation on the same volume. Most operations take one or two seconds.
 const TURN_PATIENCE: Duration = Duration::from_secs(10);
 
-/// A pool in a thin pool. It holds the lock of its folder until it is dropped.
+/// The driver of one LVM thin pool. It holds the lock on its mount directory until it is dropped.
 #[derive(Clone, Debug)]
 pub struct LvmDriver {
     inner: Arc<Inner>,
@@ -94,17 +94,17 @@ pub struct LvmDriver {
 struct Inner {
     lvm: Lvm,
     config: LvmConfig,
-    /// The open folder of mounts, with an exclusive lock that ends with the process.
+    /// The open mount directory, with an exclusive `flock` that the kernel releases when the process exits.
     _lock: File,
-    /// One for each volume that was ever used, held while it is made, mounted, or renamed: a long check of one keeps nobody from
-    /// the others.
+    /// One lock per volume, held while the volume is created, mounted or renamed. A long file system check therefore delays no other
+    /// volume.
     changes: SyncMutex<BTreeMap<VolumeId, Arc<Mutex<()>>>>,
-    /// File systems that were asked whether they still work and have not answered yet.
+    /// Health probes of file systems that have not returned yet.
     asked: SyncMutex<BTreeMap<PartOf, JoinHandle<Result<bool, VolumeError>>>>,
 }
 
 impl LvmDriver {
-    /// Checks LVM, the pool and the folder, takes its lock and clears away what interrupted creations have left.
+    /// Checks LVM, the thin pool and the mount directory, locks the directory, and removes the remains of interrupted creations.
     pub async fn open(mut config: LvmConfig) -> Result<Self, LvmPoolError> {
         if !rustix::process::geteuid().is_root() {
             return Err(LvmPoolError::NotRoot);
@@ -122,7 +122,8 @@ impl LvmDriver {
         let path = LvPath { group: config.group.clone(), name: config.pool.clone() };
         match lvm.volume(&path).await?.ok_or_else(|| LvmPoolError::NoPool { path: path.clone() })?.kind {
             Kind::ThinPool { when_full: pgstead_lvm::WhenFull::Error, .. } => {}
-            // Its creation was cut short before this, or somebody else has made it. Volumes that are there are used all the same.
+            // The thin pool queues writes when full: its creation was interrupted, or pgstead did not create it. It is used even if this
+            // fails.
             Kind::ThinPool { .. } => {
                 if let Err(error) = lvm.set_error_when_full(&path).await {
                     tracing::warn!(pool = %path, %error, "cannot configure the pool to fail writes at once when it is full");
@@ -132,7 +133,7 @@ impl LvmDriver {
         }
         let inner = Inner { lvm, config, _lock: lock, changes: SyncMutex::default(), asked: SyncMutex::default() };
         inner.open_keys().await?;
-        // What never held data must not keep a node from those that do; a creation clears it again.
+        // A failure must not keep the node from its complete volumes. The next creation of that volume retries the removal.
         if let Err(error) = inner.clear_unfinished().await {
             tracing::warn!(pool = %path, %error, "cannot remove an unfinished volume from the pool");
         }
@@ -144,7 +145,7 @@ impl LvmDriver {
     }
 }
 
-/// The group is there, and is this node's from now on. Of two nodes that come at the same moment at most one goes on.
+/// Finds the volume group, and tags it as this node's if it has no owner. If two nodes claim it at once, at most one succeeds.
 async fn claim(lvm: &Lvm, config: &LvmConfig) -> Result<(), LvmPoolError> {
     let look = async || group::find(lvm, &config.group).await;
     let mut group = look().await?;
@@ -165,7 +166,7 @@ async fn claim(lvm: &Lvm, config: &LvmConfig) -> Result<(), LvmPoolError> {
     }
 }
 
-/// Makes and locks it, and gives it the name by which the kernel lists mounts.
+/// Creates and locks the mount directory. Replaces `mounts` with the canonical path, which the kernel's mount table uses.
 fn open_mounts(mounts: &mut PathBuf) -> Result<File, LvmPoolError> {
     if !mounts.is_absolute() {
         return Err(LvmPoolError::NotAbsolute { mounts: mounts.clone() });
@@ -280,16 +281,16 @@ impl VolumeDriver for LvmDriver {
     }
 }
 
-/// The thin pool as LVM sees it now.
+/// The thin pool's size, usage and health from one LVM report.
 struct Pool {
     size: Bytes,
     data_used: Percent,
     metadata_used: Percent,
     metadata_size: Bytes,
     health: Health,
-    /// Of data, each of which belongs to a volume, to several, or to none.
+    /// The number of data blocks (chunks) in the thin pool, whether allocated or free.
     blocks: u64,
-    /// For the volumes that are there.
+    /// The free space that the existing volumes need for their last writes. See [`RESERVE`].
     reserve: Bytes,
 }
 
@@ -359,7 +360,7 @@ impl Inner {
         let turn = self.turn(id);
         let why = "another operation on it has not finished: its file system is being checked, or its device hangs; is it \
              suspended (`dmsetup info`)?";
-        // Whoever asks, asks again: those who wait must not become more and more.
+        // Wait with a timeout: callers retry, and waiting calls must not pile up behind a hung device.
         let waiting = tokio::time::timeout(TURN_PATIENCE, turn.lock()).await;
         let _turn = waiting.map_err(|_| unusable(id, why))?;
         let Some(found) = self.find(&self.lvm.volumes(&self.config.group).await?, id)? else { return Ok(None) };
@@ -448,14 +449,14 @@ impl Inner {
         self.pool_among(&self.lvm.volumes(&self.config.group).await?).await
     }
 
-    /// The pool, by a list of all that its group has: each list is a run of LVM's program.
+    /// Reads the thin pool's state from `all`, the volume group's logical volumes, to save another run of `lvs`.
     async fn pool_among(&self, all: &[LogicalVolume]) -> Result<Pool, VolumeError> {
         let path = self.path(self.config.pool.clone());
         let unreadable = |why: &str| VolumeError::Unreadable { path: self.pool_path(), why: why.to_string() };
         let volumes = all.iter().filter(|held| matches!(tags::entry(held), Some(Entry::Volume(_)))).count();
         let held = all.iter().find(|held| held.name == self.config.pool).cloned();
         let mut held = held.ok_or_else(|| unreadable("it is not there"))?;
-        // How full and how well it is, is known while it is active, which it is as soon as one of its volumes is.
+        // LVM reports usage and health only for an active thin pool. A pool is inactive until one of its volumes is activated.
         if matches!(held.kind, Kind::ThinPool { data_used: None, .. } | Kind::ThinPool { metadata_used: None, .. }) {
             self.lvm.activate(&path).await?;
             held = self.lvm.volume(&path).await?.ok_or_else(|| unreadable("it is not there"))?;
@@ -483,8 +484,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Of what is unfinished, set aside, or a snapshot: none is in use, but a volume whose making was cut short may be mounted. What names
-    /// a log goes after it, so that a log is never without a name by us.
+    /// Deletes an unfinished volume, trash or a snapshot. None of them is in use, but an unfinished volume may still be mounted.
+    /// The WAL volume is deleted before the data volume whose tags name it, so that no unreferenced WAL volume remains.
     async fn delete(&self, all: &[LogicalVolume], held: &LogicalVolume) -> Result<(), VolumeError> {
         let pieces: Vec<_> = part_of::companion(all, held).into_iter().chain([held]).collect();
         if let Some(Entry::Unfinished(id)) = tags::entry(held) {
@@ -497,12 +498,12 @@ impl Inner {
     }
 
     fn turn(&self, id: VolumeId) -> Arc<Mutex<()>> {
-        // It guards a table of locks: a panic elsewhere leaves nothing broken behind it.
+        // The mutex guards only a map of locks, so a panic in another thread cannot leave the map inconsistent.
         let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(changes.entry(id).or_default())
     }
 
-    /// Whose it is, whether or not all of it is there.
+    /// Reads the owner's tags from a logical volume, even if its WAL volume is missing.
     fn tags_of(&self, held: &LogicalVolume, id: VolumeId) -> Result<VolumeTags, VolumeError> {
         let read = tags::read(held, id, Path::new(""));
         read.map(|(volume, _)| volume.tags)

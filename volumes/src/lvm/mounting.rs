@@ -1,5 +1,5 @@
-//! Volumes are mounted where their pool says, once, and only by what is seen to be theirs: the kernel's list of mounts is believed, and a
-//! file system that has stopped after an error is checked and mounted anew as soon as nothing uses it.
+//! Mounts each volume exactly once at its mount point, and verifies the mounted device in the kernel's mount table. A file system that has
+//! shut down after an error is checked and remounted as soon as no process uses it.
 
 use super::encryption::Attached;
 use super::filesystem::{Check, FileSystemKind};
@@ -15,14 +15,14 @@ use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// udev reads a device when whoever wrote to it closes it.
+/// How long to wait for a device to be closed before mounting it. udev briefly opens a device after a writer closes it.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
 const CLOSE_RETRY: Duration = Duration::from_millis(50);
-/// A file system that works answers at once, and one with much to write soon.
+/// How long to wait for a file system's health probe. A healthy file system answers within this time even under heavy writes.
 const PROBE_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Inner {
-    /// The device that is mounted.
+    /// Activates, unlocks, checks and mounts one part of a volume as needed. Returns the mounted device.
     pub async fn ensure_mounted(&self, piece: &Piece) -> Result<PathBuf, VolumeError> {
         let (of, path) = (piece.of, piece.held.path());
         match &piece.held.health {
@@ -40,7 +40,7 @@ impl Inner {
         let place = self.mount_point(of);
         let mounted = match is_mounted(device, *number, &place)? {
             Some(MountedAs::Writable) if self.has_stopped(of).await? => Some(MountedAs::Stopped),
-            // Nobody uses it: the daemon that checked it was ended before it could say that it may be used.
+            // A daemon died during the xfs check and left the volume mounted. No Postgres uses it yet, so unmount it and check again.
             Some(MountedAs::Writable) if kind == FileSystemKind::Xfs && self.is_unchecked(of) => {
                 self.unmount(of).await?;
                 None
@@ -53,7 +53,7 @@ impl Inner {
                 self.ensure_grown(&piece, device).await;
                 return Ok(attached.device);
             }
-            // After an error, which may be over: it is checked and mounted again as soon as nothing uses it.
+            // The cause of the error may be gone. Check and remount the file system as soon as no process uses it.
             Some(MountedAs::Stopped) => {
                 let said = "its file system takes no writes after an error";
                 let pool = self.pool().await?;
@@ -73,7 +73,7 @@ impl Inner {
             FileSystemKind::Xfs => self.ensure_replayed(of, device, gave_up).await?,
         }
         if let Err(error) = mount(kind, device, &place).await {
-            // It may be damaged though it says that it is not.
+            // The mount may have failed because the file system is damaged although it is marked clean.
             filesystem::check(kind, device, Check::Whole).await?;
             tracing::warn!(volume = %of, %error, "a volume could not be mounted at first; trying again");
             mount(kind, device, &place).await?;
@@ -83,8 +83,8 @@ impl Inner {
         Ok(attached.device)
     }
 
-    /// One that does not answer is taken for one that works: xfs waits for room in a full pool, and goes on when there is some. While it
-    /// does not, nobody else asks: a thread of the process waits with each question.
+    /// Probes whether a mounted file system has shut down. A probe that times out counts as healthy, because xfs blocks in a full pool and
+    /// continues when there is space. No second probe starts while one is blocked, because each blocks a thread.
     async fn has_stopped(&self, id: PartOf) -> Result<bool, VolumeError> {
         let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         if let Some(asked) = asked.filter(|asked| !asked.is_finished()) {
@@ -103,12 +103,12 @@ impl Inner {
         }
     }
 
-    /// A device that is open and mounted nowhere that this process sees is another's: what looks at new devices on this host is done in
-    /// a moment, and a mount of another namespace is not.
+    /// Waits until no other program has the unmounted device open. Scanners of new devices, such as udev, close it soon.
+    /// A mount in another mount namespace keeps it open, and then the call fails.
     async fn await_closed(&self, piece: &Piece, device: &Path) -> Result<(), VolumeError> {
         let Piece { held, of, layout } = piece;
         let begun = Tick::now();
-        // What is encrypted has its logical volume open as long as it is open itself, and is seen in use by who has claimed it.
+        // A dm-crypt mapping always keeps its logical volume open, so test for an exclusive holder of the mapping instead.
         let is_claimed = || luks::is_claimed(device);
         let mut open = if layout.key.is_some() { is_claimed()? } else { held.open };
         while open {
@@ -126,12 +126,12 @@ impl Inner {
         Ok(())
     }
 
-    /// The log's file system is mounted within the data's, and goes first.
+    /// Unmounts one part of a volume. The WAL volume is mounted inside the data volume, so it is unmounted first.
     async fn unmount(&self, of: PartOf) -> Result<(), VolumeError> {
         let (wal, place) = (PartOf { part: Part::Wal, ..of }, self.mount_point(of));
         let within = (of.part == Part::Data).then(|| self.mount_point(wal));
         blocking(move || {
-            // By the kernel's list: a file system that has stopped does not say whether there is a folder in it.
+            // Use the kernel's mount table, because a file system that has shut down cannot look up the inner mount point.
             let mounts = filesystem::mounts()?;
             let places = within.into_iter().chain([place]);
             let mut mounted = places.filter(|place| mounts.iter().any(|mounted| mounted.at == *place));
@@ -140,7 +140,7 @@ impl Inner {
         .await
     }
 
-    /// With all that it consists of.
+    /// Unmounts a volume and its WAL volume, closes their dm-crypt mappings, and deactivates their logical volumes.
     pub async fn ensure_unmounted(&self, id: VolumeId, held: &[&LogicalVolume]) -> Result<(), VolumeError> {
         for part in [Part::Wal, Part::Data] {
             let of = PartOf { volume: id, part };
@@ -149,7 +149,7 @@ impl Inner {
             blocking(move || {
                 filesystem::unmount_from(&scratch)?;
                 filesystem::remove_folder(&scratch)?;
-                // That of the log lies in the volume itself, which may have no room to make it anew.
+                // Keep the WAL mount point. It is inside the data volume, which may be too full to create it again.
                 if part == Part::Data { filesystem::remove_folder(&place) } else { Ok(()) }
             })
             .await?;
@@ -172,7 +172,7 @@ pub(super) async fn mount(kind: FileSystemKind, device: &Path, place: &Path) -> 
     .await
 }
 
-/// Whether the device is what is mounted there. It may be mounted nowhere else, and nothing else may be mounted there.
+/// Returns how the device is mounted at `target`, if at all. Fails if it is mounted elsewhere, or if another device is mounted at `target`.
 fn is_mounted(device: &Path, number: (u32, u32), place: &Path) -> Result<Option<MountedAs>, VolumeError> {
     let mounts = filesystem::mounts()?;
     let here = mounts.iter().rev().find(|mounted| mounted.at == place);
@@ -199,6 +199,6 @@ fn is_mounted(device: &Path, number: (u32, u32), place: &Path) -> Result<Option<
 
 enum MountedAs {
     Writable,
-    /// It answers reads alone, if those.
+    /// The file system is read-only or has shut down after an error.
     Stopped,
 }

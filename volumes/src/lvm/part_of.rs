@@ -1,4 +1,4 @@
-//! Tells a volume's data part from its WAL part, and finds one by the other.
+//! Identifies the data part and the WAL part of a volume, and finds the WAL volume that belongs to a data volume.
 
 use super::tags;
 use crate::volume::{Part, VolumeTags};
@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 const OF_WAL: &str = "-wal";
 
-/// One file system of a volume, as it is called wherever it needs a name of its own outside of LVM: `<volume id>`, `<volume id>-wal`.
+/// Identifies one file system of a volume. Outside LVM, such as in dm-crypt names, it is written `<volume id>` or `<volume id>-wal`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct PartOf {
     pub volume: VolumeId,
@@ -41,13 +41,13 @@ impl FromStr for PartOf {
     }
 }
 
-/// What has the log of a volume, of a removed one or of a snapshot, where that is there.
+/// Returns the separate WAL volume of a volume, of trash or of a snapshot, if it has one that exists.
 pub(super) fn companion<'a>(all: &'a [LogicalVolume], held: &LogicalVolume) -> Option<&'a LogicalVolume> {
     let name = tags::wal_of(held).ok().flatten()?;
     all.iter().find(|other| other.name == name && tags::is_wal(other))
 }
 
-/// Logs that nothing names any more, with whose they were: somebody has removed what did. None of ours comes to be so.
+/// Lists WAL volumes that no data volume names, with their owners. They arise only if a data volume was removed outside pgstead.
 pub(super) fn left_over(all: &[LogicalVolume]) -> Vec<(&LogicalVolume, VolumeId, Option<VolumeTags>)> {
     let named: BTreeSet<_> = all.iter().filter_map(|held| tags::wal_of(held).ok().flatten()).collect();
     let alone = all.iter().filter(|held| tags::is_wal(held) && !named.contains(&held.name));

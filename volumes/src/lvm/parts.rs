@@ -1,6 +1,5 @@
-//! A volume's file systems: that of the data, and one for the log where that was asked for. The logical volume of the data names the
-//! other one in its tags, is there before it, and goes after it: so one name says what state both are in, and whatever is done to the
-//! one is done to the other by the same code.
+//! The parts of a volume: a file system for data, and optionally one for WAL. The data volume names the WAL volume in its tags, is created
+//! before it and is deleted after it. The data volume's name therefore gives the state of both, and the same code handles both parts.
 
 use super::part_of::{PartOf, companion};
 use super::tags::{self, Layout, Unreadable};
@@ -11,11 +10,11 @@ use pgstead_lvm::LogicalVolume;
 use pgstead_types::{Bytes, VolumeId};
 use std::path::PathBuf;
 
-/// Below the mount of the data, beside its folder: where the log's file system is mounted, and the owner's folder in that.
+/// The WAL volume's mount point inside the data volume, beside `data`. `LOG` is the directory of Postgres' user in the WAL volume.
 pub(super) const WAL: &str = "wal";
 const LOG: &str = "log";
 
-/// A logical volume with a file system of ours.
+/// A logical volume that holds one file system of a volume: its data or its WAL.
 #[derive(Clone, Debug)]
 pub struct Piece {
     pub held: LogicalVolume,
@@ -24,13 +23,13 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// What is for the file system.
+    /// Returns the size available to the file system, which excludes a LUKS header.
     pub fn size(&self) -> Bytes {
         Bytes(self.held.size.0.saturating_sub(self.layout.overhead().0))
     }
 }
 
-/// A volume with what it consists of.
+/// A volume with its logical volumes for data and WAL.
 #[derive(Clone, Debug)]
 pub struct Found {
     pub volume: Volume,
@@ -48,7 +47,7 @@ impl Found {
 }
 
 impl Inner {
-    /// The volume of that id, among all that its group has: each list is a run of LVM's program.
+    /// Finds a volume in `all`, the volume group's logical volumes. The caller passes the list to save another run of `lvs`.
     pub fn find(&self, all: &[LogicalVolume], id: VolumeId) -> Result<Option<Found>, VolumeError> {
         let name = tags::volume_name(id);
         let Some(held) = all.iter().find(|held| held.name == name) else { return Ok(None) };
@@ -56,7 +55,7 @@ impl Inner {
         self.found(all, held, id).map(Some).map_err(unreadable)
     }
 
-    /// Of a volume whose name was read before.
+    /// Reads the tags of the data volume `lv`, whose name the caller has parsed as `id`, and finds its WAL volume.
     pub fn found(&self, all: &[LogicalVolume], held: &LogicalVolume, id: VolumeId) -> Result<Found, Unreadable> {
         let (mut volume, layout) = tags::read(held, id, &self.folder(id.into()))?;
         let piece =
@@ -78,7 +77,7 @@ impl Inner {
         Ok(Found { volume, data: piece(held, Part::Data, layout), wal })
     }
 
-    /// Makes all of it reachable: the log's file system is mounted within the data's.
+    /// Mounts the data volume and then the WAL volume, whose mount point is inside the data volume.
     pub async fn ensure_reachable(&self, found: &Found) -> Result<(), VolumeError> {
         self.ensure_mounted(&found.data).await?;
         if let Some(wal) = &found.wal {
@@ -97,7 +96,7 @@ impl Inner {
     pub fn scratch(&self, of: PartOf) -> PathBuf {
         self.config.mounts.join(format!(".new-{of}"))
     }
-    /// The owner's.
+    /// Returns the directory that Postgres' user owns in this part of the volume.
     fn folder(&self, of: PartOf) -> PathBuf {
         self.mount_point(of).join(folder_name(of.part))
     }

@@ -1,4 +1,4 @@
-//! Room for a pool that is getting full, as long as its group has some: first of all nothing on it may fail a write.
+//! Extends a thin pool that is filling up, for as long as its volume group has free extents, so that no write to a volume fails.
 
 use super::make::METADATA_MAX;
 use super::{Inner, Pool};
@@ -6,12 +6,12 @@ use crate::driver::VolumeError;
 use pgstead_lvm::{Health, Percent};
 use pgstead_types::Bytes;
 
-/// Well before a pool takes no new volume.
+/// The usage at which a thin pool is extended. It is well below the usage at which the pool refuses new volumes.
 const GROW_FROM: Percent = Percent::whole(70);
-/// By so much of what it has, where the group has as much.
+/// Each extension adds this percentage of the current size, if the volume group has that much free.
 const STEP_PERCENT: u64 = 20;
 
-/// What a pool was given.
+/// The new sizes of a thin pool's data and metadata. `None` means no extension.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Step {
     data: Option<Bytes>,
@@ -20,14 +20,14 @@ struct Step {
 
 impl Pool {
     pub(super) fn wants_room(&self) -> bool {
-        // What needs a repair takes nothing, and would be given all.
+        // A pool that needs a repair cannot use more space, and repeated extensions would use up the volume group.
         let well = matches!(self.health, Health::Fine | Health::OutOfData);
         well && (self.data_used >= GROW_FROM || self.metadata_used >= GROW_FROM)
     }
 }
 
 impl Inner {
-    /// Gives the pool more of its group where it is getting full; says what it did.
+    /// Extends the thin pool from its volume group if it is filling up. Returns a description of the change.
     pub async fn relieve(&self) -> Result<Option<String>, VolumeError> {
         let pool = self.pool().await?;
         if !pool.wants_room() {
@@ -37,7 +37,7 @@ impl Inner {
         let has = Has { data: pool.size, metadata: pool.metadata_size, free: group.free, extent: group.extent };
         let step = step(&has, pool.data_used >= GROW_FROM, pool.metadata_used >= GROW_FROM);
         let (path, mut done) = (self.path(self.config.pool.clone()), Vec::new());
-        // A pool whose metadata is full is broken, one whose data is full only stands still.
+        // Extend the metadata first. Full metadata needs a repair, but full data only stops writes.
         let mut failed = None;
         if let Some(to) = step.metadata {
             match self.lvm.extend_metadata(&path, to).await {
@@ -47,7 +47,7 @@ impl Inner {
         }
         if let Some(to) = step.data {
             let half = Bytes(pool.size.0 + (to.0 - pool.size.0) / 2);
-            // Not all that is free may be of use, such as on a disk that takes nothing more.
+            // Retry with half the step, because some free extents may be unusable, such as on a disk that allows no allocation.
             for to in [to, half] {
                 match self.lvm.extend(&path, to).await {
                     Ok(()) => {
@@ -65,7 +65,7 @@ impl Inner {
     }
 }
 
-/// What there is to give, and to whom.
+/// The current sizes of a thin pool, and the free space and extent size of its volume group.
 struct Has {
     data: Bytes,
     metadata: Bytes,
@@ -79,7 +79,7 @@ fn step(has: &Has, data_is_full: bool, metadata_is_full: bool) -> Step {
     let mut free = has.free.0;
     let mut step = Step { data: None, metadata: None };
     if metadata_is_full {
-        // Its spare copy, for a repair, grows with it.
+        // LVM extends the spare metadata volume by the same amount, so only half of the free space is available.
         let add = more(has.metadata.0 * 2).min(whole(free / 2));
         let to = has.metadata.0.saturating_add(add).min(METADATA_MAX.0);
         if add > 0 && to > has.metadata.0 {
@@ -88,7 +88,7 @@ fn step(has: &Has, data_is_full: bool, metadata_is_full: bool) -> Step {
         }
     }
     if data_is_full {
-        // The metadata, and its spare, may have to double yet.
+        // Leave enough free space to double the metadata and the spare metadata volume later.
         let add = more(has.data.0).min(whole(free.saturating_sub(2 * has.metadata.0)));
         if add > 0 {
             step.data = Some(Bytes(has.data.0.saturating_add(add)));

@@ -1,5 +1,5 @@
-//! xfs after a crash. Mounting replays its log, and only then can it be checked: `xfs_repair` takes for damage what the log would have
-//! mended. It is checked without a change, and its log is never thrown away (`-L`): what that costs is for a person to say.
+//! Recovers an xfs file system after a crash. It is mounted first to replay its log, because `xfs_repair` mistakes an unreplayed log for
+//! damage. The check is read-only. The log is never zeroed (`xfs_repair -L`), because only an operator may accept that data loss.
 
 use super::filesystem::{Check, FileSystemKind};
 use super::mounting::mount;
@@ -13,22 +13,21 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// It reads the log alone, which has 2 GiB at most.
+/// The time limit for `xfs_logprint`, which reads only the xfs log of at most 2 GiB.
 const LOOK_DEADLINE: Duration = Duration::from_secs(600);
-/// The line that says it is short.
+/// The longest line that is read from `xfs_logprint`. The line with the log's state is short.
 const LINE_BYTES_MAX: u64 = 4096;
 
 impl Inner {
-    /// Replays the log of an xfs that was not unmounted in good order, then checks it. `gave_up`: the kernel has ended it after an error,
-    /// so that it is checked whatever its log says. One that was found damaged is so until a check finds nothing, also for a
-    /// later daemon.
+    /// Replays the log of an xfs file system that was not unmounted cleanly, and then checks it. `was_shut_down` forces the check, for a
+    /// file system that the kernel stopped after an error. A damaged volume stays marked until a check passes, also across restarts.
     pub async fn ensure_replayed(&self, id: PartOf, device: &Path, gave_up: bool) -> Result<(), VolumeError> {
         let mark = self.unchecked(id);
         if !gave_up && !self.is_unchecked(id) && !is_dirty(device).await? {
             return Ok(());
         }
         tracing::info!(volume = %id, "a volume was not unmounted cleanly; replaying its file system log and checking it");
-        // Before the replay: from then on nothing of the file system itself says that it was not checked.
+        // Write the marker before the replay. Afterwards the log is clean, and nothing else shows that the check is outstanding.
         put(&mark).map_err(VolumeError::io("mark a volume as unchecked in", &mark))?;
         let place = self.mount_point(id);
         if let Err(error) = mount(FileSystemKind::Xfs, device, &place).await {
@@ -53,7 +52,7 @@ impl Inner {
         }
     }
 
-    /// A file on the node's own disk: while it is there, the volume's check has not come to its end.
+    /// Returns the path of a marker file on the node's own disk, which exists until the volume's check has passed.
     fn unchecked(&self, id: PartOf) -> PathBuf {
         self.config.mounts.join(format!(".unchecked-{id}"))
     }
@@ -64,7 +63,7 @@ fn put(mark: &Path) -> io::Result<()> {
     File::open(mark.parent().unwrap_or(mark))?.sync_all()
 }
 
-/// By the line of xfs_logprint(8): `    log tail: 2 head: 2 state: <CLEAN>`. What cannot be read is not clean.
+/// Reads the log's state from xfs_logprint(8): `    log tail: 2 head: 2 state: <CLEAN>`. An unreadable log counts as dirty.
 async fn is_dirty(device: &Path) -> Result<bool, VolumeError> {
     let mut clean = false;
     let run = Run::new("xfs_logprint").arg("-t").arg(device.to_string_lossy()).deadline(LOOK_DEADLINE);

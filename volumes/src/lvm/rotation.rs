@@ -1,5 +1,5 @@
-//! A new key for what is encrypted: each volume, snapshot and removed volume is given the newest one, which has to open it before an older
-//! one is taken away. Its tag says which key it was given last, and changes after its header: whoever is killed in between does it again.
+//! Rotates the LUKS keys of volumes, snapshots and trash. The newest key is added and tested before older keys are removed.
+//! The tag with the key's number changes after the LUKS header, so an interrupted rotation is repeated.
 
 use super::keys::Key;
 use super::part_of::PartOf;
@@ -14,13 +14,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-/// More than a header has room for.
+/// A bound for loops over key slots. A LUKS header has fewer slots than this.
 const SLOTS_MAX: usize = 32;
 
-/// Something encrypted in the pool.
+/// An encrypted logical volume in the pool.
 struct Encrypted {
     name: LvName,
-    /// Of the volume itself, or of the one that it is a snapshot of.
+    /// The volume part that this logical volume holds, or of which it is a snapshot.
     of: PartOf,
     key: u32,
     role: Role,
@@ -29,14 +29,14 @@ struct Encrypted {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Role {
     InUse,
-    /// Removed, or not mounted.
+    /// The volume is in the trash, or is inactive.
     Idle,
-    /// Nobody may write to it.
+    /// A snapshot, which must be read-only again after the rotation.
     Snapshot,
 }
 
 impl LvmDriver {
-    /// What cannot be changed keeps nothing else from it.
+    /// Rotates at most one logical volume to the newest key. A volume whose rotation fails does not block the other volumes.
     pub(super) async fn tend_keys(&self, headers: &Path) -> Result<KeysSeen, VolumeError> {
         let keys = self.inner.all_keys().await?;
         let (all, unread) = self.inner.encrypted().await?;
@@ -75,7 +75,7 @@ impl LvmDriver {
 }
 
 impl Inner {
-    /// And how many of ours cannot be read, of which nobody knows which key they need.
+    /// Lists the encrypted logical volumes. Also counts pgstead's volumes with unreadable tags, which may need any of the keys.
     async fn encrypted(&self) -> Result<(Vec<Encrypted>, usize), VolumeError> {
         let (mut all, mut unread) = (Vec::new(), 0);
         let held = self.lvm.volumes(&self.config.group).await?;
@@ -109,7 +109,7 @@ impl Inner {
         Ok((all, unread))
     }
 
-    /// Those that were made active to be opened, and were not.
+    /// Returns an error for each active volume that has no open dm-crypt mapping and that no key unlocks.
     async fn locked(&self, all: &[Encrypted], keys: &[Key]) -> Result<Vec<VolumeError>, VolumeError> {
         let mut locked = Vec::new();
         for one in all.iter().filter(|one| one.role == Role::InUse) {
@@ -120,7 +120,7 @@ impl Inner {
             match self.one_that_opens(&device, keys).await {
                 Ok(Some(_)) => {}
                 Ok(None) => locked.push(self.no_key(one.of, one.key)),
-                // Its header is damaged, which must not keep the others from theirs.
+                // The LUKS header is damaged. Report that, and continue with the other volumes.
                 Err(error) => locked.push(error),
             }
         }
@@ -131,7 +131,7 @@ impl Inner {
         let turn = self.turn(of.volume);
         let _turn = turn.lock().await;
         let path = self.path(name.clone());
-        // It may be another one by now, or gone.
+        // Read the volume again under its lock, because it may have been replaced or removed meanwhile.
         let Some(Encrypted { key: had, role, .. }) =
             self.encrypted().await?.0.into_iter().find(|one| one.name == *name)
         else {
@@ -149,7 +149,7 @@ impl Inner {
             self.lvm.activate(&path).await?;
         }
         let changed = self.change_key(&held, of, had, keys).await;
-        // As it was, before its tag says that nothing is to be done.
+        // Restore the activation and permission before the tag marks the rotation as done.
         if role != Role::InUse {
             self.lvm.deactivate(&path).await?;
         }
@@ -163,7 +163,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Each key is taken away by one that was seen to open it.
+    /// Adds the newest key to a LUKS header and removes the older keys. No key is removed before the newest key has unlocked the header.
     async fn change_key(&self, held: &LogicalVolume, id: PartOf, had: u32, keys: &[Key]) -> Result<(), VolumeError> {
         let device = held.path().device();
         let [newest, older @ ..] = keys else { return Ok(()) };
@@ -179,7 +179,7 @@ impl Inner {
             }
         };
         for key in older {
-            // One and the same key may have been given twice.
+            // The same key may be in several key slots.
             for _ in 0..SLOTS_MAX {
                 match luks::slot_of(&device, key).await? {
                     Some(old) if old != slot => luks::kill_slot(&device, newest, old).await?,

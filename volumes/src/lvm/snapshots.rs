@@ -1,6 +1,6 @@
-//! Snapshots of volumes: thin, so that one takes a moment and no room, whatever the size; what is written to the volume later does.
-//! LVM takes one at a time. Where the log is apart its snapshot comes after that of the data, and whoever knows what is in them says
-//! whether the two fit: until then it is `newsnap-<id>`.
+//! Thin snapshots and forks. A snapshot is fast and uses no space, whatever the volume's size, until the origin is written.
+//! LVM cannot snapshot two volumes atomically, so a separate WAL volume is snapshotted after the data volume. The snapshot is then named
+//! `newsnap-<id>` until the caller confirms that its data and WAL match.
 
 use super::tasks::blocking;
 use super::{Inner, Pool, filesystem, part_of, tags, unusable};
@@ -37,7 +37,7 @@ impl Inner {
             let whose = format!("volume {}", new.of);
             return Ok(Snapshotted::Refused(Refusal::TooManySnapshots { whose, limit: SNAPSHOTS_MAX }));
         }
-        // Each log that is apart is one more for LVM's own metadata, which the limit is for.
+        // Snapshots of WAL volumes count too, because the limit protects the space for LVM's metadata.
         let is_apart = |held: &&LogicalVolume| tags::snapshot_entry(held).is_some() && tags::wal_of(held) != Ok(None);
         if all.len() + held.iter().filter(is_apart).count() >= SNAPSHOTS_OF_POOL_MAX {
             let whose = format!("the pool {}", self.pool_path().display());
@@ -54,12 +54,12 @@ impl Inner {
             false => (name, Log::Within),
         };
         let wal = found.wal.as_ref().map(|piece| (piece, wal_name, Log::Itself));
-        // The data first: what it needs of the log is there before it is.
+        // Snapshot the data first. The WAL that the data needs was written earlier, so the later WAL snapshot has it.
         for (piece, name, log) in [(&found.data, name.clone(), log)].into_iter().chain(wal) {
             self.sync_mounted(piece).await?;
             let tags = tags::written_snapshot(new, &found.volume, created, piece.layout, &log);
             if let Err(error) = self.copy(&piece.held, name, tags, SnapshotUse::Kept).await {
-                // Half of one takes room until the next start.
+                // Remove the partial snapshot now, or it would use space until the daemon's next start.
                 if let Err(error) = self.remove_snapshot(new.id).await {
                     tracing::warn!(snapshot = %new.id, %error, "cannot remove the remains of a failed snapshot");
                 }
@@ -83,7 +83,7 @@ impl Inner {
         Ok(self.lvm.snapshot(&pgstead_lvm::Snapshot { of: of.path(), name, tags, use_as }).await?)
     }
 
-    /// What was to be checked is in order. Any other is whole when it is there.
+    /// Gives a snapshot its final name after the caller has checked its WAL. A snapshot without a WAL volume has that name already.
     pub async fn finish_snapshot(&self, id: SnapshotId) -> Result<Snapshot, VolumeError> {
         let (path, unfinished) = (self.path(tags::snapshot_name(id)), self.path(tags::unfinished_snapshot_name(id)));
         if self.lvm.volume(&unfinished).await?.is_some_and(|held| tags::is_unfinished_snapshot(&held)) {
@@ -93,8 +93,8 @@ impl Inner {
         self.read_snapshot(&self.lvm.volume(&path).await?.ok_or_else(missing)?, id)
     }
 
-    /// A writable snapshot of the snapshot, which has its name and its tags from the one change of LVM's metadata that makes it. With its
-    /// log apart it gets its name when that is there as well.
+    /// Creates a fork as a writable snapshot of the snapshot. One atomic `lvcreate` gives it its name and tags.
+    /// A fork with a WAL volume gets its final name only when both logical volumes exist.
     pub async fn fork(&self, new: &NewVolume, from: SnapshotId) -> Result<Forking, VolumeError> {
         let turn = self.turn(new.id);
         let _turn = turn.lock().await;
@@ -158,7 +158,7 @@ impl Inner {
         Ok(Forking::Made(made.volume))
     }
 
-    /// Every write after it copies what it keeps.
+    /// Refuses a snapshot if the pool is nearly full or unhealthy. After a snapshot, every overwrite of the origin needs new blocks.
     fn refuses_snapshot(&self, pool: &Pool) -> Option<Refusal> {
         match pool.state() {
             PoolState::Fine => None,
@@ -169,7 +169,7 @@ impl Inner {
         }
     }
 
-    /// In the order in which they were taken. What cannot be read is left out, and left alone.
+    /// Lists the snapshots, oldest first. Snapshots with unreadable tags are skipped and not touched.
     pub async fn snapshots(&self) -> Result<Vec<Snapshot>, VolumeError> {
         Ok(self.snapshots_among(&self.lvm.volumes(&self.config.group).await?))
     }
@@ -181,12 +181,12 @@ impl Inner {
         all
     }
 
-    /// Whether it was there. Also one that was never finished.
+    /// Deletes a finished or unfinished snapshot, and returns whether it existed.
     pub async fn remove_snapshot(&self, id: SnapshotId) -> Result<bool, VolumeError> {
         let all = self.lvm.volumes(&self.config.group).await?;
         let names = [tags::snapshot_name(id), tags::unfinished_snapshot_name(id)];
         let Some(held) = all.iter().find(|held| names.contains(&held.name)) else { return Ok(false) };
-        // Its tags are read for this alone: what has our name and not our tags is not ours to remove.
+        // Read the tags only as a check: a logical volume with this name but without pgstead's tags must not be removed.
         self.read_snapshot(held, id)?;
         let pieces = part_of::companion(&all, held).into_iter().chain([held]);
         let devices: BTreeSet<_> = pieces.filter_map(|piece| piece.device_number).collect();
@@ -199,7 +199,7 @@ impl Inner {
                 why: "it is mounted, but not by a process of ours".to_string(),
             });
         }
-        // Cut short in between, what is left of it must not pass for a whole one.
+        // Rename the snapshot as unfinished first, so that an interrupted removal leaves no listed snapshot without its WAL.
         let mut held = held.clone();
         if part_of::companion(&all, &held).is_some() && held.name != names[1] {
             self.lvm.rename(&held.path(), &names[1]).await?;
@@ -209,7 +209,7 @@ impl Inner {
         Ok(true)
     }
 
-    /// Those of a volume that is deleted itself.
+    /// Deletes all snapshots of a volume that is being deleted.
     pub async fn remove_snapshots_of(&self, id: VolumeId) -> Result<(), VolumeError> {
         for snapshot in self.snapshots().await? {
             if snapshot.of == id {

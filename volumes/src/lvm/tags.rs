@@ -1,5 +1,4 @@
-//! What a logical volume of ours says of itself, in its name and its tags. A node that has lost everything else reads its
-//! inventory from these.
+//! The names and LVM tags of pgstead's logical volumes. A node that has lost all its own files rebuilds its inventory from them.
 
 use crate::entry::{Entry, Prefixes};
 use crate::lvm::FileSystemKind;
@@ -11,18 +10,19 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::str::FromStr;
 
-/// Every volume of ours has it.
+/// The tag that marks a logical volume as pgstead's.
 const OURS: &str = "pgstead";
-/// Of the tags. A reader that meets another one leaves the volume alone: one that knows nothing of logs apart would mount half of it.
+/// The format version of the tags. A volume with an unknown version is not touched. Volumes with separate WAL have version 2, because a
+/// build that knows no WAL volumes would mount only the data.
 const FORMAT: &str = "1";
 const FORMAT_WITH_WAL: &str = "2";
 
-/// Of what has its log in another logical volume: the name of that.
+/// The key of the tag in which a data volume names its separate WAL volume.
 const WAL: &str = "wal";
-/// Of that other one: what it is.
+/// The tag that marks a logical volume as a WAL volume.
 const IS_WAL: &str = "pgstead.part=wal";
 
-/// What it is that has no other use.
+/// The tag that marks the ballast volume, which only reserves space.
 const BALLAST: &str = "pgstead.ballast";
 
 pub fn of_ballast() -> BTreeSet<Tag> {
@@ -32,7 +32,7 @@ pub fn is_ballast(held: &LogicalVolume) -> bool {
     held.tags.iter().any(|tag| tag.as_str() == BALLAST)
 }
 
-/// Of a group's tags: the node that it belongs to.
+/// The prefix of the volume group's tag that names the owning node.
 pub const NODE: &str = "pgstead.node=";
 
 pub fn of_node(id: NodeId) -> Tag {
@@ -42,21 +42,21 @@ pub fn nodes(of_group: &BTreeSet<Tag>) -> impl Iterator<Item = &str> {
     of_group.iter().filter_map(|tag| tag.as_str().strip_prefix(NODE))
 }
 
-/// The number of the key that it was given last: what has it is encrypted.
+/// The key of the tag with the number of a volume's current LUKS key. Only encrypted volumes have this tag.
 const KEY: &str = "luks_key";
 
-/// How what is in a volume lies on its device.
+/// The file system and encryption of a logical volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Layout {
     pub file_system: FileSystemKind,
-    /// Where it is encrypted, the number of the key that it was given last.
+    /// The number of the volume's current LUKS key, or `None` if the volume is not encrypted.
     pub key: Option<u32>,
 }
 
 const NAMES: Prefixes = Prefixes { volume: "vol-", unfinished: "new-", trash: "trash-" };
 
-/// What is unfinished or removed and lacks our tag is not ours. A volume by its name that has lost it is one that a person must
-/// look at.
+/// Classifies a logical volume by its name. Unfinished volumes and trash count only if they have pgstead's tag.
+/// A `vol-` name counts without the tag too, so that the volume is reported for an operator to inspect.
 pub fn entry(volume: &LogicalVolume) -> Option<Entry> {
     let entry = NAMES.parse(volume.name.as_str())?;
     let is_ours = volume.tags.iter().any(|tag| tag.as_str() == OURS);
@@ -76,19 +76,19 @@ pub fn trash_name(id: VolumeId, number: u32) -> LvName {
     name(NAMES.trash(id, number))
 }
 
-/// For the log of a volume that is about to be made; of one that was removed there may be some with its id still.
+/// Returns an unused name for a new WAL volume. Trash with the same volume id may still have WAL volumes.
 pub fn free_wal_name(all: &[LogicalVolume], id: VolumeId) -> LvName {
     let numbered = (2..).map(|number| name(format!("wal-{id}-{number}")));
     let mut names = std::iter::once(name(format!("wal-{id}"))).chain(numbered);
     let free = names.find(|name| !all.iter().any(|held| held.name == *name));
     free.expect("numbers do not run out before pools do")
 }
-/// For that of a snapshot.
+/// Returns the name for the snapshot of a WAL volume.
 pub fn snapshot_wal_name(id: SnapshotId) -> LvName {
     name(format!("wal-{id}"))
 }
 
-/// Where the log is of a volume or a snapshot that has it apart.
+/// Returns the name of the separate WAL volume that the tags of a volume or snapshot refer to, if any.
 pub fn wal_of(held: &LogicalVolume) -> Result<Option<LvName>, Unreadable> {
     let says = |tag: &Tag| tag.as_str().strip_prefix("pgstead.").is_some_and(|rest| rest.starts_with("wal="));
     held.tags.iter().any(says).then(|| parsed(held, WAL)).transpose()
@@ -96,13 +96,13 @@ pub fn wal_of(held: &LogicalVolume) -> Result<Option<LvName>, Unreadable> {
 pub fn is_wal(held: &LogicalVolume) -> bool {
     held.tags.iter().any(|tag| tag.as_str() == IS_WAL)
 }
-/// The volume that it is, or is a part or a snapshot of.
+/// Returns the id of the volume that this logical volume holds, or is a WAL volume or a snapshot of.
 pub fn volume_of(held: &LogicalVolume) -> Option<VolumeId> {
     parsed(held, "volume").ok()
 }
 
 const SNAPSHOT: &str = "snap-";
-/// Its log is taken yet, or was not seen to fit.
+/// The name prefix of a snapshot whose WAL volume is not yet snapshotted, or not yet checked against the data.
 const UNFINISHED_SNAPSHOT: &str = "newsnap-";
 
 pub fn snapshot_name(id: SnapshotId) -> LvName {
@@ -115,14 +115,14 @@ pub fn is_unfinished_snapshot(held: &LogicalVolume) -> bool {
     held.name.as_str().starts_with(UNFINISHED_SNAPSHOT) && held.tags.iter().any(|tag| tag.as_str() == OURS)
 }
 
-/// A snapshot of ours, and what it is of where its tags say so.
+/// Recognises a finished snapshot of pgstead's. Returns its id, and its origin's id if that tag is readable.
 pub fn snapshot_entry(held: &LogicalVolume) -> Option<(SnapshotId, Option<VolumeId>)> {
     let rest = held.name.as_str().strip_prefix(SNAPSHOT)?;
     let id = rest.parse::<SnapshotId>().ok().filter(|id| id.to_string() == rest)?;
     held.tags.iter().any(|tag| tag.as_str() == OURS).then(|| (id, parsed(held, "volume").ok()))
 }
 
-/// The tags of a snapshot that is to be taken.
+/// Returns the tags for a new snapshot.
 pub fn written_snapshot(new: &NewSnapshot, of: &Volume, created: WallTime, layout: Layout, log: &Log) -> BTreeSet<Tag> {
     let like = NewVolume { id: of.id, tags: of.tags, size: of.size, wal_size: None, owner: of.owner };
     let mut tags = written(&like, created, layout, log);
@@ -137,7 +137,7 @@ pub fn written_snapshot(new: &NewSnapshot, of: &Volume, created: WallTime, layou
     tags
 }
 
-/// Reads what the tags of a snapshot say; the name was read before.
+/// Reads the tags of a snapshot, whose name the caller has parsed as `id`.
 pub fn read_snapshot(held: &LogicalVolume, id: SnapshotId) -> Result<Snapshot, Unreadable> {
     let of: VolumeId = parsed(held, "volume")?;
     let named: SnapshotId = parsed(held, "snapshot")?;
@@ -160,20 +160,20 @@ pub fn read_snapshot(held: &LogicalVolume, id: SnapshotId) -> Result<Snapshot, U
     })
 }
 
-/// What it is a snapshot of, who owns what is in it, and how it lies there.
+/// Reads a snapshot's origin, the owner of its files, and its file system and encryption.
 pub fn read_snapshot_layout(held: &LogicalVolume, id: SnapshotId) -> Result<(VolumeId, Owner, Layout), Unreadable> {
     let snapshot = read_snapshot(held, id)?;
     read(held, snapshot.of, Path::new("")).map(|(volume, layout)| (snapshot.of, volume.owner, layout))
 }
 
-/// What a logical volume has to do with a log.
+/// Where a logical volume's WAL is stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Log {
-    /// It has it with the data.
+    /// The WAL is in the same file system as the data.
     Within,
-    /// It is in that other one.
+    /// The WAL is in the named logical volume.
     Apart(LvName),
-    /// It is nothing else.
+    /// This logical volume is itself a WAL volume.
     Itself,
 }
 
@@ -183,7 +183,7 @@ impl Log {
     }
 }
 
-/// The tags of a volume that is to be made.
+/// Returns the tags for a new volume.
 pub fn written(new: &NewVolume, created: WallTime, layout: Layout, log: &Log) -> BTreeSet<Tag> {
     let VolumeTags { deployment, cluster, member } = new.tags;
     let Owner { uid, gid } = new.owner;
@@ -212,7 +212,7 @@ pub fn key_tag(number: u32) -> Tag {
     format!("pgstead.{KEY}={number}").parse().expect("a number makes a tag that LVM takes")
 }
 
-/// Whatever of ours may be encrypted and is to be kept, with the volume whose turn it takes: a volume, one that was removed, a snapshot.
+/// Reads the layout of a volume, trash or snapshot for key rotation, with the id of the volume to lock. Returns `None` for anything else.
 pub fn read_encrypted(held: &LogicalVolume) -> Result<Option<(VolumeId, Layout)>, Unreadable> {
     let id = match (entry(held), snapshot_entry(held)) {
         (Some(Entry::Unfinished(_)), _) | (None, None) => return Ok(None),
@@ -222,11 +222,11 @@ pub fn read_encrypted(held: &LogicalVolume) -> Result<Option<(VolumeId, Layout)>
     read(held, id, Path::new("")).map(|(_, layout)| Some((id, layout)))
 }
 
-/// Why a volume by its name is not one by its tags.
+/// Why the tags of a logical volume do not describe the volume that its name promises.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unreadable(pub String);
 
-/// Reads what the tags say; the name was read before. `path` is where it belongs when it is mounted.
+/// Reads the tags of a volume, whose name the caller has parsed as `id`. `path` is the volume's directory when it is mounted.
 pub fn read(held: &LogicalVolume, id: VolumeId, path: &Path) -> Result<(Volume, Layout), Unreadable> {
     let format = value(held, "format")?;
     if format != FORMAT && format != FORMAT_WITH_WAL {
@@ -255,7 +255,7 @@ pub fn read(held: &LogicalVolume, id: VolumeId, path: &Path) -> Result<(Volume, 
         owner,
         created: WallTime(parsed(held, "created_unix_ms")?),
         path: path.to_path_buf(),
-        // Whoever has all logical volumes before him sees whether it has one.
+        // The caller fills in the WAL volume, because finding it needs the list of all logical volumes.
         wal: None,
     };
     Ok((volume, layout))
@@ -355,7 +355,7 @@ mod tests {
         assert_eq!((wal_of(&data), is_wal(&data)), (Ok(Some(name.clone())), false));
         assert_eq!((wal_of(&log), is_wal(&log), volume_of(&log)), (Ok(None), true, Some(new().id)));
         assert_eq!((entry(&log), snapshot_entry(&log), read_encrypted(&log)), (None, None, Ok(None)));
-        // What was set aside has it yet.
+        // A WAL volume in the trash still has the first name, so the next name gets a number.
         assert_eq!(free_wal_name(&[log], new().id).as_str(), format!("{name}-2"));
         let within = held(volume_name(new().id), written(&new(), WallTime(1), layout, &Log::Within));
         assert_eq!(wal_of(&within), Ok(None));

@@ -1,15 +1,15 @@
-//! Runs work on a task or a thread of its own.
+//! Runs the LVM driver's work on a separate tokio task or on a blocking thread.
 
 use crate::driver::VolumeError;
 
-/// A change that has begun goes on to its end, also when nobody waits for it any more.
+/// Runs a storage change on its own task, so that it completes even if the caller drops the future.
 pub(super) async fn whole<T: Send + 'static>(
     work: impl Future<Output = Result<T, VolumeError>> + Send + 'static,
 ) -> Result<T, VolumeError> {
     tokio::spawn(work).await.map_err(VolumeError::Stopped)?
 }
 
-/// Calls of the kernel that block.
+/// Runs blocking system calls on tokio's blocking threads.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, VolumeError> + Send + 'static,
 ) -> Result<T, VolumeError> {

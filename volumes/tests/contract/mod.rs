@@ -1,5 +1,5 @@
-//! What every driver must keep. Each function is one promise of the trait; whoever tests a driver runs them all, by the names
-//! that `promises!` gives, against the real thing.
+//! The contract that every volume driver must keep. Each public test function checks one guarantee of `VolumeDriver`.
+//! A driver's tests get the functions' names from `promises!`, and run them all against the driver's real storage.
 
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, ClusterId, DeploymentId, MemberId, SnapshotId, VolumeId, WallTime};
@@ -10,19 +10,19 @@ use pgstead_volumes::{
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
-/// A driver on storage of its own, made anew for each test.
+/// A volume driver with its own storage, created fresh for each test.
 #[async_trait::async_trait(?Send)]
 pub trait Bench {
     fn driver(&self) -> &dyn VolumeDriver;
-    /// Forgets everything in memory, as a restarted daemon has.
+    /// Reopens the driver, so that it loses its in-memory state as in a restart of the daemon.
     async fn restart(&mut self);
-    /// How much can be written to a volume in all, as its user sees it.
+    /// Returns the total size of the volume's file system, as `statvfs` reports it.
     fn room(&self, volume: &Volume) -> u64 {
         rustix::fs::statvfs(&volume.path).map(|found| found.f_blocks * found.f_frsize).unwrap()
     }
 }
 
-/// Hands the names of all promises to another macro, after what is given for it.
+/// Calls the macro `$then` with the given arguments, followed by the names of all contract tests.
 #[macro_export]
 macro_rules! promises {
     ($then:ident, $($given:tt)*) => {
@@ -55,7 +55,8 @@ pub fn tags(member: u128) -> VolumeTags {
     }
 }
 
-/// The user that the tests run as, for only root could give files away; or whom the environment names.
+/// Returns the owner for test volumes: `PGSTEAD_TEST_OWNER` if set, or else the current user, because only root can `chown` to another
+/// user.
 pub fn owner() -> Owner {
     let named = std::env::var("PGSTEAD_TEST_OWNER").ok();
     if let Some((uid, gid)) = named.as_deref().and_then(|named| named.split_once(':')) {
@@ -199,7 +200,7 @@ pub async fn a_volume_in_use_grows_and_stays_grown(bench: &mut dyn Bench) {
         return;
     }
     let before = bench.room(&volume);
-    // As Postgres has it: open, in use.
+    // Keep a file open during the extension, as Postgres would.
     let mut file = fs::File::create(volume.path.join("rows")).unwrap();
     let extended = bench.driver().extend(volume.id, Part::Data, to).await.unwrap();
     let Extension::Holds(holds) = extended else { panic!("{extended:?}") };
@@ -211,7 +212,7 @@ pub async fn a_volume_in_use_grows_and_stays_grown(bench: &mut dyn Bench) {
     let found = bench.driver().open(volume.id).await.unwrap().unwrap();
     assert_eq!((found.size, found.tags), (Some(holds), volume.tags));
     assert_eq!(fs::read(volume.path.join("rows")).unwrap(), b"rows");
-    // Less, or as much, changes nothing.
+    // Extending to a smaller or equal size changes nothing.
     for to in [Bytes(1), holds] {
         assert_eq!(bench.driver().extend(volume.id, Part::Data, to).await.unwrap(), Extension::Holds(holds));
     }
@@ -220,7 +221,7 @@ pub async fn a_volume_in_use_grows_and_stays_grown(bench: &mut dyn Bench) {
     assert!(matches!(&huge, Extension::Refused(why) if why.to_string().contains("expected")), "{huge:?}");
 }
 
-/// What is copied by whoever asks for it is copied.
+/// Copies the files for a driver that leaves the copy of a snapshot or fork to its caller.
 fn fill(asked: &ToFill) {
     for entry in fs::read_dir(&asked.from).unwrap().flatten() {
         fs::copy(entry.path(), asked.into.join(entry.file_name())).unwrap();
@@ -273,7 +274,7 @@ pub async fn a_fork_has_what_the_snapshot_has_and_is_a_volume_of_its_own(bench: 
     let stranger = NewVolume { tags: tags(99), ..new_volume(2) };
     let refused = bench.driver().fork(stranger, snapshot.id).await.unwrap();
     assert!(matches!(refused, Forking::Refused(Refusal::OtherTags { .. })), "{refused:?}");
-    // Neither needs the others.
+    // Forks are independent of each other, of the snapshot and of the origin volume.
     let second = forked(bench.driver(), &new_volume(3), snapshot.id).await;
     assert_eq!(fs::read_to_string(second.path.join("rows")).unwrap(), "before");
     bench.driver().remove(volume.id, &volume.tags, Removal::Hard).await.unwrap();
@@ -300,7 +301,7 @@ pub async fn a_log_apart_has_room_of_its_own_and_is_wherever_its_volume_is(bench
     bench.restart().await;
     assert_eq!(bench.driver().create(new).await.unwrap(), Creation::AlreadyThere(volume.clone()));
     assert_eq!(bench.driver().list().await.unwrap().volumes, std::slice::from_ref(&volume));
-    // Each grows by itself.
+    // The WAL volume can be extended separately from the data.
     let to = Bytes(wal.size.0 + (256 << 20));
     let grown = bench.driver().extend(volume.id, Part::Wal, to).await.unwrap();
     assert!(matches!(grown, Extension::Holds(size) if size >= to), "{grown:?}");
@@ -313,7 +314,7 @@ pub async fn a_log_apart_has_room_of_its_own_and_is_wherever_its_volume_is(bench
     let fork = forked(bench.driver(), &new_volume(3), snapshot.id).await;
     assert_eq!(fs::read_to_string(fork.path.join("link")).unwrap(), "before", "by the same link");
     assert_eq!(fs::read_to_string(volume.path.join("link")).unwrap(), "after");
-    // One that nobody finds in order leaves nothing.
+    // A snapshot that is removed before its WAL was checked leaves nothing behind.
     let second = NewSnapshot { id: SnapshotId::from_u128(8), ..new };
     assert!(matches!(bench.driver().snapshot(second.clone()).await.unwrap(), Snapshotted::ToCheck(_)));
     bench.driver().remove_snapshot(second.id).await.unwrap();
@@ -337,7 +338,7 @@ pub async fn a_snapshot_keeps_what_was_and_goes_with_its_volume(bench: &mut dyn 
     bench.restart().await;
     assert_eq!(bench.driver().snapshots().await.unwrap(), std::slice::from_ref(&snapshot));
     assert_eq!(bench.driver().snapshot(new.clone()).await.unwrap(), Snapshotted::AlreadyThere(snapshot.clone()));
-    // It is no volume, and nothing left over.
+    // A snapshot is listed neither as a volume nor as a stray.
     assert_eq!(bench.driver().list().await.unwrap().volumes.len(), 1);
     assert_eq!(bench.driver().list().await.unwrap().strays, []);
     let none = NewSnapshot { of: VolumeId::from_u128(2), id: SnapshotId::from_u128(8), ..new.clone() };
@@ -349,7 +350,7 @@ pub async fn a_snapshot_keeps_what_was_and_goes_with_its_volume(bench: &mut dyn 
     let left = bench.driver().snapshots().await.unwrap();
     assert_eq!((left.len(), left[0].id, left[0].expires, left[0].why), (1, second.id, None, second.why));
     assert_eq!(fs::read_to_string(volume.path.join("rows")).unwrap(), "after");
-    // What is set aside still has its own.
+    // A volume in the trash keeps its snapshots until the hard removal.
     bench.driver().remove(volume.id, &volume.tags, Removal::Soft).await.unwrap();
     assert_eq!(bench.driver().snapshots().await.unwrap().len(), 1);
     bench.driver().remove(volume.id, &volume.tags, Removal::Hard).await.unwrap();

@@ -1,10 +1,10 @@
-//! The folder of backups: each is made under another name and gets its own when it is on disk, the newest few are kept, and one that is
-//! like the one before is not.
+//! The directory of a pool's metadata backups. Each backup is written under a temporary name and renamed after it is synced.
+//! The newest few backups are kept. A backup that equals the previous one is discarded.
 //!
 //! ```text
-//! <folder>/<number>-<time>/group.vg     for vgcfgrestore
-//! <folder>/<number>-<time>/pool.xml     for thin_restore
-//! <folder>/.new/                        being made, or cut short
+//! <directory>/<number>-<time>/group.vg     for vgcfgrestore
+//! <directory>/<number>-<time>/pool.xml     for thin_restore
+//! <directory>/.new/                        being written, or interrupted
 //! ```
 
 use crate::driver::{BackedUp, VolumeError};
@@ -18,16 +18,16 @@ use std::path::{Path, PathBuf};
 const NEW: &str = ".new";
 const GROUP: &str = "group.vg";
 const MAPPINGS: &str = "pool.xml";
-/// In the first line of the text.
+/// The attribute in the first line of a `thin_dump` output if the number of data blocks is unknown.
 const BLOCKS_UNKNOWN: &str = "nr_data_blocks=\"0\"";
 const FIRST_LINE_MAX: u64 = 4096;
-/// Changes of a day or more, where there are few.
+/// The most metadata backups that are kept. They cover a day or more if the pool changes rarely.
 const KEPT_MAX: usize = 8;
-/// The text of a large pool with many snapshots has gigabytes: fewer are kept then, but never the last one alone.
+/// The limit for the total size of all backups. The dump of a large pool with many snapshots has gigabytes. `KEPT_MIN` backups always stay.
 const KEPT_BYTES_MAX: Bytes = Bytes(4 << 30);
 const KEPT_MIN: usize = 2;
 const ONE_BYTES_MAX: Bytes = Bytes(2 << 30);
-/// The folder is on the disk of the node's own state.
+/// The free space that a metadata backup must leave, because the node's own state is on the same disk.
 const ROOM_FOR_OTHERS: Bytes = Bytes(128 << 20);
 
 #[derive(Clone, Debug)]
@@ -52,12 +52,12 @@ impl Kept {
         fs::metadata(self.mappings()).map(|found| Bytes(found.len())).unwrap_or_default()
     }
 
-    /// Whether an attempt was ended on its way.
+    /// Returns whether an interrupted backup has left its temporary directory behind.
     pub fn was_cut_short(&self) -> bool {
         self.folder.join(NEW).exists()
     }
 
-    /// An empty place for another one, and how much there may be of it; or why there is no room.
+    /// Creates an empty temporary directory for a backup. Returns the size limit for the dump, or the reason why there is too little space.
     pub fn begin(&self) -> Result<Result<Bytes, String>, VolumeError> {
         make_private(&self.folder)?;
         self.discard()?;
@@ -75,7 +75,7 @@ impl Kept {
         Ok(Ok(Bytes((free.0 - ROOM_FOR_OTHERS.0) / 2).min(ONE_BYTES_MAX)))
     }
 
-    /// The kernel does not tell how many blocks there are in what it holds, and without their number nothing can be restored of it.
+    /// Writes the number of data blocks into the dump. A metadata snapshot lacks that number, and `thin_restore` needs it.
     pub fn note_blocks(&self, blocks: u64) -> Result<(), VolumeError> {
         let (from, to) = (self.mappings(), self.folder.join(NEW).join("whole"));
         let failed = || VolumeError::io("complete", &from);
@@ -96,7 +96,7 @@ impl Kept {
         remove(&self.folder.join(NEW))
     }
 
-    /// What is there of it is all.
+    /// Publishes the new metadata backup, unless it equals the previous one.
     pub fn finish(&self) -> Result<BackedUp, VolumeError> {
         let (new, before) = (self.folder.join(NEW), self.all()?);
         if let Some((_, newest)) = before.last()
@@ -111,7 +111,7 @@ impl Kept {
             sync(&file)?;
         }
         sync(&new)?;
-        // By its number it is the newest, whatever the clock says.
+        // Backups are ordered by number, because the clock may have been set back.
         let number = before.last().map_or(1, |(number, _)| number.saturating_add(1));
         let time = WallTime::now().to_string().replace(':', "-");
         let path = self.folder.join(format!("{number:06}-{time}"));
@@ -133,7 +133,7 @@ impl Kept {
         Ok(())
     }
 
-    /// By their numbers. Names that are none of ours are left alone.
+    /// Lists the backups, sorted by number. Entries with other names are ignored.
     fn all(&self) -> Result<Vec<(u64, PathBuf)>, VolumeError> {
         let failed = || VolumeError::io("list", &self.folder);
         let mut all = Vec::new();
@@ -169,7 +169,7 @@ fn size(backup: &Path) -> u64 {
     of(GROUP).saturating_add(of(MAPPINGS))
 }
 
-/// Whether they say the same of the pool. One that cannot be read is like none.
+/// Returns whether two backups contain the same metadata. An unreadable earlier backup counts as different.
 fn is_like(one: &Path, other: &Path) -> Result<bool, VolumeError> {
     let read =
         |folder: &Path| fs::read_to_string(folder.join(GROUP)).map_err(VolumeError::io("read", folder.join(GROUP)));
@@ -179,10 +179,10 @@ fn is_like(one: &Path, other: &Path) -> Result<bool, VolumeError> {
     Ok(same_group && same())
 }
 
-/// LVM's text without the lines that say when and why it was written.
+/// Returns the lines of a `vgcfgbackup` file, without the header lines that say when and why it was written.
 fn description(text: &str) -> impl Iterator<Item = &str> {
     const OF_THE_WRITING: [&str; 4] = ["#", "description =", "creation_host =", "creation_time ="];
-    // Volumes are indented, and have such lines of their own.
+    // Logical volumes have such lines too. They are indented, so they do not match and are kept.
     text.lines().filter(|line| !OF_THE_WRITING.iter().any(|begin| line.starts_with(begin)))
 }
 
