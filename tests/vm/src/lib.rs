@@ -1,4 +1,4 @@
-//! The virtual machine's two sides: `machine` boots it and hears its verdict, `suite` is what runs inside.
+//! Tests on real LVM in a virtual machine. `machine` boots the machine and reads its result, and `suite` runs inside it.
 
 pub mod machine;
 pub mod measured;

@@ -1,5 +1,5 @@
-//! Boots the machine that `scripts/vm-root.sh` has made, with programs and empty disks of the caller's, and hears what it says.
-//! Software emulation: nothing of the host is needed but processor time.
+//! Boots the image from `scripts/vm-root.sh` in QEMU, with the caller's programs and empty disks, and reads its serial console.
+//! QEMU uses software emulation, so it needs only processor time from the host.
 
 use anyhow::{Context, bail, ensure};
 use pgstead_types::Tick;
@@ -11,42 +11,42 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// What it says when it is done, before the exit status of the program that was brought along.
+/// The prefix of the guest's last console line. The exit status of the guest's command follows it.
 const VERDICT: &str = "vm: exit status ";
 const MEMORY_MB: u32 = 2048;
-/// An emulator translates programs once for each address that they are at, so they are at the same one each time (six times faster where
-/// many short ones run). What else is off guards against attackers, and costs an emulated processor much at each change of process.
+/// The kernel command line. Address randomisation is off, because QEMU translates code again for each new address. That makes many short
+/// programs six times faster. The other options disable security hardening, which makes emulated context switches slow.
 const KERNEL: &str =
     "console=ttyS0 quiet panic=-1 norandmaps nokaslr mitigations=off pti=off init_on_alloc=0 audit=0 nowatchdog";
-/// Without wide registers, which are emulated word by word, and with instructions for AES, which are not.
+/// The emulated CPU model. It lacks wide vector registers, which QEMU emulates slowly, and has AES instructions, which QEMU runs fast.
 const PROCESSOR: &str = "Westmere";
 
-/// What to boot with.
+/// The configuration of one virtual machine.
 #[derive(Clone, Debug)]
 pub struct Boot<'a> {
-    /// The folder that `scripts/vm-root.sh` has made.
+    /// The directory with the kernel and root image that `scripts/vm-root.sh` has built.
     pub root: &'a Path,
-    /// Files that the machine finds under `/payload`, by their names there.
+    /// Files to copy into the guest's `/payload`, each with its name there and its path on the host.
     pub programs: &'a [(&'a str, &'a Path)],
-    /// What it runs, as a line for a shell.
+    /// The shell command that the guest runs.
     pub run: &'a str,
-    /// More than one cost each of them a fifth, and let the programs in it run beside each other.
+    /// The number of virtual CPUs. With more than one, each is a fifth slower, but the guest's programs run in parallel.
     pub processors: u8,
-    /// So many empty disks, `/dev/vdc` and on.
+    /// The number of empty disks, which the guest sees as `/dev/vdc`, `/dev/vdd` and so on.
     pub disks: usize,
     pub disk_bytes: u64,
-    /// It is ended after so long.
+    /// The virtual machine is killed after this time.
     pub limit: Duration,
 }
 
-/// What a machine has said, and whether what it ran succeeded.
+/// The console output of a virtual machine, and whether its command succeeded.
 #[derive(Debug)]
 pub struct Verdict {
     pub said: Vec<String>,
     pub succeeded: bool,
 }
 
-/// Boots a machine, hands each line that it says to `hear`, and waits for its end.
+/// Boots a virtual machine, passes each console line to `on_line`, and waits until the guest's command ends.
 pub fn run(boot: &Boot<'_>, mut hear: impl FnMut(&str)) -> anyhow::Result<Verdict> {
     let folder = TempDir::new().context("cannot make a folder for the machine")?;
     let payload = make_payload(folder.path(), boot)?;
@@ -65,7 +65,7 @@ pub fn run(boot: &Boot<'_>, mut hear: impl FnMut(&str)) -> anyhow::Result<Verdic
         let path = folder.path().join(format!("disk-{number}"));
         let file = File::create(&path).context("cannot make a disk")?;
         file.set_len(boot.disk_bytes).context("cannot make a disk")?;
-        // It is thrown away with the machine; nothing is gained by waiting for the host's disk.
+        // `cache=unsafe`: the disk is discarded with the virtual machine, so syncing it to the host's disk gains nothing.
         qemu.arg("-drive").arg(drive(&path, ",cache=unsafe,discard=unmap"));
     }
     let child = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn();
@@ -87,7 +87,7 @@ pub fn run(boot: &Boot<'_>, mut hear: impl FnMut(&str)) -> anyhow::Result<Verdic
         let left = boot.limit.saturating_sub(Tick::now().since(begun));
         match heard.recv_timeout(left) {
             Ok(line) => {
-                // It has opened all of it, and whoever interrupts this leaves nothing behind.
+                // QEMU has opened its disk images by now. Delete them, so that an interrupted run leaves no files behind.
                 folder.take();
                 let line = plain(&line);
                 hear(&line);
@@ -106,19 +106,19 @@ pub fn run(boot: &Boot<'_>, mut hear: impl FnMut(&str)) -> anyhow::Result<Verdic
     }
 }
 
-/// Where `scripts/vm-root.sh` puts what it makes.
+/// Returns the directory in which `scripts/vm-root.sh` builds the machine's image.
 pub fn root() -> anyhow::Result<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/vm-root");
     ensure!(root.join("made").exists(), "there is no machine at {}; run scripts/setup.sh vm", root.display());
     Ok(root)
 }
 
-/// A machine that is ended with whoever started it.
+/// A QEMU process that is killed when this value is dropped.
 struct Ended(Child);
 
 impl Drop for Ended {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // Ignore errors, because QEMU may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -131,7 +131,7 @@ fn make_payload(folder: &Path, boot: &Boot<'_>) -> anyhow::Result<PathBuf> {
     for (name, program) in boot.programs {
         let to = files.join(name);
         fs::copy(program, &to).with_context(|| format!("cannot copy {}", program.display()))?;
-        // Symbols are most of a debug build, and all of it is read from an emulated disk.
+        // Strip debug symbols. They are most of a debug build, and the guest reads programs from a slow emulated disk.
         if fs::read(&to).is_ok_and(|bytes| bytes.starts_with(b"\x7fELF")) {
             run_here(command("strip").arg("--strip-debug").arg(&to))?;
         }
@@ -165,7 +165,7 @@ fn command(program: &str) -> Command {
     command
 }
 
-/// Without what firmware sends to a terminal.
+/// Removes the terminal control sequences that the firmware prints.
 fn plain(line: &str) -> String {
     let mut out = String::new();
     let mut rest = line.chars().peekable();

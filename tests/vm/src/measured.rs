@@ -1,16 +1,16 @@
-//! Values that a script has measured inside the machine, their medians, and what they say beside each other.
+//! Collects the values that the benchmark script measures in the virtual machine, and prints their medians and ratios.
 
 use anyhow::{Context, ensure};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What `bench-volumes.sh` has told so far.
+/// The values that `bench-volumes.sh` has reported so far.
 #[derive(Debug, Serialize)]
 pub struct Measured {
     pub rounds: u32,
     pub release: bool,
-    /// By the names of the script.
+    /// The values of each measurement, by the name that the script prints.
     pub values: BTreeMap<String, Values>,
 }
 
@@ -35,7 +35,7 @@ impl Values {
     }
 }
 
-/// What is said of two of them: the median of the first by that of the second.
+/// The ratios to print. Each has a label, and the two measurements whose medians are its numerator and denominator.
 const RATIOS: [(&str, &str, &str); 8] = [
     ("pgbench on a thin volume by a plain disk", "tps_thin", "tps_plain"),
     ("slowest transaction with a snapshot by without", "stall_with_snapshot", "stall_without"),
@@ -48,7 +48,7 @@ const RATIOS: [(&str, &str, &str); 8] = [
 ];
 
 impl Measured {
-    /// Takes a line `bench <what> <value> <unit>`; others are none of its business.
+    /// Records a console line of the form `bench <name> <value> <unit>`, and ignores all other lines.
     pub fn hear(&mut self, line: &str) -> anyhow::Result<()> {
         let Some(said) = line.strip_prefix("bench ") else { return Ok(()) };
         let words: Vec<&str> = said.split_whitespace().collect();

@@ -1,4 +1,4 @@
-//! What runs inside the machine: named bodies, one after the other, each with its word and its time.
+//! Runs the test bodies inside the virtual machine one after another, and prints each result and duration.
 
 pub mod lvm_bench;
 pub mod lvm_delta;
@@ -31,11 +31,11 @@ impl Body {
     }
 }
 
-/// Runs those whose names have one of `parts` in them, or all. Whether none failed.
+/// Runs the tests whose names contain one of `parts`, or all tests if `parts` is empty. Returns `true` if some ran and none failed.
 pub async fn run(bodies: Vec<Body>, parts: &[String]) -> bool {
     let wanted = |body: &Body| parts.is_empty() || parts.iter().any(|part| body.name.contains(part.as_str()));
     let (mut passed, mut failed) = (0, 0);
-    // Each failure is told once, in its own line.
+    // The panic hook prints only the location, because the `FAILED` line prints the message.
     std::panic::set_hook(Box::new(|panic| {
         if let Some(place) = panic.location() {
             println!("at {place}:");

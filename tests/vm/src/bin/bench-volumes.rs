@@ -1,5 +1,5 @@
-//! `make bench-volumes`: boots the machine, measures in it what volumes cost and save, prints medians and ratios, and writes all values
-//! as JSON to `target/bench/volumes.json`.
+//! `make bench-volumes`: measures the costs and savings of LVM volumes in a virtual machine. Prints medians and ratios, and writes all
+//! values as JSON to `target/bench/volumes.json`.
 
 use anyhow::{Context, bail, ensure};
 use pgstead_vm::machine::{self, Boot};

@@ -1,4 +1,4 @@
-//! What the machine runs: the promises of every volume driver, on real LVM. Arguments are parts of the names of those to run.
+//! The test runner inside the virtual machine: the driver contract and the LVM tests. Arguments select tests by substrings of their names.
 
 use pgstead_vm::promises;
 use pgstead_vm::suite::contract;

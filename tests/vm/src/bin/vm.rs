@@ -1,5 +1,5 @@
-//! `make vm`: boots the machine, runs the volume suite in it, then nodes with Postgres on LVM, and says what they said. Arguments
-//! are parts of the names of what to run, `all` for everything.
+//! `make vm`: boots virtual machines, runs the volume suite and the scripts with Postgres on LVM, and prints their output.
+//! Arguments select tests and scripts by substrings of their names. `all` selects everything.
 
 use anyhow::{Context, ensure};
 use pgstead_vm::machine::{self, Boot};
@@ -10,11 +10,11 @@ use std::time::Duration;
 
 const COMMON: &str = "common.sh";
 const UNIT: &str = "pgstead.service";
-/// What runs of the suite, where nothing is asked for, in two machines: each body of it keeps one processor busy.
+/// The tests that run by default, split over two virtual machines. Each test keeps only one processor busy.
 const SUITE: [&str; 2] = ["ext4:: xfs:: wal::", "lvm::"];
-/// And beside it, or after it. A single node is in the tests.
+/// The script that runs by default, beside or after the suite. `tests/machine.rs` covers a single node.
 const FIRST: &str = "three-nodes-on-lvm.sh";
-/// With how many disks of so many GiB.
+/// Each script with the number of disks that it needs, and the size of each disk in GiB.
 const SCRIPTS: [(&str, usize, u64); 7] = [
     ("postgres-on-lvm.sh", 2, 8),
     ("three-nodes-on-lvm.sh", 3, 3),
@@ -25,7 +25,7 @@ const SCRIPTS: [(&str, usize, u64); 7] = [
     ("backups.sh", 2, 6),
 ];
 
-/// A machine and what it runs.
+/// One virtual machine and the command that it runs.
 struct Job {
     run: String,
     programs: Vec<(&'static str, PathBuf)>,
@@ -110,7 +110,7 @@ fn boot(root: &Path, job: &Job) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Those of this host that no machine keeps busy: as many machines run side by side as there are processors for.
+/// A semaphore for the host's processors. It limits how many virtual machines run at the same time.
 struct Processors {
     free: Mutex<u8>,
     all: u8,
@@ -127,7 +127,7 @@ impl Processors {
         let all = std::thread::available_parallelism().map_or(1, |count| u8::try_from(count.get()).unwrap_or(u8::MAX));
         Self { free: Mutex::new(all), all, freed: Condvar::new() }
     }
-    /// Waits for so many, or for all where there are fewer.
+    /// Waits until `wanted` processors are free, or all processors if the host has fewer.
     fn take(&self, wanted: u8) -> Taken<'_> {
         let count = wanted.min(self.all);
         let free = self.free.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! Real LVM for a test: a group and a thin pool on a disk of the machine, made anew each time.
+//! The fixture for tests on real LVM: a volume group and a thin pool on a disk of the virtual machine, created fresh for each test.
 
 use super::contract::Bench;
 use pgstead_lvm::{GroupName, LvName, LvPath, Lvm, NewThinPool};
@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 const GROUP: &str = "pgs-test";
 const POOL: &str = "pool";
 const DISK: &str = "/dev/vdc";
-/// Of a pool, the smallest that there are.
+/// The smallest chunk size that a thin pool can have.
 const SMALL: Bytes = Bytes(64 << 10);
 pub const KEYS: &str = "/run/keys";
 
 pub struct LvmBench {
     config: LvmConfig,
-    /// `None` only while the driver is being made anew.
+    /// `None` only while the driver is being reopened.
     driver: Option<LvmDriver>,
 }
 
@@ -29,12 +29,12 @@ impl LvmBench {
         Self::with(file_system, metadata, SMALL, false).await
     }
 
-    /// A pool that is soon full: what takes time is each block that is written to for the first time.
+    /// Creates a thin pool with large chunks. It fills up quickly, because the slow step is the allocation of each chunk.
     pub async fn soon_full(file_system: FileSystemKind) -> Self {
         Self::with(file_system, Bytes(16 << 20), Bytes(1 << 20), false).await
     }
 
-    /// A pool whose new volumes are encrypted, with no key yet.
+    /// Creates a pool that encrypts new volumes, beginning with an empty key directory.
     pub async fn encrypted(file_system: FileSystemKind) -> Self {
         Self::with(file_system, Bytes(16 << 20), SMALL, true).await
     }
@@ -66,14 +66,14 @@ impl LvmBench {
         Self { config, driver: Some(driver) }
     }
 
-    /// From now on: those that are there stay as they are.
+    /// Switches encryption of new volumes on or off. Existing volumes are not changed.
     pub async fn encrypt(&mut self, new_volumes: bool) {
         self.config.encrypts = new_volumes;
         self.reopen().await;
     }
 
     pub async fn reopen(&mut self) {
-        self.driver = None; // The lock of its folder goes with it.
+        self.driver = None; // Dropping the driver releases the lock on its mount directory.
         self.driver = Some(LvmDriver::open(self.config.clone()).await.expect("it was open before"));
     }
     pub fn config(&self) -> &LvmConfig {
@@ -98,7 +98,7 @@ pub fn pool() -> LvName {
     POOL.parse().expect("a name")
 }
 
-/// As after a reboot.
+/// Closes all dm-crypt mappings, as a reboot does.
 pub async fn close_mappings() {
     let list = pgstead_lvm::Run::new("dmsetup").args(["ls", "--target", "crypt"]).output().await;
     let said = list.expect("the machine has dmsetup").stdout;
@@ -107,17 +107,17 @@ pub async fn close_mappings() {
     }
 }
 
-/// Nothing of an earlier test stays: mounts first, then the group with all in it.
+/// Removes everything that an earlier test has left: first the mounts, then the volume group with its volumes.
 async fn clear(lvm: &Lvm) {
     let run = |program: &'static str, args: Vec<String>| pgstead_lvm::Run::new(program).args(args).output();
     let mounted = std::fs::read_dir("/run/volumes").into_iter().flatten().flatten();
     for entry in mounted {
-        // Some are not mounted any more.
+        // Ignore errors, because some of these directories are no longer mounted.
         let _ = run("umount", vec!["-R".to_string(), entry.path().to_string_lossy().into_owned()]).await;
         let _ = std::fs::remove_dir(entry.path());
     }
     close_mappings().await;
-    let _ = std::fs::remove_dir_all(KEYS); // Not every test has made some.
+    let _ = std::fs::remove_dir_all(KEYS); // The directory may not exist.
     if lvm.group(&group()).await.expect("groups can be listed").is_some() {
         run("lvm", ["vgremove", "-ff", "-y", GROUP].map(str::to_string).to_vec()).await.expect("nothing is mounted");
     }

@@ -1,4 +1,4 @@
-//! What changed between two volumes of a pool, as `thin_delta` says it, against what was written.
+//! Compares the changed ranges that `thin_delta` reports with the writes that the test made.
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::LvmBench;
@@ -12,7 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Of the bench's pool.
+/// The chunk size of the fixture's thin pool.
 const BLOCK: u64 = 64 << 10;
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -20,7 +20,7 @@ async fn lvm() -> Lvm {
     Lvm::find().await.expect("the machine has LVM")
 }
 
-/// A thin volume of 256 blocks.
+/// Creates and opens a thin volume of 256 chunks, without a file system.
 async fn raw(name: &str) -> File {
     run("lvm", &["lvcreate", "-y", "-V", "16M", "--thin", "-n", name, "pgs-test/pool"]).await;
     OpenOptions::new().read(true).write(true).open(path(name).device()).expect("it is active")
@@ -59,7 +59,7 @@ pub async fn what_changed_between_two_snapshots_is_what_was_written_between_them
     write(&file, 0, 64, 1);
     snapshot("raw", "first").await;
     snapshot("raw", "same").await;
-    // The inside of a block counts as all of it; one at the end of what was there; two that were not.
+    // Write one byte inside a chunk, which marks the whole chunk. Then write the last allocated chunk and two unallocated chunks.
     file.write_all_at(b"x", 10 * BLOCK + 17).and_then(|()| file.sync_all()).expect("it can be written to");
     write(&file, 63, 3, 2);
     run(
@@ -92,13 +92,13 @@ pub async fn a_comparison_that_cannot_be_made_says_why_and_holds_nothing() {
     let (lvm, pool) = (lvm().await, path("pool"));
     let of_pool = changed("pool", "raw").await.expect_err("a pool is no volume of its own").to_string();
     assert!(of_pool.contains("not thin volumes of one pool"), "{of_pool}");
-    // Of two volumes that have nothing in common.
+    // Two thin volumes that share no blocks can be compared too.
     assert!(changed("raw", &format!("vol-{}", volume.id)).await.is_ok_and(|ranges| !ranges.is_empty()));
     lvm.hold_metadata(&pool).await.expect("nobody holds it");
     assert!(matches!(changed("raw", "raw").await, Err(LvmError::AlreadyHeld { .. })));
     assert!(lvm.holds_metadata(&pool).await.expect("it is active"), "another one's is left to it");
     lvm.release_metadata(&pool).await.expect("it is held");
-    // One that is gone by the time that it is looked for.
+    // A volume that is removed before `thin_delta` runs gives an error, and the metadata snapshot is released.
     let (gone, there) = (held("raw").await, held(&format!("vol-{}", volume.id)).await);
     run("lvm", &["lvremove", "-y", "pgs-test/raw"]).await;
     let failed = lvm.changed_ranges(&gone, &there, PATIENCE, |_| ()).await.expect_err("it is gone");

@@ -1,4 +1,4 @@
-//! What only encrypted volumes do: their keys come and go, mappings are left open by the dead, and the disk says nothing.
+//! Tests encrypted volumes: key rotation, missing keys, dm-crypt mappings that a dead daemon left open, and that no plaintext is on disk.
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::{KEYS, LvmBench, close_mappings, group};
@@ -17,7 +17,7 @@ const MARKER: &str = "a-row-that-nobody-may-read-on-the-disk";
 const HEADERS: &str = "/run/headers";
 
 async fn bench() -> LvmBench {
-    let _ = fs::remove_dir_all(HEADERS); // Not every test has made some.
+    let _ = fs::remove_dir_all(HEADERS); // The directory may not exist.
     LvmBench::encrypted(FileSystemKind::Ext4).await
 }
 
@@ -43,13 +43,13 @@ fn row(volume: &Volume) -> String {
 }
 
 async fn is_on(device: &Path, begin: Bytes) -> bool {
-    // What is between zeros is a line: one of all zeros would be as large as the disk.
+    // `grep -z` splits at zero bytes. Otherwise a disk full of zeros would be one line as large as the disk.
     let search = Run::new("bash").args(["-c", "head -c \"$2\" \"$0\" | grep -z -a -q -F \"$1\""]);
     let search = search.arg(device.to_string_lossy()).arg(MARKER).arg(begin.0.to_string());
     search.answers([1]).output().await.expect("it can be read").code == 0
 }
 
-/// A pool gives its blocks from the first one on, and there are few in use: to read the rest would take a minute.
+/// Searches the start of the pool's data device for the marker. A thin pool allocates from the start, and reading all of it takes a minute.
 async fn is_in_use_on(pool: &Path, bench: &LvmBench) -> bool {
     let Bytes(used) = bench.driver().usage().await.expect("LVM answers").used;
     is_on(pool, Bytes(used + (32 << 20))).await
@@ -84,7 +84,7 @@ pub async fn what_is_encrypted_is_not_on_the_disk_and_is_back_after_a_reboot() {
     assert!(!mapping(volume.id).exists());
     assert_eq!(open(&bench, volume.id).await, volume);
     assert_eq!(row(&volume), MARKER);
-    // Those that are there stay as they are, and new ones are what the pool says.
+    // Changing the pool's encryption setting affects only new volumes.
     bench.encrypt(false).await;
     let plain = made(bench.driver(), &new_volume(2)).await;
     assert!(!mapping(plain.id).exists());
@@ -96,7 +96,7 @@ pub async fn what_is_encrypted_is_not_on_the_disk_and_is_back_after_a_reboot() {
     reboot(&mut bench).await;
     assert_eq!((open(&bench, plain.id).await, open(&bench, volume.id).await), (plain.clone(), volume.clone()));
     assert_eq!((row(&plain), row(&volume)), (MARKER.to_string(), MARKER.to_string()));
-    // Also where the header makes it larger than the pool.
+    // A volume as large as the pool can be created and forked, although its LUKS header makes it larger than the pool.
     let pool = bench.driver().usage().await.expect("LVM answers").total;
     let whole = |number| NewVolume { size: Some(pool), ..new_volume(number) };
     let largest = made(bench.driver(), &whole(3)).await;
@@ -112,12 +112,12 @@ pub async fn an_encrypted_creation_that_was_cut_short_leaves_no_mapping() {
     made(bench.driver(), &new).await;
     let (whole, half) = (format!("vol-{}", new.id), format!("new-{}", new.id));
     let lvm = Lvm::find().await.expect("the machine has LVM");
-    // Just before the name: with a file system, open, and still mounted.
+    // Simulate a crash just before the final rename: the volume has a file system, and is unlocked and mounted.
     lvm.rename(&path(&whole), &half.parse().expect("a name")).await.expect("it is there");
     bench.reopen().await;
     assert!(!mapping(new.id).exists());
     assert_eq!(bench.driver().list().await.expect("LVM answers"), Default::default());
-    // With a header and open, and without a file system; with a creation that comes before the next start.
+    // Simulate a crash after `cryptsetup open` and before `mkfs`. This time the creation is repeated without a restart.
     let tags = ["--addtag", "pgstead", "--addtag", "pgstead.luks_key=1"];
     let create = ["lvcreate", "-y", "-V", "512M", "--thin", "-n", &half, "pgs-test/pool"];
     run("lvm", &[create.as_slice(), &tags].concat()).await;
@@ -141,7 +141,7 @@ pub async fn a_mapping_that_was_left_open_is_used_and_one_of_another_device_is_c
     let mut bench = bench().await;
     let volume = made(bench.driver(), &new_volume(1)).await;
     write(&volume, "mine");
-    // Open, and not mounted.
+    // The dm-crypt mapping is open, but the volume is not mounted. The driver must reuse the mapping.
     let place = bench.config().mounts.join(volume.id.to_string());
     run("umount", &[&place.to_string_lossy()]).await;
     let before =
@@ -150,13 +150,13 @@ pub async fn a_mapping_that_was_left_open_is_used_and_one_of_another_device_is_c
     assert_eq!(row(&open(&bench, volume.id).await), "mine");
     let after = run("dmsetup", &["info", "-c", "--noheadings", "-o", "minor", &format!("pgstead-{}", volume.id)]).await;
     assert_eq!(before, after);
-    // Mounted elsewhere: it is left there.
+    // A volume that is mounted at another path is an error, and stays mounted there.
     run("umount", &[&place.to_string_lossy()]).await;
     run("mount", &[&mapping(volume.id).to_string_lossy(), "/mnt"]).await;
     let opened = bench.driver().open(volume.id).await;
     assert!(matches!(opened, Err(VolumeError::MountedElsewhere { .. })), "{opened:?}");
     run("umount", &["/mnt"]).await;
-    // Something else has its name.
+    // A dm-crypt mapping of another device has the volume's name. The driver must close that mapping.
     close_mappings().await;
     run("lvm", &["lvcreate", "-y", "-V", "64M", "--thin", "-n", "other", "pgs-test/pool"]).await;
     let (other, key) = (device("other").to_string_lossy().into_owned(), keys()[0].path.to_string_lossy().into_owned());
@@ -173,12 +173,12 @@ pub async fn an_encrypted_growth_that_was_cut_short_is_finished() {
         || rustix::fs::statvfs(&volume.path).map(|found| found.f_blocks * found.f_frsize).expect("it is mounted");
     let before = room();
     let (lvm, held) = (Lvm::find().await.expect("the machine has LVM"), path(&format!("vol-{}", volume.id)));
-    // After the logical volume alone.
+    // Simulate an extension that was interrupted after `lvextend`.
     lvm.extend(&held, Bytes(768 << 20)).await.expect("there is room");
     bench.reopen().await;
     open(&bench, volume.id).await;
     assert!(room() >= before + (200 << 20), "{before} bytes before, {} after", room());
-    // After the mapping too: what is opened after a reboot has all of its device.
+    // Simulate an interruption after the dm-crypt mapping was resized. A mapping that is opened after a reboot fills its device.
     lvm.extend(&held, Bytes(1 << 30)).await.expect("there is room");
     reboot(&mut bench).await;
     open(&bench, volume.id).await;
@@ -223,7 +223,7 @@ pub async fn a_new_key_takes_the_place_of_the_old_one_wherever_it_was_cut_short(
     let snap = format!("snap-{taken}");
     let (volume_device, snap_device) = (device(&format!("vol-{}", volume.id)), device(&snap));
     let text = |path: &Path| path.to_string_lossy().into_owned();
-    // One was killed when the new key was there and the old one was yet; another when a snapshot could be written to.
+    // Simulate two interrupted rotations: the volume has both the old and the new key, and the snapshot was left writable.
     let add = [
         "luksAddKey",
         "--batch-mode",
@@ -238,7 +238,7 @@ pub async fn a_new_key_takes_the_place_of_the_old_one_wherever_it_was_cut_short(
     ];
     run("cryptsetup", &add).await;
     run("lvm", &["lvchange", "-y", "--permission", "rw", &path(&snap).to_string()]).await;
-    // Nobody activates a snapshot by accident.
+    // Snapshots have the activation skip flag, so the activation must override it.
     run("lvm", &["lvchange", "-y", "-ay", "--ignoreactivationskip", &path(&snap).to_string()]).await;
     run(
         "cryptsetup",
@@ -278,7 +278,7 @@ pub async fn a_new_key_takes_the_place_of_the_old_one_wherever_it_was_cut_short(
         lvm.deactivate(&held).await.expect("nothing uses it");
     }
     assert!(opens(&volume_device, &new).await && !opens(&volume_device, &old).await);
-    // The old key is of no use any more.
+    // After the rotation, the volume and its snapshot work without the old key file.
     fs::remove_file(&old.path).expect("it is there");
     reboot(&mut bench).await;
     assert_eq!(row(&open(&bench, volume.id).await), "first");
@@ -293,7 +293,7 @@ pub async fn a_volume_without_its_key_is_not_touched_and_is_back_with_it() {
     let key = keys()[0].clone();
     let kept = fs::read(&key.path).expect("the test is root");
     reboot(&mut bench).await;
-    // Gone, and another one in its place.
+    // Test first with the key file missing, and then with a different key under the same name.
     fs::remove_file(&key.path).expect("it is there");
     for is_another_there in [false, true] {
         if is_another_there {
@@ -311,7 +311,7 @@ pub async fn a_volume_without_its_key_is_not_touched_and_is_back_with_it() {
         assert_eq!(keys().len(), usize::from(is_another_there), "no key is made for what has one");
         assert_eq!(bench.driver().list().await.expect("LVM answers").volumes.len(), 1);
     }
-    // What nobody can open cannot be given a new key, and no key is said not to be needed.
+    // A volume that no key unlocks cannot be rotated, and so no key is reported as unneeded.
     let second = KeyFolder::new(Path::new(KEYS)).add().expect("there is room");
     let seen = bench.driver().tend_keys(Path::new(HEADERS)).await.expect("LVM answers");
     assert_eq!((seen.pending, seen.fails.len(), seen.not_needed.len()), (1, 1, 0), "{seen:?}");
@@ -330,7 +330,7 @@ pub async fn a_volume_without_its_key_is_not_touched_and_is_back_with_it() {
     assert_eq!(row(&open(&bench, volume.id).await), "mine");
 }
 
-/// By the commands of `docs/operating/repair.md`.
+/// Restores the LUKS header with the commands of `docs/operating/repair.md`.
 pub async fn a_header_that_was_written_over_comes_back_from_its_copy() {
     let mut bench = bench().await;
     let volume = made(bench.driver(), &new_volume(1)).await;
@@ -343,7 +343,7 @@ pub async fn a_header_that_was_written_over_comes_back_from_its_copy() {
     let device = name.device().to_string_lossy().into_owned();
     run("dd", &["if=/dev/zero", &format!("of={device}"), "bs=1M", "count=4", "conv=fsync"]).await;
     bench.driver().open(volume.id).await.expect_err("it has no header");
-    // The others are taken care of.
+    // The damaged header does not prevent the header backup of the other volume.
     let seen = bench.driver().tend_keys(Path::new(HEADERS)).await.expect("LVM answers");
     assert!(seen.locked.len() == 1 && seen.encrypted == 2, "{seen:?}");
     assert!(Path::new(HEADERS).join(format!("{}-000001.luks", other.id)).exists());

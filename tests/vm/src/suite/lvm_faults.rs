@@ -1,4 +1,5 @@
-//! What goes wrong below volumes of LVM, and what protects against it: nothing acknowledged is lost, and every error says what to do.
+//! Tests faults of disks, thin pools and volume groups, and the protections against them. No synced data may be lost, and every error must
+//! say what to do.
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::{LvmBench, group};
@@ -18,10 +19,10 @@ async fn bench() -> LvmBench {
     LvmBench::new(FileSystemKind::Ext4).await
 }
 
-/// An empty directory of that name.
+/// Returns a path under `/run`, after deleting any directory at that path.
 fn folder(name: &str) -> PathBuf {
     let folder = Path::new("/run").join(name);
-    // It is there where the test has run before.
+    // The directory exists only if a test has used it before.
     let _ = fs::remove_dir_all(&folder);
     folder
 }
@@ -30,7 +31,7 @@ pub async fn a_pools_own_metadata_is_backed_up_once_for_each_change() {
     let (bench, to) = (bench().await, folder("backups"));
     let volume = made(bench.driver(), &new_volume(1)).await;
     let back_up = async || {
-        // What is written to the volume may take blocks of the pool meanwhile.
+        // Sync first. Otherwise delayed writes could allocate chunks and change the metadata between two backups.
         rustix::fs::sync();
         bench.driver().back_up(&to).await
     };
@@ -42,7 +43,7 @@ pub async fn a_pools_own_metadata_is_backed_up_once_for_each_change() {
     }
     let group_text = fs::read_to_string(first.join("group.vg")).expect("it was made");
     assert!(group_text.contains(&format!("vol-{}", volume.id)), "{group_text}");
-    // It can be made into metadata again.
+    // `thin_restore` must be able to rebuild valid metadata from the backup.
     run("lvm", &["lvcreate", "-y", "-W", "n", "-L", "16M", "-n", "restored", "pgs-test"]).await;
     let restored = path("restored").device();
     let restored = restored.to_string_lossy();
@@ -63,7 +64,7 @@ pub async fn metadata_that_a_crash_has_left_held_is_released_and_that_of_others_
     let Err(VolumeError::NotBackedUp { why, .. }) = refused else { panic!("another program holds it: {refused:?}") };
     assert!(why.contains("dmsetup message pgs--test-pool-tpool 0 release_metadata_snap"), "{why}");
     assert!(lvm.holds_metadata(&pool).await.expect("it is active"));
-    // As the daemon's own end would leave it.
+    // A daemon that died during a backup leaves the `.new` directory, which marks the metadata snapshot as pgstead's.
     fs::create_dir_all(to.join(".new")).expect("it can be made");
     let written = bench.driver().back_up(&to).await.expect("it was its own");
     assert!(matches!(written, BackedUp::Written(_)), "{written:?}");
@@ -80,16 +81,16 @@ pub async fn a_pool_of_which_parts_were_left_active_is_back_unless_a_person_read
     lvm.activate(&pool).await.expect("it is well");
     let parts = PathBuf::from("/dev/mapper/pgs--test-pool_tmeta");
     let uuid = run("dmsetup", &["info", "-c", "--noheadings", "-o", "uuid", "pgs--test-pool_tmeta"]).await;
-    // As a copy of it does.
+    // Keep the metadata device open during the deactivation, as a metadata backup does.
     let reader = fs::File::open(&parts).expect("it is active");
-    // LVM may call that a success.
+    // LVM may report success although the metadata device stays active.
     let _ = lvm.deactivate(&pool).await;
     drop(reader);
     assert!(parts.exists() && lvm.pool_device(&pool).await.is_err(), "that part is there without the pool");
     assert_eq!(bench.driver().open(volume.id).await.expect("it is whole"), Some(volume.clone()));
     assert_eq!(fs::read_to_string(volume.path.join("PG_VERSION")).expect("it was written"), "15");
 
-    // Killed as soon as there was a device, which has no table yet.
+    // Simulate an activation that was killed after it created the metadata device and before it loaded the table.
     reboot(&mut bench).await;
     run("dmsetup", &["create", "pgs--test-pool_tmeta", "--notable", "--uuid", uuid.trim()]).await;
     assert_eq!(bench.driver().open(volume.id).await.expect("it is whole"), Some(volume.clone()));
@@ -106,7 +107,8 @@ fn write_synced(path: &Path) -> std::io::Result<()> {
     fs::write(path, "x").and_then(|()| fs::File::open(path)?.sync_all())
 }
 
-/// Snapshots share their metadata with what they are of, until it is written to: a block in each part of it costs that part once more.
+/// Fills the thin pool's metadata. A snapshot shares its origin's mapping tree, and a write into each region forces a copy of that part of
+/// the tree.
 async fn fill_metadata() {
     const SNAPSHOTS: usize = 15;
     run("lvm", &["lvcreate", "-y", "-V", "1200M", "--thin", "-n", "hog", "pgs-test/pool"]).await;
@@ -120,7 +122,7 @@ async fn fill_metadata() {
     assert!(filled, "{SNAPSHOTS} snapshots do not fill the pool's metadata");
 }
 
-/// By the commands of docs/operating/repair.md: what is full is not repaired into as little.
+/// Repairs full thin pool metadata into a larger volume, with the commands of docs/operating/repair.md.
 async fn repair_into_more() {
     run("lvm", &["lvcreate", "-y", "-an", "-L", "64M", "-n", "repaired", "pgs-test"]).await;
     run("lvm", &["lvchange", "-y", "-ay", "pgs-test/repaired"]).await;
@@ -131,7 +133,7 @@ async fn repair_into_more() {
     run("lvm", &["lvconvert", "-y", "--thinpool", "pgs-test/pool", "--poolmetadata", "pgs-test/repaired"]).await;
 }
 
-/// Whether every write came to something.
+/// Writes one block every 6 MiB of the device, and returns whether all writes succeeded.
 fn touch(device: &Path) -> bool {
     use std::os::unix::fs::FileExt;
     let file = fs::OpenOptions::new().write(true).open(device).expect("it is active");
@@ -150,7 +152,7 @@ pub async fn metadata_that_is_full_keeps_what_was_synced_and_goes_on_when_it_was
     assert!(matches!(&usage.state, PoolState::Brimming { why } if why.contains("repair.md")), "{usage:?}");
     let refused = bench.driver().create(new_volume(2)).await;
     assert!(matches!(refused, Ok(Creation::Refused(_))), "{refused:?}");
-    // Some of these need new blocks, and some of them fail.
+    // Some of these writes need new chunks and fail. Count the writes that were synced.
     let more = (100..400).filter(|number| write_synced(&folder.join(number.to_string())).is_ok()).count();
     assert_eq!(
         bench.driver().relieve().await.expect("LVM answers"),
@@ -189,7 +191,7 @@ pub async fn a_volume_whose_disk_fails_says_so_and_is_back_with_its_disk() {
     assert!(volume.path.join("synced").exists());
 }
 
-/// Nobody can say which of them is meant, so neither is used.
+/// The driver cannot know which of the two volume groups is meant, so it uses neither.
 pub async fn two_groups_with_one_name_are_refused_until_one_has_another() {
     const FILTER: &str = "devices { global_filter = [ \"a|^/dev/vdd$|\", \"r|.*|\" ] }";
     let mut bench = bench().await;
@@ -217,7 +219,7 @@ pub async fn two_groups_with_one_name_are_refused_until_one_has_another() {
     run("wipefs", &["-a", "/dev/vdd"]).await;
 }
 
-/// Somebody has put them where the volume is mounted, while it was not.
+/// The files were put into the mount point while the volume was not mounted.
 pub async fn files_of_others_below_a_mount_are_kept() {
     let mut bench = bench().await;
     let volume = made(bench.driver(), &new_volume(1)).await;
@@ -255,7 +257,7 @@ pub async fn ballast_gives_a_full_pool_room_when_a_person_says_so() {
     let full = bench.driver().usage().await.expect("LVM answers");
     assert!(matches!(full.state, PoolState::Brimming { .. }) && full.spare == Bytes(0), "{full:?}");
 
-    // Whoever was killed while it read the metadata holds what is deleted from here on.
+    // Simulate a backup that was killed while it held the metadata snapshot, which keeps deleted blocks allocated.
     let (pool, to) = (path("pool"), folder("backups"));
     lvm.hold_metadata(&pool).await.expect("nobody holds it");
     fs::create_dir_all(to.join(".new")).expect("it can be made");
@@ -268,11 +270,11 @@ pub async fn ballast_gives_a_full_pool_room_when_a_person_says_so() {
     assert!(bench.driver().relieve().await.expect("there is room again").is_some());
     let usage = bench.driver().usage().await.expect("LVM answers");
     assert!(!matches!(usage.state, PoolState::Brimming { .. }) && usage.ballast == Bytes(0), "{usage:?}");
-    // By a fifth each time.
+    // Each call extends the thin pool by a fifth.
     while bench.driver().relieve().await.expect("the group has room, or not").is_some() {}
     made(bench.driver(), &new_volume(1)).await;
 
-    // Nobody else's volume of that name is taken for it.
+    // A logical volume named `ballast` that pgstead did not create is neither counted nor removed.
     run("lvm", &["lvremove", "-y", "pgs-test/hog"]).await;
     run("lvm", &["lvcreate", "-y", "-V", "100M", "-T", "pgs-test/pool", "-n", "ballast"]).await;
     let theirs = release_in_group(bench.config()).await;

@@ -1,4 +1,4 @@
-//! xfs after a crash and after damage, and a device that answers nobody: what is of one volume holds up no other.
+//! Tests xfs after a crash and after damage, and a hung device. A fault of one volume must not block the other volumes.
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::LvmBench;
@@ -18,7 +18,7 @@ fn unchecked(bench: &LvmBench, id: VolumeId) -> PathBuf {
     bench.config().mounts.join(format!(".unchecked-{id}"))
 }
 
-/// Writes a block of the file system's beginning, and returns what was there.
+/// Overwrites the second 4 KiB block of the volume, and returns its previous contents.
 fn exchange(id: VolumeId, block: &[u8; 4096]) -> [u8; 4096] {
     let disk = OpenOptions::new().read(true).write(true).open(device(id)).expect("it is active");
     let mut before = [0; 4096];
@@ -33,14 +33,14 @@ pub async fn an_xfs_that_was_cut_off_is_replayed_checked_and_goes_on() {
     let place = bench.config().mounts.join(volume.id.to_string());
     fs::write(volume.path.join("synced"), "x").expect("it can be written to");
     File::open(volume.path.join("synced")).and_then(|file| file.sync_all()).expect("it can be synced");
-    // Its log has what nothing else has: as after an error of the disk.
+    // Shut xfs down as after a disk error, so that some changes exist only in its log.
     run("xfs_io", &["-x", "-c", "shutdown -f", &place.to_string_lossy()]).await;
     assert!(fs::write(volume.path.join("after"), "x").is_err(), "it takes no writes");
     assert_eq!(bench.driver().open(volume.id).await.expect("its log is replayed"), Some(volume.clone()));
     assert_eq!(fs::read_to_string(volume.path.join("synced")).expect("it is there"), "x");
     fs::write(volume.path.join("after"), "x").expect("it takes writes again");
     assert!(!unchecked(&bench, volume.id).exists());
-    // A daemon that was ended during the check has left it mounted, and the mark.
+    // Simulate a daemon that died during the check: the volume is mounted, and the marker file exists.
     fs::write(unchecked(&bench, volume.id), "").expect("it can be made");
     bench.reopen().await;
     assert_eq!(bench.driver().open(volume.id).await.expect("it is well"), Some(volume.clone()));
@@ -53,7 +53,7 @@ pub async fn a_damaged_xfs_is_found_so_again_and_again_and_left_as_it_is() {
     let place = bench.config().mounts.join(volume.id.to_string());
     stop(&bench).await;
     run("lvm", &["lvchange", "-y", "-ay", &format!("pgs-test/vol-{}", volume.id)]).await;
-    // The tree of free blocks of its first part: it is mounted all the same, and fails when something is written.
+    // Corrupt the free-space B-tree of the first allocation group. xfs still mounts, and would fail only at a write.
     let tree = exchange(volume.id, &[0x5a; 4096]);
     fs::write(unchecked(&bench, volume.id), "").expect("it can be made");
     for _ in 0..2 {
@@ -64,12 +64,12 @@ pub async fn a_damaged_xfs_is_found_so_again_and_again_and_left_as_it_is() {
         assert!(unchecked(&bench, volume.id).exists(), "the next daemon has to know");
         assert!(!place.join("data").exists(), "it is not mounted");
     }
-    // A person mends it, here by putting back what was there.
+    // Simulate an operator's repair by restoring the original block.
     assert_eq!(exchange(volume.id, &tree), [0x5a; 4096], "nobody else does");
     assert_eq!(bench.driver().open(volume.id).await.expect("it is well"), Some(volume.clone()));
 }
 
-/// More than an open of a volume that hangs takes: its question, and whoever waits for that.
+/// Longer than `open` takes for a hung volume, which includes the health probe and the wait for the volume's lock.
 const PATIENCE: Duration = Duration::from_secs(40);
 
 pub async fn a_suspended_device_holds_up_no_other_volume_and_is_back_when_it_is_resumed() {
@@ -80,7 +80,7 @@ pub async fn a_suspended_device_holds_up_no_other_volume_and_is_back_when_it_is_
         let name = device(hangs.id).file_name().expect("it has a name").to_string_lossy().into_owned();
         run("dmsetup", &["suspend", &name]).await;
         let begun = Tick::now();
-        // Whatever becomes of each, none waits for ever, and the questions do not become more and more.
+        // Each `open` may succeed or fail, but must return, and blocked health probes must not pile up.
         for _ in 0..3 {
             let opened = tokio::time::timeout(PATIENCE, bench.driver().open(hangs.id)).await;
             assert!(opened.is_ok(), "{kind:?}: an open of it waits after {:?}", Tick::now().since(begun));

@@ -1,4 +1,4 @@
-//! A pool in a file, as one makes it to try LVM out, and two pools on one host.
+//! Tests a trial pool on a loop device, and two pools on one host.
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::LvmBench;
@@ -50,7 +50,7 @@ pub async fn a_pool_in_a_file_is_back_after_a_reboot_and_keeps_to_itself() {
     assert_eq!(ids(driver.list().await.expect("it can be read")), [here.id]);
     assert_eq!(ids(bench.driver().list().await.expect("it can be read")), [there.id]);
 
-    // As after a reboot: no file stands for a disk.
+    // Simulate a reboot, after which the file is not attached to any loop device.
     drop(driver);
     run("umount", &[&here.path.parent().expect("a mount point").to_string_lossy()]).await;
     run("lvm", &["vgchange", "-an", GROUP]).await;

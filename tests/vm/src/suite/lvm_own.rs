@@ -1,4 +1,5 @@
-//! What only volumes of LVM do: they come back after a reboot, are checked after a crash, and are left alone where something is odd.
+//! Tests behaviour that only the LVM driver has: volumes return after a reboot, are checked after a crash, and are not touched if their
+//! state is unexpected.
 
 use super::contract::{Bench, made, new_volume, tags};
 use super::lvm_bench::{LvmBench, close_mappings, group};
@@ -27,7 +28,7 @@ pub fn path(name: &str) -> LvPath {
     LvPath { group: group(), name: name.parse().expect("a name") }
 }
 
-/// As after a reboot: nothing is mounted, nothing is active.
+/// Simulates a reboot: unmounts and deactivates all volumes, and reopens the driver.
 pub async fn reboot(bench: &mut LvmBench) {
     stop(bench).await;
     bench.reopen().await;
@@ -35,7 +36,7 @@ pub async fn reboot(bench: &mut LvmBench) {
 
 pub async fn stop(bench: &LvmBench) {
     for entry in fs::read_dir(&bench.config().mounts).expect("it is there").flatten() {
-        // With the log's file system, where that is apart.
+        // `-R` also unmounts a separate WAL volume inside the data volume.
         run("umount", &["-R", &entry.path().to_string_lossy()]).await;
     }
     close_mappings().await;
@@ -50,7 +51,7 @@ pub async fn a_volume_is_back_after_a_reboot_with_what_is_in_it() {
     assert!(!volume.path.exists());
     assert_eq!(bench.driver().open(volume.id).await.expect("it is whole"), Some(volume.clone()));
     assert_eq!(fs::read_to_string(volume.path.join("PG_VERSION")).expect("it was written"), "15");
-    // Nothing has to be done twice.
+    // Opening a volume that is already mounted succeeds too.
     assert_eq!(bench.driver().open(volume.id).await.expect("it is mounted"), Some(volume));
 }
 
@@ -60,7 +61,7 @@ pub async fn a_creation_that_was_cut_short_is_no_volume_and_leaves_nothing() {
     let volume = made(bench.driver(), &new).await;
     let (whole, half) = (format!("vol-{}", new.id), format!("new-{}", new.id));
     let lvm = Lvm::find().await.expect("the machine has LVM");
-    // Just before the name: with a file system, and still mounted.
+    // Simulate a crash just before the final rename: the volume has a file system and is still mounted.
     lvm.rename(&path(&whole), &half.parse().expect("a name")).await.expect("it is there");
     let inventory = bench.driver().list().await.expect("LVM answers");
     assert!(inventory.volumes.is_empty());
@@ -69,7 +70,7 @@ pub async fn a_creation_that_was_cut_short_is_no_volume_and_leaves_nothing() {
     bench.reopen().await;
     assert_eq!(bench.driver().list().await.expect("LVM answers"), Default::default());
     assert!(!volume.path.exists());
-    // And without one, with a creation that comes before the next start.
+    // Simulate a crash before `mkfs`. This time the creation is repeated without a restart.
     made(bench.driver(), &new).await;
     bench.driver().remove(new.id, &new.tags, pgstead_volumes::Removal::Hard).await.expect("it is there");
     run("lvm", &["lvcreate", "-y", "-V", "512M", "--thin", "-n", &half, "--addtag", "pgstead", "pgs-test/pool"]).await;
@@ -77,7 +78,7 @@ pub async fn a_creation_that_was_cut_short_is_no_volume_and_leaves_nothing() {
     assert_eq!(bench.driver().list().await.expect("LVM answers").strays, []);
 }
 
-/// The device is larger and its file system is not yet: the daemon was killed between the two, or the machine lost power.
+/// The logical volume is extended but its file system is not, as if the daemon was killed or power was lost between the two steps.
 pub async fn a_growth_that_was_cut_short_is_finished_at_the_next_opening() {
     use FileSystemKind::{Ext4, Xfs};
     for (kind, loses_power) in [(Ext4, true), (Ext4, false), (Xfs, true), (Xfs, false)] {
@@ -111,7 +112,7 @@ pub async fn what_is_deleted_in_a_volume_gives_its_room_back_to_the_pool() {
         let full = used().await;
         assert!(full.0 >= before.0 + (190 << 20), "{kind:?}: {before} before, {full} after");
         fs::remove_file(&file).expect("it is there");
-        // The file system says it with its next transactions, and the pool counts when it has written that down.
+        // Wait: the file system sends discards with later journal commits, and the thin pool's usage changes with its next metadata commit.
         let begun = Tick::now();
         while used().await.0 > before.0 + (20 << 20) {
             assert!(Tick::now().since(begun) < Duration::from_secs(60), "{kind:?}: {} are used still", used().await);
@@ -133,7 +134,7 @@ pub async fn a_snapshot_has_what_was_written_before_it_though_nobody_synced_it()
     fs::create_dir_all("/run/look").expect("it can be made");
     run("mount", &["-o", "ro,noload", &held.device().to_string_lossy(), "/run/look"]).await;
     let rows = fs::read_to_string("/run/look/data/rows").expect("it was there");
-    // Somebody looks at it: it is not taken away.
+    // A snapshot that an operator has mounted must not be removed.
     bench.driver().remove_snapshot(new.id).await.expect_err("it is mounted");
     run("umount", &["/run/look"]).await;
     assert_eq!(rows, "before");
@@ -143,16 +144,16 @@ pub async fn a_snapshot_has_what_was_written_before_it_though_nobody_synced_it()
 pub async fn what_is_not_ours_is_not_looked_at() {
     let bench = bench().await;
     let new = new_volume(1);
-    // Of our name without our tag, and of our tag without our name.
+    // Create one volume with pgstead's name but not its tag, and one with the tag but another name.
     run("lvm", &["lvcreate", "-y", "-V", "64M", "--thin", "-n", &format!("new-{}", new.id), "pgs-test/pool"]).await;
     run("lvm", &["lvcreate", "-y", "-V", "64M", "--thin", "-n", "other", "--addtag", "pgstead", "pgs-test/pool"]).await;
     assert_eq!(bench.driver().list().await.expect("LVM answers"), Default::default());
-    // Nor is it removed to make room for a volume.
+    // The foreign volume is not removed even when a creation needs its name.
     let create = bench.driver().create(new.clone()).await;
     assert!(matches!(create, Err(VolumeError::Unreadable { .. })), "{create:?}");
     let lvm = Lvm::find().await.expect("the machine has LVM");
     assert!(lvm.volume(&path(&format!("new-{}", new.id))).await.expect("LVM answers").is_some());
-    // One that has the name of a volume is seen all the same.
+    // A logical volume named `vol-<id>` is reported even without pgstead's tag.
     run("lvm", &["lvcreate", "-y", "-V", "64M", "--thin", "-n", &format!("vol-{}", new.id), "pgs-test/pool"]).await;
     let strays = bench.driver().list().await.expect("LVM answers").strays;
     assert!(matches!(strays[0].kind, StrayKind::Unreadable { .. }), "{strays:?}");
@@ -177,7 +178,7 @@ pub async fn a_pool_is_made_of_disks_that_hold_nothing_and_goes_on_where_it_stop
     };
     let disk = "/dev/vdd";
     run("mkfs.ext4", &["-q", "-F", disk]).await;
-    // It holds something, it is in use, it is none.
+    // Planning refuses a disk with a file system, a mounted disk, and paths that are not usable disks.
     let holds = plan_pool(ask(&[disk], false)).await;
     assert!(
         matches!(&holds, Err(MakePoolError::Disk(DiskError::Holds { holds, .. })) if holds == &["ext4"]),
@@ -197,7 +198,7 @@ pub async fn a_pool_is_made_of_disks_that_hold_nothing_and_goes_on_where_it_stop
         let refused = plan_pool(ask(&devices, true)).await.expect_err("it cannot be").to_string();
         assert!(refused.contains(said), "{refused}");
     }
-    // What is LVM's may be of use though nothing has it open now, and bytes that nobody knows may be somebody's.
+    // Planning refuses unknown data on a disk, and a physical volume of another volume group even if it is not open.
     run("wipefs", &["-a", disk]).await;
     let unknown = plan_pool(ask(&[disk], false)).await;
     assert!(matches!(unknown, Err(MakePoolError::Disk(DiskError::Holds { .. }))), "{unknown:?}");
@@ -207,14 +208,14 @@ pub async fn a_pool_is_made_of_disks_that_hold_nothing_and_goes_on_where_it_stop
     run("lvm", &["vgremove", "-y", "older"]).await;
     run("lvm", &["pvremove", "-y", disk]).await;
     run("mkfs.ext4", &["-q", "-F", disk]).await;
-    // What was shown is what is done, or nothing.
+    // The creation is refused if the disk has changed since the plan was shown.
     let shown = plan_pool(ask(&[disk], true)).await.expect("it may be wiped");
     run("mkfs.xfs", &["-q", "-f", disk]).await;
     let changed = make_pool(&shown).await;
     assert!(matches!(changed, Err(MakePoolError::Changed { .. })), "{changed:?}");
     run("wipefs", &["-a", disk]).await;
     run("mkfs.ext4", &["-q", "-F", disk]).await;
-    // A plan changes nothing.
+    // Planning leaves the disk's file system intact.
     let plan = plan_pool(ask(&[disk], true)).await.expect("it may be wiped");
     assert_eq!((plan.state, plan.devices[0].holds.as_slice()), (PoolBegun::Nothing, ["ext4".to_string()].as_slice()));
     run("e2fsck", &["-n", disk]).await;
@@ -222,7 +223,7 @@ pub async fn a_pool_is_made_of_disks_that_hold_nothing_and_goes_on_where_it_stop
     assert_eq!(plan_pool(ask(&[disk], false)).await.expect("it is ours").state, PoolBegun::Whole);
     make_pool(&plan_pool(ask(&[disk], false)).await.expect("it is ours")).await.expect("there is nothing to do");
 
-    // Cut short after the group.
+    // Simulate a creation that was interrupted after `vgcreate`.
     run("lvm", &["lvremove", "-y", "made/pool"]).await;
     let begun = plan_pool(ask(&[disk], false)).await.expect("it goes on");
     assert_eq!(begun.state, PoolBegun::Group);
@@ -232,12 +233,12 @@ pub async fn a_pool_is_made_of_disks_that_hold_nothing_and_goes_on_where_it_stop
     let made = made.expect("LVM answers").expect("it is there");
     assert!(matches!(made.kind, Kind::ThinPool { when_full: WhenFull::Error, .. }), "{made:?}");
     assert!(made.size.0 >= plan.data.0, "{made:?}");
-    // Not by somebody else's name.
+    // The existing volume group is refused for a pool with another name.
     let other = PoolRequest { pool: "data".parse().expect("a name"), ..ask(&[disk], false) };
     let taken = plan_pool(other).await;
     assert!(matches!(taken, Err(MakePoolError::GroupTaken { .. })), "{taken:?}");
 
-    // A driver works on it.
+    // The LVM driver can use the new pool.
     let config = LvmConfig {
         group: name("made"),
         pool: "pool".parse().expect("a name"),
@@ -259,7 +260,7 @@ pub async fn a_pool_is_made_of_disks_that_hold_nothing_and_goes_on_where_it_stop
     run("wipefs", &["-a", disk]).await;
 }
 
-/// Puts in a volume's place what was on its disk at this instant, as a power cut does.
+/// Simulates a power cut by replacing the volume with a thin snapshot of its current state.
 async fn cut_power(bench: &mut LvmBench, id: pgstead_types::VolumeId) {
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let name = path(&format!("vol-{id}"));
@@ -301,7 +302,7 @@ pub async fn a_file_system_that_became_read_only_is_mounted_anew_when_nothing_us
     fs::write(volume.path.join("PG_VERSION"), "15").expect("it can be written to again");
 }
 
-/// Its pool was full, its journal could not be written, and the kernel's list of mounts need not say so.
+/// In a full thin pool the file system cannot write its journal and stops. The kernel's mount table does not always show that.
 pub async fn a_volume_whose_pool_was_full_can_be_written_to_again_once_it_has_room() {
     for kind in [FileSystemKind::Ext4, FileSystemKind::Xfs] {
         let bench = LvmBench::soon_full(kind).await;
@@ -316,7 +317,7 @@ pub async fn a_volume_whose_pool_was_full_can_be_written_to_again_once_it_has_ro
             let folder = volume.path.join(format!("more-{number}"));
             fs::create_dir(&folder).and_then(|()| fs::File::open(&folder)?.sync_all())
         };
-        // ext4 ends its journal where that comes to room that it did not have before; xfs waits for room, in the end for ever.
+        // ext4 aborts its journal when the journal reaches an unallocated chunk. xfs waits for space, and would eventually block forever.
         let changes = if kind == FileSystemKind::Ext4 { 2000 } else { 5 };
         let gave_up = (0..changes).filter_map(|number| write(number).err()).fold(None, |_, error| Some(error.kind()));
         let expected = (kind == FileSystemKind::Ext4).then_some(ErrorKind::ReadOnlyFilesystem);
@@ -363,7 +364,7 @@ pub async fn a_device_that_is_mounted_elsewhere_is_left_there() {
     let opened = bench.driver().open(volume.id).await;
     assert!(matches!(opened, Err(VolumeError::MountedElsewhere { .. })), "{opened:?}");
     run("umount", &["/mnt"]).await;
-    // Nor is it put on top of what somebody else has mounted there.
+    // The volume is also not mounted over another file system at its mount point.
     fs::create_dir_all(&place).expect("the folder can be made");
     run("mount", &["-t", "tmpfs", "tmpfs", &place.to_string_lossy()]).await;
     let opened = bench.driver().open(volume.id).await;
@@ -379,7 +380,7 @@ pub async fn damage_that_a_check_cannot_mend_by_itself_is_left_for_a_person() {
     let place = bench.config().mounts.join(volume.id.to_string());
     let device = path(&format!("vol-{}", volume.id)).device();
     run("umount", &[&place.to_string_lossy()]).await;
-    // The root's inode is gone: a check would have to make up another one.
+    // Clear the root inode. `e2fsck -p` refuses to repair that, because it would have to invent a new root directory.
     run("debugfs", &["-w", "-R", "clri <2>", &device.to_string_lossy()]).await;
     let opened = bench.driver().open(volume.id).await;
     let Err(VolumeError::Damaged { said, .. }) = opened else { panic!("expected damage, got {opened:?}") };
@@ -397,7 +398,7 @@ pub async fn a_pool_that_is_nearly_full_takes_no_volume_and_keeps_what_it_has() 
     let usage = bench.driver().usage().await.expect("LVM answers");
     assert!(usage.used.0 > usage.total.0 / 5 * 4, "{usage:?}");
     assert!(matches!(usage.state, PoolState::NearlyFull { .. }), "{usage:?}");
-    // As long as the group has room, so has the pool.
+    // The thin pool is extended while its volume group has free space.
     let total = usage.total;
     assert!(bench.driver().relieve().await.expect("the group has room").is_some());
     let usage = bench.driver().usage().await.expect("LVM answers");
@@ -405,7 +406,7 @@ pub async fn a_pool_that_is_nearly_full_takes_no_volume_and_keeps_what_it_has() 
     assert_eq!(bench.driver().relieve().await.expect("LVM answers"), None, "{usage:?}");
     let lvm = Lvm::find().await.expect("the machine has LVM");
     assert!(lvm.volume(&path("pool")).await.expect("LVM answers").expect("it is there").size > total);
-    // What is there already needs no room.
+    // Repeating the creation of an existing volume needs no space.
     let again = bench.driver().create(big).await.expect("LVM answers");
     assert!(matches!(again, Creation::AlreadyThere(_)), "{again:?}");
     reboot(&mut bench).await;
@@ -454,7 +455,7 @@ pub async fn a_group_belongs_to_the_node_that_used_it_first() {
     drop(open(1, "/run/others").await.expect("it is its own"));
     let refused = open(2, "/run/others").await.expect_err("it is another node's");
     assert!(matches!(refused, LvmPoolError::OfAnotherNode { .. }), "{refused:?}");
-    // What is said gives it away.
+    // The command in the error message releases the volume group for the other node.
     let said = refused.to_string();
     let command = said.split('`').nth(1).expect("a command").to_string();
     let (program, args) = command.split_once(' ').expect("arguments");

@@ -1,4 +1,4 @@
-//! How pools come to be on disks of any size and kind, and what LVM leaves alone on this host.
+//! Tests the creation of pools on disks of different sizes and contents, and volume groups that LVM ignores on this host.
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::{LvmBench, group};
@@ -31,12 +31,12 @@ pub async fn a_disk_of_30_tib_becomes_a_pool() {
     run("mkfs.xfs", &["-q", "-f", DISK]).await;
     fs::create_dir_all("/run/large").expect("it can be made");
     run("mount", &[DISK, "/run/large"]).await;
-    // It takes only the room of what is written.
+    // The file is sparse, so only written blocks use space.
     run("truncate", &["-s", "30T", "/run/large/disk"]).await;
     let device = run("losetup", &["--find", "--show", "/run/large/disk"]).await;
     let device = device.trim();
     let mut plan = plan_pool(asked(device, false)).await.expect("it is empty");
-    // LVM writes all of it once, and there is no room for that here.
+    // Use less metadata than planned. LVM writes the whole metadata volume once, and the test disk is too small for that.
     plan.metadata = Bytes(256 << 20);
     make_pool(&plan).await.expect("any size will do");
     let lvm = Lvm::find().await.expect("the machine has LVM");
@@ -63,7 +63,7 @@ pub async fn a_pool_that_cannot_be_made_leaves_nothing() {
     let is_it = |path: &Path| path == Path::new(DISK);
     let left = lvm.devices().await.expect("LVM answers").into_iter().filter_map(|held| held.device);
     assert!(!left.into_iter().any(|path| is_it(&path)), "its disk is still LVM's");
-    // One that was begun by an earlier attempt stays: the same command goes on.
+    // A pool that an earlier attempt began is not rolled back, and repeating the command continues it.
     run("lvm", &["vgcreate", "-y", "--addtag", "pgstead", "--addtag", "pgstead.pool=pool", "made", DISK]).await;
     let mut begun = plan_pool(asked(DISK, false)).await.expect("it goes on");
     assert_eq!(begun.state, PoolBegun::Group);
@@ -75,7 +75,7 @@ pub async fn a_pool_that_cannot_be_made_leaves_nothing() {
     run("wipefs", &["-a", DISK]).await;
 }
 
-/// By what stands where on them.
+/// The test writes each format's magic bytes at their offset on the disk.
 pub async fn disks_that_other_hosts_may_need_are_not_wiped() {
     const MAGICS: [(&str, u64, &[u8]); 6] = [
         ("oracleasm", 32, b"ORCLDISK"),
@@ -108,19 +108,19 @@ pub async fn a_group_that_lvm_leaves_alone_is_told_as_what_it_is() {
     stop(&bench).await;
     let open =
         async || LvmDriver::open(LvmConfig { mounts: "/run/others".into(), ..bench.config().clone() }).await.map(drop);
-    // As after a new host name, or with the disks of another host.
+    // Give the volume group another system ID, as after a change of host name or with another host's disks.
     run("lvm", &["vgchange", "-y", "--systemid", "db0", group().as_str()]).await;
     let error = open().await.expect_err("it is another host's");
     assert!(
         matches!(error, LvmPoolError::NoGroup(_)) && error.to_string().contains("its system id is \"db0\""),
         "{error}"
     );
-    // What is said gives it to this host.
+    // The command in the error message assigns the volume group to this host.
     let said = error.to_string();
     run("sh", &["-c", &format!("lvm {}", said.split('`').nth(1).expect("a command"))]).await;
     open().await.expect("it is this host's");
 
-    // As with disks that are not in LVM's file of devices.
+    // Filter the disk out, which has the same effect as a disk that is missing from LVM's devices file.
     let local = fs::read_to_string("/etc/lvm/lvmlocal.conf").expect("the machine has one");
     let filter = local.replace("devices {", "devices {\n    global_filter = [ \"r|/dev/vdc|\" ]");
     fs::write("/etc/lvm/lvmlocal.conf", filter).expect("it can be written");

@@ -1,4 +1,4 @@
-//! Volumes with their log apart: two logical volumes that are there together or not at all, whatever was cut short.
+//! Tests volumes with a separate WAL volume. After any interruption, either both logical volumes are usable or neither is.
 
 use super::contract::{Bench, forked, made, new_volume, taken};
 use super::lvm_bench::{KEYS, LvmBench};
@@ -45,7 +45,7 @@ pub async fn a_creation_cut_short_at_any_step_leaves_nothing() {
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let new = new(5);
     let (whole, half, wal) = (format!("vol-{}", new.id), format!("new-{}", new.id), format!("wal-{}", new.id));
-    // With both and still mounted; without the log; and then the same before the next start, by another creation.
+    // Interrupt the creation with and without the WAL volume. Clean up once by a restart, and once by repeating the creation.
     for (without_log, restarts) in [(false, true), (true, true), (false, false), (true, false)] {
         let volume = made(bench.driver(), &new).await;
         lvm.rename(&path(&whole), &half.parse().expect("a name")).await.expect("it is there");
@@ -73,7 +73,7 @@ pub async fn a_removal_cut_short_goes_on_and_takes_the_log_along() {
     let bench = LvmBench::new(FileSystemKind::Ext4).await;
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let new = new(1);
-    // Set aside twice, under one id: each has a log of its own.
+    // Move two volumes with the same id into the trash. Each keeps its own WAL volume.
     for _ in 0..2 {
         write(&log(&made(bench.driver(), &new).await), "mine");
         let removed = bench.driver().remove(new.id, &new.tags, Removal::Soft).await.expect("nothing uses it");
@@ -81,7 +81,7 @@ pub async fn a_removal_cut_short_goes_on_and_takes_the_log_along() {
     }
     let volume = made(bench.driver(), &new).await;
     assert_eq!(names().await.len(), 6);
-    // The log goes first; what named it is there yet.
+    // Simulate a deletion that was interrupted after the WAL volume and before the data volume.
     lvm.remove(&path(&format!("wal-{}", new.id))).await.expect("it is not in use");
     let removed = bench.driver().remove(new.id, &new.tags, Removal::Hard).await.expect("nothing uses it");
     assert_eq!((removed, names().await), (Removed::Deleted, Vec::new()));
@@ -94,7 +94,7 @@ pub async fn what_has_lost_its_log_is_not_used_and_a_log_alone_is_told_of() {
     let volume = made(bench.driver(), &new(1)).await;
     let of = NewSnapshot { id: SnapshotId::from_u128(7), of: volume.id, why: SnapshotWhy::Asked, expires: None };
     taken(bench.driver(), &of).await;
-    // One that nobody has found in order by then is gone at the next start, and cannot be.
+    // A snapshot whose WAL was never checked is deleted at the next start, and cannot be finished afterwards.
     let second = NewSnapshot { id: SnapshotId::from_u128(8), ..of.clone() };
     let unsure = bench.driver().snapshot(second.clone()).await.expect("the pool has room");
     assert!(matches!(unsure, Snapshotted::ToCheck(_)), "{unsure:?}");
@@ -121,7 +121,7 @@ pub async fn what_has_lost_its_log_is_not_used_and_a_log_alone_is_told_of() {
     assert_eq!(names().await, [] as [String; 0]);
 }
 
-/// Puts in the place of both what was on their disks at two instants, the log's the later one, as a power cut does that ends one disk first.
+/// Simulates a power cut that stops the data disk first, by replacing both volumes with snapshots. The WAL's snapshot is the later one.
 async fn cut_power(bench: &mut LvmBench, id: VolumeId) {
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let all = [("cut", path(&format!("vol-{id}"))), ("cut-wal", path(&format!("wal-{id}")))];
@@ -151,7 +151,7 @@ pub async fn a_log_apart_is_back_after_a_reboot_and_a_power_cut() {
         cut_power(&mut bench, volume.id).await;
         assert_eq!(open(&bench, volume.id).await, volume);
         assert_eq!(rows(&volume), ["synced", "again"]);
-        // The log's alone was unmounted by somebody.
+        // If an operator unmounts only the WAL volume, `open` mounts it again.
         run("umount", &[&log(&volume).parent().expect("a mount").to_string_lossy()]).await;
         assert!(!log(&volume).exists(), "nobody writes below it");
         assert_eq!(open(&bench, volume.id).await, volume);
@@ -173,8 +173,8 @@ pub async fn either_file_system_that_has_stopped_is_mounted_anew() {
         assert_eq!(open(&bench, volume.id).await, volume);
         [volume.path.clone(), log(&volume)].iter().for_each(|folder| write(folder, "after"));
     }
-    drop(bench); // It holds the folder of mounts.
-    // One that answers nothing any more, with the other mounted within.
+    drop(bench); // Releases the lock on the mount directory.
+    // Shut down each xfs file system in turn, including the data volume with the WAL volume mounted inside it.
     let bench = LvmBench::new(FileSystemKind::Xfs).await;
     let volume = made(bench.driver(), &new(1)).await;
     for folder in [volume.path.clone(), log(&volume)] {
@@ -204,7 +204,7 @@ pub async fn a_growth_of_the_log_that_was_cut_short_is_finished() {
 
 pub async fn an_encrypted_volume_has_its_log_encrypted_with_the_same_keys() {
     let headers = Path::new("/run/headers-wal");
-    let _ = fs::remove_dir_all(headers); // An earlier run may have made it.
+    let _ = fs::remove_dir_all(headers); // An earlier run may have left the directory.
     let mut bench = LvmBench::encrypted(FileSystemKind::Ext4).await;
     let volume = made(bench.driver(), &new(1)).await;
     [volume.path.clone(), log(&volume)].iter().for_each(|folder| write(folder, "before"));
@@ -214,7 +214,7 @@ pub async fn an_encrypted_volume_has_its_log_encrypted_with_the_same_keys() {
     assert!(matches!(grown, Extension::Holds(size) if size >= Bytes(640 << 20)), "{grown:?}");
     let of = NewSnapshot { id: SnapshotId::from_u128(7), of: volume.id, why: SnapshotWhy::Asked, expires: None };
     taken(bench.driver(), &of).await;
-    // Volume and snapshot, and the log of each.
+    // The rotation covers four logical volumes: the data and WAL of the volume and of its snapshot.
     let old = KeyFolder::new(Path::new(KEYS)).all().expect("the driver has made one").remove(0);
     KeyFolder::new(Path::new(KEYS)).add().expect("there is room");
     let mut calls = 0;
