@@ -1,14 +1,11 @@
 //! Ballast is disk space that is reserved in advance. An operator releases it when a pool is full, to gain time to find the cause.
 
-pub mod error;
-
+use crate::ballast_error::BallastError;
 use crate::dir::DirConfig;
 use crate::lvm::LvmConfig;
 use crate::{dir, lvm};
 use pgstead_types::Bytes;
 use std::io;
-
-pub use error::BallastError;
 
 /// Reserves ballast in a directory pool. The call is idempotent, and may run while a daemon uses the pool.
 pub async fn reserve_in_dir(pool: DirConfig, size: Bytes) -> Result<Bytes, BallastError> {

@@ -1,7 +1,7 @@
 //! The trait that every storage driver implements, and its result types. It fits plain directories as well as LVM, whose volumes must be
 //! activated and mounted before use, and whose every answer comes from a slow program.
 
-use crate::lvm::keys::KeyError;
+use crate::keys::KeyError;
 use crate::snapshot::{Forking, NewSnapshot, Snapshot, Snapshotted};
 use crate::volume::{NewVolume, Part, Refusal, Volume, VolumeTags};
 use async_trait::async_trait;

@@ -2,24 +2,29 @@
 //! The crate knows nothing of Postgres. Before removing a volume, the caller must check that no Postgres runs on it.
 
 mod ballast;
+mod ballast_error;
 pub mod dir;
+mod directory_access;
 pub mod driver;
-mod entry;
-mod folder;
+mod keys;
 pub mod lvm;
 mod snapshot;
 mod volume;
+mod volume_group;
+mod volume_names;
 
-pub use ballast::{BallastError, release_in_dir, release_in_group, reserve_in_dir, reserve_in_group};
+pub use ballast::{release_in_dir, release_in_group, reserve_in_dir, reserve_in_group};
+pub use ballast_error::BallastError;
 pub use dir::{DirConfig, DirDriver, PoolError};
 pub use driver::{
     BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, Left, Look, Removal, Removed, Stray, StrayKind,
     Support, Usage, VolumeDriver, VolumeError, left_of,
 };
+pub use keys::{Key, KeyError, KeyFolder};
 pub use lvm::{
-    DeviceSeen, DiskError, FileSystemKind, Key, KeyError, KeyFolder, LoopFileError, LvmConfig, LvmDriver, LvmPoolError,
-    MakePoolError, NoGroup, PoolBegun, PoolPlan, PoolRequest, attach_loop_file, make_loop_file, make_pool,
-    plan_loop_file, plan_pool,
+    DeviceSeen, DiskError, FileSystemKind, LoopFileError, LvmConfig, LvmDriver, LvmPoolError, MakePoolError, PoolBegun,
+    PoolPlan, PoolRequest, attach_loop_file, make_loop_file, make_pool, plan_loop_file, plan_pool,
 };
 pub use snapshot::{Forking, NewSnapshot, SNAPSHOTS_MAX, Snapshot, Snapshotted, ToFill};
 pub use volume::{NewVolume, Owner, Part, Refusal, Volume, VolumeTags, WalPart};
+pub use volume_group::NoGroup;

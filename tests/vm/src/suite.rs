@@ -1,14 +1,14 @@
 //! Runs the test bodies inside the virtual machine one after another, and prints each result and duration.
 
 pub mod lvm_bench;
-pub mod lvm_delta;
+pub mod lvm_driver;
 pub mod lvm_encrypted;
 pub mod lvm_faults;
-pub mod lvm_hung;
-pub mod lvm_loop;
-pub mod lvm_own;
+pub mod lvm_loop_file;
 pub mod lvm_pools;
+pub mod lvm_thin_delta;
 pub mod lvm_wal;
+pub mod lvm_xfs_and_hangs;
 
 #[path = "../../../volumes/tests/contract/mod.rs"]
 #[expect(clippy::unwrap_used, reason = "test bodies may end here; clippy only knows that of functions marked as tests")]

@@ -1,11 +1,11 @@
 //! Runs LVM's commands. Changes to one volume group run one at a time. Reports do not wait for changes.
 
-use crate::device::{self, PhysicalVolume};
-use crate::group::{self, VolumeGroup};
+use crate::logical_volume::{self, LogicalVolume};
+use crate::physical_volume::{self, PhysicalVolume};
 use crate::program::{self, ProgramError, Run};
 use crate::report::BadReport;
 use crate::valid_names::{GroupName, LvName, LvPath, Tag};
-use crate::volume::{self, LogicalVolume};
+use crate::volume_group::{self, VolumeGroup};
 use pgstead_types::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -157,13 +157,13 @@ impl Lvm {
 
     /// Lists the volume groups that this host sees.
     pub async fn groups(&self) -> Result<Vec<VolumeGroup>, LvmError> {
-        Ok(VolumeGroup::read_all(&self.report("vgs", group::COLUMNS, &[]).await?)?)
+        Ok(VolumeGroup::read_all(&self.report("vgs", volume_group::COLUMNS, &[]).await?)?)
     }
 
     /// Returns the volume group with this name, if it exists.
     pub async fn group(&self, name: &GroupName) -> Result<Option<VolumeGroup>, LvmError> {
         // Ask for this volume group only. A report of all groups waits for each group's lock, and an activation can hold one for minutes.
-        match self.report("vgs", group::COLUMNS, &[name.as_str()]).await {
+        match self.report("vgs", volume_group::COLUMNS, &[name.as_str()]).await {
             Ok(text) => {
                 if let Some(found) = VolumeGroup::read_all(&text)?.pop() {
                     return Ok(Some(found));
@@ -184,7 +184,7 @@ impl Lvm {
 
     /// Lists the logical volumes of a volume group, except hidden sub-volumes.
     pub async fn volumes(&self, group: &GroupName) -> Result<Vec<LogicalVolume>, LvmError> {
-        match self.report("lvs", volume::COLUMNS, &[group.as_str()]).await {
+        match self.report("lvs", logical_volume::COLUMNS, &[group.as_str()]).await {
             Ok(text) => Ok(LogicalVolume::read_all(&text)?),
             // LVM skips a name that two volume groups share. Report that ambiguity if it is the cause.
             Err(error) => Err(self.group(group).await.err().unwrap_or(error)),
@@ -198,7 +198,7 @@ impl Lvm {
 
     /// Lists all physical volumes, including missing ones.
     pub async fn devices(&self) -> Result<Vec<PhysicalVolume>, LvmError> {
-        Ok(PhysicalVolume::read_all(&self.report("pvs", device::COLUMNS, &[]).await?)?)
+        Ok(PhysicalVolume::read_all(&self.report("pvs", physical_volume::COLUMNS, &[]).await?)?)
     }
 
     pub(crate) async fn report(&self, command: &str, columns: &str, of: &[&str]) -> Result<String, LvmError> {

@@ -1,7 +1,7 @@
 //! The ballast of a directory pool: a preallocated file that an operator deletes to free space when the disk is full.
 
 use super::DirConfig;
-use crate::ballast::error::BallastError;
+use crate::ballast_error::BallastError;
 use pgstead_types::Bytes;
 use std::fs::{self, OpenOptions};
 use std::io;

@@ -1,8 +1,8 @@
 //! The directory names in a directory pool, and each volume's tags file. Only this module reads or writes `volume.json`.
 
 use crate::driver::VolumeError;
-use crate::entry::{Entry, Prefixes};
 use crate::volume::{NewVolume, Owner, Volume, VolumeTags};
+use crate::volume_names::{Entry, Prefixes};
 use pgstead_types::{Bytes, VolumeId, WallTime};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};

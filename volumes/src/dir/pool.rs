@@ -4,10 +4,10 @@
 use super::DirConfig;
 use super::delete::{self, Progress};
 use super::layout::{self, DATA, Unreadable, sync_folder, trash_name, unfinished_name, volume_name};
+use crate::directory_access;
 use crate::driver::{Creation, Inventory, Stray, StrayKind, Usage, VolumeError};
-use crate::entry::Entry;
-use crate::folder;
 use crate::volume::{NewVolume, Owner, Refusal, Volume, VolumeTags};
+use crate::volume_names::Entry;
 use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, VolumeId, WallTime};
 use rustix::fs::statvfs;
@@ -269,7 +269,8 @@ impl Pool {
         if free < needed {
             return Ok(Some(Refusal::TooFull { pool: self.path.clone(), free, needed }));
         }
-        let blocked = folder::blocked_at(&self.path, new.owner).map_err(VolumeError::io("look above", &self.path))?;
+        let blocked =
+            directory_access::blocked_at(&self.path, new.owner).map_err(VolumeError::io("look above", &self.path))?;
         Ok(blocked.map(|blocked_at| Refusal::OwnerLockedOut {
             pool: self.path.clone(),
             uid: new.owner.uid,
@@ -314,7 +315,7 @@ impl Pool {
 }
 
 fn lock(path: &Path) -> Result<File, PoolError> {
-    match folder::lock(path) {
+    match directory_access::lock(path) {
         Ok(Some(file)) => Ok(file),
         Ok(None) => Err(PoolError::InUse { path: path.into() }),
         Err(source) => Err(PoolError::NotWritable { path: path.into(), source }),

@@ -1,7 +1,8 @@
 //! The ballast of an LVM pool: a linear volume that keeps space from the thin pool until an operator releases it.
 
-use super::{LvmConfig, group, tags};
-use crate::ballast::error::BallastError;
+use super::{LvmConfig, tags};
+use crate::ballast_error::BallastError;
+use crate::volume_group;
 use pgstead_lvm::{GroupName, LogicalVolume, LvName, LvPath, Lvm, NewPlainVolume};
 use pgstead_types::Bytes;
 
@@ -20,7 +21,7 @@ pub(super) fn size_among(all: &[LogicalVolume]) -> Bytes {
 /// Creates the ballast volume from the volume group's free space. Existing ballast is never enlarged.
 pub(crate) async fn reserve(config: &LvmConfig, asked: Bytes) -> Result<Bytes, BallastError> {
     let lvm = Lvm::find().await?;
-    let group = group::find(&lvm, &config.group).await?;
+    let group = volume_group::find(&lvm, &config.group).await?;
     let all = lvm.volumes(&config.group).await?;
     if let Some(held) = held(&all, &config.group)? {
         return match held.size >= asked {

@@ -1,6 +1,8 @@
 //! The configuration of an LVM pool, and the errors from opening the pool.
 
-use super::{FileSystemKind, KeyError, LoopFileError, NoGroup, luks};
+use super::{FileSystemKind, LoopFileError, luks};
+use crate::keys::KeyError;
+use crate::volume_group::NoGroup;
 use pgstead_lvm::{GroupName, LvName, LvPath, LvmError};
 use pgstead_types::{Bytes, NodeId};
 use std::io;

@@ -1,13 +1,13 @@
 //! Opens and closes encrypted volumes. The mounted device is a dm-crypt mapping on the logical volume, named after the volume's id.
 //! The driver asks the kernel whether a mapping exists and on which device, so it reuses a mapping that a dead daemon left open.
 
-use super::keys::{Key, KeyFolder};
-use super::part_of::PartOf;
+use super::part_id::PartOf;
 use super::parts::Piece;
 use super::tags::Layout;
 use super::tasks::blocking;
 use super::{Inner, LvmPoolError, filesystem, luks, tags, unusable};
 use crate::driver::VolumeError;
+use crate::keys::{Key, KeyFolder};
 use pgstead_lvm::program;
 use pgstead_types::{Bytes, VolumeId};
 use std::fs::File;

@@ -1,6 +1,6 @@
 //! Creates files and attaches them as loop devices, so that LVM can be tried on a host without a spare disk.
 
-use super::disk::DEVICE_MIN;
+use super::disk_checks::DEVICE_MIN;
 use pgstead_lvm::{Lvm, LvmError, ProgramError, Run};
 use pgstead_types::Bytes;
 use std::fs::{self, OpenOptions};

@@ -1,9 +1,9 @@
 //! Runs `cryptsetup` to format, open and resize LUKS2 volumes and to change their keys. Keys are passed as paths of key files.
 
-use super::keys::Key;
-use super::part_of::PartOf;
+use super::part_id::PartOf;
 use super::tasks::blocking;
 use crate::driver::VolumeError;
+use crate::keys::Key;
 use pgstead_lvm::{LvmError, Run, program};
 use pgstead_types::Bytes;
 use rustix::fs::{Mode, OFlags};

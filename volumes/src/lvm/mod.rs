@@ -12,49 +12,46 @@
 //! Each rename is one atomic change of LVM's metadata, and is the commit point. The driver asks the kernel for mounts and LVM for volumes,
 //! because the node's own files may all be lost.
 
-mod backup;
 pub(crate) mod ballast;
 mod config;
-mod creation;
-mod disk;
+mod create_pool;
+mod create_volume;
+mod disk_checks;
 mod encryption;
+mod extend_pool;
+mod extend_volume;
 mod filesystem;
-pub(crate) mod group;
-mod growth;
-mod headers;
-pub(crate) mod keys;
+mod key_rotation;
 mod loop_file;
 mod luks;
-mod make;
+mod luks_header_backups;
+mod metadata_backup;
 mod mounting;
-mod part_of;
+mod part_id;
 mod parts;
-mod relief;
-mod replay;
-mod rotation;
 mod snapshots;
 mod tags;
 mod tasks;
+mod xfs_recovery;
 
 pub use config::{LvmConfig, LvmPoolError};
-pub use disk::DeviceSeen;
-pub use disk::DiskError;
+pub use create_pool::{MakePoolError, PoolBegun, PoolPlan, PoolRequest, make_pool, plan_pool};
+pub use disk_checks::DeviceSeen;
+pub use disk_checks::DiskError;
 pub use filesystem::FileSystemKind;
-pub use group::NoGroup;
-pub use keys::{Key, KeyError, KeyFolder};
 pub use loop_file::{LoopFileError, attach_loop_file, make_loop_file, plan_loop_file};
-pub use make::{MakePoolError, PoolBegun, PoolPlan, PoolRequest, make_pool, plan_pool};
 
+use crate::directory_access;
 use crate::driver::{
     BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, Look, Removal, Removed, Stray, StrayKind, Support,
     Usage, VolumeDriver, VolumeError,
 };
-use crate::entry::Entry;
-use crate::folder;
 use crate::snapshot::{Forking, NewSnapshot, Snapshot, Snapshotted};
 use crate::volume::{NewVolume, Part, Refusal, Volume, VolumeTags};
+use crate::volume_group;
+use crate::volume_names::Entry;
 use async_trait::async_trait;
-use part_of::PartOf;
+use part_id::PartOf;
 use pgstead_lvm::{Health, Kind, LogicalVolume, LvName, LvPath, Lvm, Percent};
 use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};
@@ -147,7 +144,7 @@ impl LvmDriver {
 
 /// Finds the volume group, and tags it as this node's if it has no owner. If two nodes claim it at once, at most one succeeds.
 async fn claim(lvm: &Lvm, config: &LvmConfig) -> Result<(), LvmPoolError> {
-    let look = async || group::find(lvm, &config.group).await;
+    let look = async || volume_group::find(lvm, &config.group).await;
     let mut group = look().await?;
     let Some(node) = config.node else { return Ok(()) };
     if tags::nodes(&group.tags).next().is_none() {
@@ -179,7 +176,7 @@ fn open_mounts(mounts: &mut PathBuf) -> Result<File, LvmPoolError> {
     if found.uid() != 0 || found.mode() & 0o022 != 0 {
         return Err(LvmPoolError::OthersWrite { mounts: asked });
     }
-    folder::lock(mounts).map_err(failed)?.ok_or_else(|| LvmPoolError::InUse { mounts: asked.clone() })
+    directory_access::lock(mounts).map_err(failed)?.ok_or_else(|| LvmPoolError::InUse { mounts: asked.clone() })
 }
 
 #[async_trait]
@@ -392,7 +389,7 @@ impl Inner {
             };
             inventory.strays.push(Stray { id, path: held.path().device(), kind });
         }
-        let logs = part_of::left_over(all).into_iter();
+        let logs = part_id::left_over(all).into_iter();
         inventory.strays.extend(logs.map(|(held, id, tags)| Stray {
             id,
             path: held.path().device(),
@@ -416,7 +413,7 @@ impl Inner {
             if found != *tags {
                 return Ok(Removed::Refused(Refusal::other_tags(id, found, *tags)));
             }
-            let all: Vec<_> = part_of::companion(&held, whole).into_iter().chain([whole]).collect();
+            let all: Vec<_> = part_id::companion(&held, whole).into_iter().chain([whole]).collect();
             self.ensure_unmounted(id, &all).await?;
             let taken = |name: &LvName| held.iter().any(|volume| volume.name == *name);
             let to = (1..).map(|number| tags::trash_name(id, number)).find(|name| !taken(name));
@@ -425,7 +422,7 @@ impl Inner {
             held = self.lvm.volumes(&self.config.group).await?;
         }
         let mut trash: Vec<_> = held.iter().filter(|volume| tags::entry(volume) == Some(Entry::Trash(id))).collect();
-        trash.extend(part_of::left_over(&held).into_iter().filter(|(_, of, _)| *of == id).map(|(log, ..)| log));
+        trash.extend(part_id::left_over(&held).into_iter().filter(|(_, of, _)| *of == id).map(|(log, ..)| log));
         for held in &trash {
             let found = self.tags_of(held, id)?;
             if found != *tags {
@@ -487,7 +484,7 @@ impl Inner {
     /// Deletes an unfinished volume, trash or a snapshot. None of them is in use, but an unfinished volume may still be mounted.
     /// The WAL volume is deleted before the data volume whose tags name it, so that no unreferenced WAL volume remains.
     async fn delete(&self, all: &[LogicalVolume], held: &LogicalVolume) -> Result<(), VolumeError> {
-        let pieces: Vec<_> = part_of::companion(all, held).into_iter().chain([held]).collect();
+        let pieces: Vec<_> = part_id::companion(all, held).into_iter().chain([held]).collect();
         if let Some(Entry::Unfinished(id)) = tags::entry(held) {
             self.ensure_unmounted(id, &pieces).await?;
         }

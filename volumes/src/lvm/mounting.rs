@@ -3,7 +3,7 @@
 
 use super::encryption::Attached;
 use super::filesystem::{Check, FileSystemKind};
-use super::part_of::PartOf;
+use super::part_id::PartOf;
 use super::parts::Piece;
 use super::tasks::blocking;
 use super::{Inner, filesystem, luks, make_folder, unusable};

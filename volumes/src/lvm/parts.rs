@@ -1,7 +1,7 @@
 //! The parts of a volume: a file system for data, and optionally one for WAL. The data volume names the WAL volume in its tags, is created
 //! before it and is deleted after it. The data volume's name therefore gives the state of both, and the same code handles both parts.
 
-use super::part_of::{PartOf, companion};
+use super::part_id::{PartOf, companion};
 use super::tags::{self, Layout, Unreadable};
 use super::{DATA, Inner};
 use crate::driver::VolumeError;

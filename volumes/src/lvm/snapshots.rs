@@ -3,7 +3,7 @@
 //! `newsnap-<id>` until the caller confirms that its data and WAL match.
 
 use super::tasks::blocking;
-use super::{Inner, Pool, filesystem, part_of, tags, unusable};
+use super::{Inner, Pool, filesystem, part_id, tags, unusable};
 use crate::driver::VolumeError;
 use crate::snapshot::{Forking, NewSnapshot, SNAPSHOTS_MAX, SNAPSHOTS_OF_POOL_MAX, Snapshot, Snapshotted};
 use crate::volume::{NewVolume, Refusal};
@@ -119,7 +119,7 @@ impl Inner {
             return Err(unusable(new.id, why));
         }
         let wal = tags::wal_of(origin).map_err(|Unreadable(why)| unusable(new.id, why))?;
-        let wal = match (wal, part_of::companion(&held, origin)) {
+        let wal = match (wal, part_id::companion(&held, origin)) {
             (None, _) => None,
             (Some(_), Some(wal)) => Some(wal),
             (Some(name), None) => {
@@ -188,7 +188,7 @@ impl Inner {
         let Some(held) = all.iter().find(|held| names.contains(&held.name)) else { return Ok(false) };
         // Read the tags only as a check: a logical volume with this name but without pgstead's tags must not be removed.
         self.read_snapshot(held, id)?;
-        let pieces = part_of::companion(&all, held).into_iter().chain([held]);
+        let pieces = part_id::companion(&all, held).into_iter().chain([held]);
         let devices: BTreeSet<_> = pieces.filter_map(|piece| piece.device_number).collect();
         let in_use =
             blocking(move || Ok(filesystem::mounts()?.into_iter().any(|mount| devices.contains(&mount.device_number))));
@@ -201,7 +201,7 @@ impl Inner {
         }
         // Rename the snapshot as unfinished first, so that an interrupted removal leaves no listed snapshot without its WAL.
         let mut held = held.clone();
-        if part_of::companion(&all, &held).is_some() && held.name != names[1] {
+        if part_id::companion(&all, &held).is_some() && held.name != names[1] {
             self.lvm.rename(&held.path(), &names[1]).await?;
             held.name = names[1].clone();
         }

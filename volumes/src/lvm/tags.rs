@@ -1,9 +1,9 @@
 //! The names and LVM tags of pgstead's logical volumes. A node that has lost all its own files rebuilds its inventory from them.
 
-use crate::entry::{Entry, Prefixes};
 use crate::lvm::FileSystemKind;
 use crate::snapshot::{NewSnapshot, Snapshot};
 use crate::volume::{NewVolume, Owner, Volume, VolumeTags};
+use crate::volume_names::{Entry, Prefixes};
 use pgstead_lvm::{LogicalVolume, LvName, Tag};
 use pgstead_types::{Bytes, NodeId, SnapshotId, VolumeId, WallTime};
 use std::collections::BTreeSet;

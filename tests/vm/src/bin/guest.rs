@@ -4,7 +4,9 @@ use pgstead_vm::promises;
 use pgstead_vm::suite::contract;
 use pgstead_vm::suite::lvm_bench::LvmBench;
 use pgstead_vm::suite::{Body, run};
-use pgstead_vm::suite::{lvm_delta, lvm_encrypted, lvm_faults, lvm_hung, lvm_loop, lvm_own, lvm_pools, lvm_wal};
+use pgstead_vm::suite::{
+    lvm_driver, lvm_encrypted, lvm_faults, lvm_loop_file, lvm_pools, lvm_thin_delta, lvm_wal, lvm_xfs_and_hangs,
+};
 use pgstead_volumes::FileSystemKind;
 use std::process::ExitCode;
 
@@ -36,7 +38,7 @@ async fn main() -> ExitCode {
     let parts: Vec<String> = std::env::args().skip(1).collect();
     let mut bodies = promises!(bodies, FileSystemKind::Ext4);
     bodies.extend(promises!(bodies, FileSystemKind::Xfs));
-    bodies.extend(own!(lvm_own;
+    bodies.extend(own!(lvm_driver;
         a_volume_is_back_after_a_reboot_with_what_is_in_it,
         a_creation_that_was_cut_short_is_no_volume_and_leaves_nothing,
         a_volume_comes_back_after_a_power_cut_with_what_was_synced,
@@ -102,12 +104,12 @@ async fn main() -> ExitCode {
         a_group_that_lvm_leaves_alone_is_told_as_what_it_is,
         a_host_that_starts_activates_no_snapshot,
     ));
-    bodies.extend(own!(lvm_loop; a_pool_in_a_file_is_back_after_a_reboot_and_keeps_to_itself,));
-    bodies.extend(own!(lvm_delta;
+    bodies.extend(own!(lvm_loop_file; a_pool_in_a_file_is_back_after_a_reboot_and_keeps_to_itself,));
+    bodies.extend(own!(lvm_thin_delta;
         what_changed_between_two_snapshots_is_what_was_written_between_them,
         a_comparison_that_cannot_be_made_says_why_and_holds_nothing,
     ));
-    bodies.extend(own!(lvm_hung;
+    bodies.extend(own!(lvm_xfs_and_hangs;
         an_xfs_that_was_cut_off_is_replayed_checked_and_goes_on,
         a_damaged_xfs_is_found_so_again_and_again_and_left_as_it_is,
         a_suspended_device_holds_up_no_other_volume_and_is_back_when_it_is_resumed,

@@ -2,7 +2,7 @@
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::{KEYS, LvmBench, close_mappings, group};
-use super::lvm_own::{path, reboot, run};
+use super::lvm_driver::{path, reboot, run};
 use pgstead_lvm::{Lvm, Run};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};

@@ -3,7 +3,7 @@
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::{LvmBench, group};
-use super::lvm_own::{path, reboot, run, stop};
+use super::lvm_driver::{path, reboot, run, stop};
 use pgstead_lvm::{Lvm, Run};
 use pgstead_types::Bytes;
 use pgstead_types::storage::PoolState;

@@ -2,7 +2,7 @@
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::{LvmBench, group};
-use super::lvm_own::{path, run, stop};
+use super::lvm_driver::{path, run, stop};
 use pgstead_lvm::{Kind, Lvm};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId};

@@ -2,7 +2,7 @@
 
 use super::contract::{Bench, forked, made, new_volume, taken};
 use super::lvm_bench::{KEYS, LvmBench};
-use super::lvm_own::{path, reboot, run};
+use super::lvm_driver::{path, reboot, run};
 use pgstead_lvm::{Lvm, SnapshotUse};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};

@@ -1,14 +1,14 @@
 //! Rotates the LUKS keys of volumes, snapshots and trash. The newest key is added and tested before older keys are removed.
 //! The tag with the key's number changes after the LUKS header, so an interrupted rotation is repeated.
 
-use super::keys::Key;
-use super::part_of::PartOf;
+use super::part_id::PartOf;
 use super::tags::Layout;
 use super::tasks::whole;
-use super::{Inner, LvmDriver, luks, part_of, tags, unusable};
+use super::{Inner, LvmDriver, luks, part_id, tags, unusable};
 use crate::driver::{KeysSeen, VolumeError};
-use crate::entry::Entry;
+use crate::keys::Key;
 use crate::volume::Part;
+use crate::volume_names::Entry;
 use pgstead_lvm::{LogicalVolume, LvName};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -93,7 +93,7 @@ impl Inner {
                 Some(_) => Role::Idle,
                 None => Role::Snapshot,
             };
-            let wal = part_of::companion(&held, one).map(|wal| (Part::Wal, wal));
+            let wal = part_id::companion(&held, one).map(|wal| (Part::Wal, wal));
             for (part, piece) in [(Part::Data, one)].into_iter().chain(wal) {
                 match tags::read(piece, id, Path::new("")) {
                     Ok((_, Layout { key: Some(key), .. })) => {

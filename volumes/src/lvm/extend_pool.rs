@@ -1,6 +1,6 @@
 //! Extends a thin pool that is filling up, for as long as its volume group has free extents, so that no write to a volume fails.
 
-use super::make::METADATA_MAX;
+use super::create_pool::METADATA_MAX;
 use super::{Inner, Pool};
 use crate::driver::VolumeError;
 use pgstead_lvm::{Health, Percent};

@@ -2,10 +2,10 @@
 //! in the pool's metadata, without reading data, and prints XML with one line per range.
 
 use crate::client::{Lvm, LvmError};
-use crate::metadata::{find, metadata_device};
+use crate::logical_volume::{Kind, LogicalVolume};
+use crate::pool_metadata::{find, metadata_device};
 use crate::program::Run;
 use crate::valid_names::LvPath;
-use crate::volume::{Kind, LogicalVolume};
 use pgstead_types::Bytes;
 use std::ops::ControlFlow;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Creates an LVM pool on empty disks: a volume group with a thin pool. `plan_pool` changes nothing, and `make_pool` executes the plan.
 //! Repeating an interrupted creation continues it.
 
-use super::disk;
-use super::disk::{DEVICE_MIN, DeviceSeen, DiskError};
+use super::disk_checks;
+use super::disk_checks::{DEVICE_MIN, DeviceSeen, DiskError};
 use pgstead_lvm::{GroupName, Kind, LvName, LvPath, Lvm, LvmError, NewThinPool, ProgramError, Run, Tag, WhenFull};
 use pgstead_types::Bytes;
 use std::collections::BTreeSet;
@@ -147,13 +147,13 @@ pub async fn plan_pool(mut request: PoolRequest) -> Result<PoolPlan, MakePoolErr
     let state = begun(&lvm, &request).await?;
     let mut seen = Vec::new();
     for path in &request.devices {
-        let size = disk::size(path)?;
+        let size = disk_checks::size(path)?;
         if size < DEVICE_MIN {
             return Err(MakePoolError::TooSmall { path: path.clone(), size });
         }
         seen.push(match state {
-            PoolBegun::Nothing => disk::observe_unused(path, request.wipe).await?,
-            _ => DeviceSeen { path: path.clone(), size, holds: Vec::new(), number: disk::number(path)? },
+            PoolBegun::Nothing => disk_checks::observe_unused(path, request.wipe).await?,
+            _ => DeviceSeen { path: path.clone(), size, holds: Vec::new(), number: disk_checks::number(path)? },
         });
     }
     let total = seen.iter().fold(0u64, |sum, device| sum.saturating_add(device.size.0));
@@ -176,7 +176,7 @@ pub async fn make_pool(plan: &PoolPlan) -> Result<(), MakePoolError> {
     }
     // Check all devices again before changing any, because they may have changed while the operator was asked to confirm.
     for device in &plan.devices {
-        if disk::observe_unused(&device.path, request.wipe).await? != *device {
+        if disk_checks::observe_unused(&device.path, request.wipe).await? != *device {
             return Err(MakePoolError::Changed { path: device.path.clone() });
         }
     }

@@ -6,7 +6,7 @@
 //! <directory>/.new          being written, or interrupted
 //! ```
 
-use crate::folder;
+use crate::directory_access;
 use rustix::rand::{GetRandomFlags, getrandom};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -109,7 +109,7 @@ impl KeyFolder {
     /// Generates a new key with the next number. The key file is synced on return.
     pub fn add(&self) -> Result<Key, KeyError> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path).map_err(KeyError::io("make", &self.path))?;
-        let lock = folder::lock(&self.path).map_err(KeyError::io("lock", &self.path))?;
+        let lock = directory_access::lock(&self.path).map_err(KeyError::io("lock", &self.path))?;
         let _lock = lock.ok_or_else(|| KeyError::InUse { path: self.path.clone() })?;
         let keys = self.all()?;
         if keys.len() >= KEYS_MAX {

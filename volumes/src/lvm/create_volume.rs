@@ -1,16 +1,16 @@
 //! Creates a thin volume and its file system under a temporary name, and renames the volume when it is complete.
 
 use super::filesystem::FileSystemKind;
-use super::keys::Key;
-use super::part_of::PartOf;
+use super::part_id::PartOf;
 use super::parts::Found;
 use super::tags::{Layout, Log};
 use super::tasks::blocking;
 use super::{ADMISSION_LIMIT, Inner, Pool, filesystem, make_folder, parts, tags, unusable};
+use crate::directory_access;
 use crate::driver::{Creation, VolumeError};
-use crate::entry::Entry;
-use crate::folder;
+use crate::keys::Key;
 use crate::volume::{NewVolume, Owner, Part, Refusal};
+use crate::volume_names::Entry;
 use pgstead_lvm::{Health, LogicalVolume, LvName, NewThinVolume};
 use pgstead_types::{Bytes, VolumeId, WallTime};
 use std::fs::{self, File, Permissions};
@@ -122,8 +122,9 @@ impl Inner {
             }
         }
         let (mounts, owner) = (self.config.mounts.clone(), new.owner);
-        let blocked =
-            blocking(move || folder::blocked_at(&mounts, owner).map_err(VolumeError::io("look above", mounts)));
+        let blocked = blocking(move || {
+            directory_access::blocked_at(&mounts, owner).map_err(VolumeError::io("look above", mounts))
+        });
         Ok(blocked.await?.map(|blocked_at| Refusal::OwnerLockedOut {
             pool: self.config.mounts.clone(),
             uid: new.owner.uid,

@@ -2,7 +2,7 @@
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::LvmBench;
-use super::lvm_own::{path, run, stop};
+use super::lvm_driver::{path, run, stop};
 use pgstead_types::{Tick, VolumeId};
 use pgstead_volumes::{FileSystemKind, VolumeError};
 use std::fs::{self, File, OpenOptions};

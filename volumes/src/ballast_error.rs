@@ -1,6 +1,6 @@
 //! Why ballast cannot be reserved or released.
 
-use crate::lvm::group::NoGroup;
+use crate::volume_group::NoGroup;
 use pgstead_lvm::LvmError;
 use pgstead_types::Bytes;
 use std::io;

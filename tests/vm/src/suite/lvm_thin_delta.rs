@@ -2,7 +2,7 @@
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::LvmBench;
-use super::lvm_own::{path, run};
+use super::lvm_driver::{path, run};
 use pgstead_lvm::{Change, ChangedRange, LogicalVolume, Lvm, LvmError, ProgramError, Snapshot, SnapshotUse};
 use pgstead_types::Bytes;
 use pgstead_volumes::FileSystemKind;

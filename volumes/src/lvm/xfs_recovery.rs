@@ -3,7 +3,7 @@
 
 use super::filesystem::{Check, FileSystemKind};
 use super::mounting::mount;
-use super::part_of::PartOf;
+use super::part_id::PartOf;
 use super::tasks::blocking;
 use super::{Inner, filesystem};
 use crate::driver::VolumeError;

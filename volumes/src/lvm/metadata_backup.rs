@@ -1,12 +1,12 @@
 //! Backs up an LVM pool's metadata for manual repairs (docs/operating/repair.md): the volume group's metadata, and the thin pool's
 //! metadata, which records the blocks of each volume.
 
-mod kept;
+mod directory;
 
 use super::Inner;
 use super::tasks::blocking;
 use crate::driver::{BackedUp, VolumeError};
-use kept::Kept;
+use directory::Kept;
 use pgstead_types::Bytes;
 use pgstead_types::storage::PoolState;
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_bench::LvmBench;
-use super::lvm_own::run;
+use super::lvm_driver::run;
 use pgstead_types::Bytes;
 use pgstead_volumes::{
     FileSystemKind, LoopFileError, LvmConfig, LvmDriver, LvmPoolError, PoolRequest, VolumeDriver, attach_loop_file,

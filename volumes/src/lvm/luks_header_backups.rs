@@ -5,7 +5,7 @@
 //! <directory>/<volume id>-wal-<key number>.luks    the same for a separate WAL volume
 //! ```
 
-use super::part_of::PartOf;
+use super::part_id::PartOf;
 use super::tasks::blocking;
 use super::{Inner, luks};
 use crate::driver::VolumeError;
