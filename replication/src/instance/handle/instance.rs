@@ -10,6 +10,7 @@ use crate::user::RunAs;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::broadcast;
 
 /// A handle on one member's Postgres. It owns no process: dropping it leaves the guard and Postgres running.
 pub struct Instance {
