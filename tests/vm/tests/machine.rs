@@ -1,4 +1,4 @@
-//! Volumes on real LVM, in a virtual machine: the short form.
+//! Runs a short selection of the tests on real LVM in a virtual machine. `make vm` runs more.
 
 use pgstead_vm::machine::{self, Boot};
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ mod slow {
         run_suite("lvm::a");
     }
 
-    /// The product's binary is built beside this test's own by `scripts/test.sh`.
+    /// `scripts/test.sh` builds the `pgstead` binary into the same directory as `vm-guest`.
     #[test]
     fn a_cluster_on_lvm_outlives_its_processes_and_its_hosts_reboot() {
         let product: PathBuf = Path::new(env!("CARGO_BIN_EXE_vm-guest")).with_file_name("pgstead");

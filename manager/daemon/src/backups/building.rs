@@ -1,7 +1,7 @@
-//! A new standby gets its data from a repository, which spares the leader.
+//! Builds a new standby from a repository, so that the leader need not serve a full copy.
 //!
-//! It gets an incremental backup that is taken for it, after the leader has made its slot. So its data is like a copy of the leader:
-//! on the leader's timeline, with little WAL to replay, and the slot keeps all later WAL.
+//! An incremental backup is taken for the standby after the leader has created the standby's slot. The restored data is therefore like a
+//! copy of the leader: it is on the leader's timeline, has little WAL to replay, and the slot keeps all later WAL.
 
 use super::calls::{Call, Nodes};
 use super::thread::{blocking, stoppable, unless_stalled};
@@ -20,18 +20,18 @@ use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// Long enough for the checkpoints before a backup. The cluster lacks a standby meanwhile.
+/// How long a build may make no progress. It covers the checkpoints before a backup. The cluster lacks a standby meanwhile.
 const STALL_TIME: Duration = Duration::from_mins(5);
-/// A member that needs data again so soon is copied from the leader. The restore may have taken longer than its slot lasts.
+/// A member that needs data again within this time is copied from the leader, because its slot may have been lost during a slow restore.
 const PAUSE: Duration = Duration::from_hours(6);
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// When the last attempt for each member has ended.
+/// The time at which each member's last build from a repository ended.
 #[derive(Clone, Default)]
 pub struct Builds(watch::Sender<BTreeMap<MemberId, Tick>>);
 
 impl Builds {
-    /// Leaves complete data, or none. The caller then copies the leader.
+    /// Tries to restore a standby's data from the repository. Leaves complete data or none. With none, the caller copies the leader.
     pub async fn try_build(
         &self,
         nodes: &Nodes,

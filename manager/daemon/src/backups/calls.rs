@@ -1,4 +1,4 @@
-//! What nodes ask each other about backups. A node asks itself the same way.
+//! The requests about backups that nodes send to each other. A node sends requests to itself in the same way.
 
 use super::jobs::JobState;
 use crate::network::peers::{Lane, PeerAddress, Peers};
@@ -14,55 +14,55 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 pub const PATH: &str = "/internal/backups";
-/// Longer than a store is tried, and shorter than the API waits.
+/// The time limit for a request to a node. It is longer than the retries against an object store, and shorter than the API's timeout.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Call {
-    /// To any node: whether it finds this very repository.
+    /// Asks any node whether it finds this exact repository at its location.
     Find(RepositoryRecord),
-    /// To any node: whether it can write there too.
+    /// Asks any node whether it finds the repository and can write to it.
     CheckAccess(RepositoryRecord),
-    /// To any node: the same, and whether the key object is intact.
+    /// Like `CheckAccess`, and also checks that the repository's key object is intact.
     Check(RepositoryRecord),
-    /// To the leader's node: the repository has changed, so its findings may be out of date.
+    /// Tells the leader's node to list the repository again, because its contents have changed.
     Look { cluster: ClusterId, repository: String },
-    /// To a member's node, answered by a `JobState<Copied>`.
+    /// Asks a member's node to copy the member's files for a backup. The answer is a `JobState<Copied>`.
     Copy(CopyAsked),
-    /// To a member's node, answered by a `JobState<bool>`: whether the member had the WAL.
+    /// Asks a member's node to send WAL that the leader lacks. The answer is a `JobState<bool>`: whether the member had that WAL.
     Fill(FillAsked),
-    /// To the leader's node, answered by how far each repository has the WAL.
+    /// Asks the leader's node up to which LSN each repository has the WAL.
     Sent(ClusterId),
-    /// To the leader's node: sends all WAL now.
+    /// Asks the leader's node to send all flushed WAL to the repository now.
     Flush { cluster: ClusterId, repository: String },
-    /// To the leader's node, answered by the position.
+    /// Asks the leader's node to create a restore point. The answer is its LSN.
     Mark { cluster: ClusterId, name: String },
-    /// To the leader's node, answered by a `JobState<ArchiveView>`.
+    /// Asks the leader's node to run a backup or a verification. The answer is a `JobState<ArchiveView>`.
     Job { cluster: ClusterId, repository: String, id: BackupId, job: JobAsked },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CopyAsked {
-    /// New for each attempt.
+    /// The job's id, which is new for each attempt.
     pub id: BackupId,
     pub cluster: ClusterId,
     pub source: Incarnation,
     pub repository: RepositoryRecord,
-    /// A standby replays up to here first.
+    /// A standby must replay up to this LSN before its copy begins.
     pub after: Lsn,
     pub reuse: Reuse,
 }
 
-/// Send the WAL that the repository and the leader both lack.
+/// A request to a member's node to send the WAL that both the repository and the leader lack.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FillAsked {
-    /// New for each attempt.
+    /// The job's id, which is new for each attempt.
     pub id: BackupId,
     pub cluster: ClusterId,
     pub member: MemberId,
     pub repository: RepositoryRecord,
-    /// The leader's timeline, and both ends of the leader's WAL.
+    /// The leader's timeline. The next two fields are the oldest and the newest LSN of the leader's WAL.
     pub timeline: Timeline,
     pub leader_oldest: Lsn,
     pub flushed: Lsn,
@@ -92,7 +92,7 @@ impl Nodes {
         Ok(serde_json::from_slice(answer.body())?)
     }
 
-    /// Asks again until the job that the call begins has ended.
+    /// Starts a job on a node, and repeats the request until the job has ended.
     pub async fn follow<T: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -108,13 +108,13 @@ impl Nodes {
         }
     }
 
-    /// Whether the repository has all that the cluster has committed by now.
+    /// Makes the leader send its WAL. Returns whether the repository then has all commits up to now.
     pub async fn flush(&self, cluster: ClusterId, repository: &str, patience: Duration) -> bool {
         let call = Call::Flush { cluster, repository: repository.to_string() };
         matches!(tokio::time::timeout(patience, self.ask_leader(cluster, &call)).await, Ok(Ok(())))
     }
 
-    /// A leader that misses this looks within the hour anyway.
+    /// Tells the leader's node to list the repository again. Errors are ignored, because the leader lists it every hour anyway.
     pub async fn look_again(&self, cluster: ClusterId, repository: &str) {
         let _ = self.ask_leader::<()>(cluster, &Call::Look { cluster, repository: repository.to_string() }).await;
     }

@@ -1,4 +1,5 @@
-//! The part of a backup that runs where the files are: within one backup session, they are copied into packs.
+//! The part of a backup that runs on the source member's node: it copies the files into packs between `pg_backup_start` and
+//! `pg_backup_stop`.
 
 use super::calls::{Copied, CopyAsked, Nodes};
 use super::thread::{blocking, stoppable};
@@ -8,7 +9,7 @@ use pgstead_backups::{Progress, Repository};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Without the WAL up to its start, the backup reads every page.
+/// How long a backup waits for the WAL up to its start to reach the repository. Without that WAL, the backup reads every page.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub async fn copy(

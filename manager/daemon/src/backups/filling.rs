@@ -1,5 +1,5 @@
-//! A leader that was built while a repository was away lacks the older unsent WAL. Another member has kept that WAL in its slot, and
-//! sends it to the repository before the leader goes on.
+//! Fills a gap in a repository's WAL after a failover. A leader that was built while the repository was unreachable lacks the older unsent
+//! WAL. Another member has kept that WAL in its slot, and sends it before the leader continues.
 
 use super::calls::{Call, FillAsked};
 use super::keeper::Keeper;
@@ -12,12 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Far longer than a store takes for one piece.
+/// How long a member may make no progress with sending WAL. A store takes far less for one object.
 const STALL_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// On the leader, whose own WAL begins at `oldest`. False if no member has the WAL before that. An error if one may have it.
+/// Runs on the leader's node, and asks the other members to send the WAL before `oldest`, where the leader's own WAL begins.
+/// Returns `false` if no member has that WAL, and an error if a member that failed may have it.
 ///
-/// Progress of a member clears `stuck_since`.
+/// If a member makes progress, `stuck_since` is cleared.
 pub async fn ask_members(
     keeper: &Keeper,
     oldest: Lsn,
@@ -57,7 +58,7 @@ pub async fn ask_members(
     Ok(false)
 }
 
-/// On a member's node. It reads only files, so the member's Postgres may be down.
+/// Runs on a member's node, and sends the WAL that the leader lacks. It reads only files, so the member's Postgres may be down.
 pub async fn fill(instances: Instances, asked: FillAsked, progress: Arc<Progress>) -> anyhow::Result<bool> {
     let FillAsked { cluster, member, repository, timeline, leader_oldest, flushed, .. } = asked;
     let wal = instances.get(member).map_err(anyhow::Error::msg)?.wal_on_disk().await?;

@@ -1,4 +1,4 @@
-//! Long work that outlives the request for it. Whoever asks again with the same id follows the same job.
+//! Runs long jobs that outlive the request that started them. A repeated request with the same id gets the state of the same job.
 
 use pgstead_backups::Progress;
 use pgstead_types::backups::Done;
@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// An answer waits so long for the end.
+/// How long a request waits for its job to end before it answers with the progress.
 pub const ANSWER_AFTER: Duration = Duration::from_secs(1);
-/// Jobs that run or wait, and results that are kept.
+/// The limit for running jobs, waiting jobs and stored results together.
 const JOBS_MAX: usize = 64;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ struct Job<T> {
     progress: Arc<Progress>,
     end: watch::Receiver<Option<JobState<T>>>,
     asked: Tick,
-    /// Dropping it ends the work.
+    /// Dropping this task set cancels the job.
     _task: JoinSet<()>,
 }
 
@@ -72,7 +72,7 @@ impl<T: Clone + Send + Sync + 'static> Jobs<T> {
         end.borrow().clone().unwrap_or_else(|| JobState::Running(progress.done()))
     }
 
-    /// Ends and forgets the jobs that nobody has asked for during that time.
+    /// Cancels and forgets the jobs that no request has polled for `time`.
     pub fn forget_idle(&self, time: Duration) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, job| Tick::now().since(job.asked) < time);
     }

@@ -1,4 +1,4 @@
-//! What the tasks share that look after one cluster in one repository, on the leader's node and for one epoch.
+//! The shared state of the tasks that back up one cluster to one repository. It exists on the leader's node, for one epoch.
 
 use super::calls::Nodes;
 use super::thread::blocking;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, watch};
 
-/// A sender that gets nothing through for so long is not waited for.
+/// How long `flush` waits for a WAL sender that makes no progress.
 const STALL_TIME_MAX: Duration = Duration::from_secs(180);
 
 pub struct Keeper {
@@ -28,20 +28,20 @@ pub struct Keeper {
     pub held: watch::Sender<Held>,
     pub send_now: Notify,
     pub look_now: Notify,
-    /// Backups, verifications and deletions take turns.
+    /// Held during a backup, a verification or a deletion, so that only one of them runs at a time.
     pub turn: Mutex<()>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct WalState {
-    /// Slots may let go of the WAL before this.
+    /// The repository has the WAL before this LSN, so the members' slots may release that WAL.
     pub sent: Lsn,
-    /// The end of the last WAL that was gone before it could be sent, or that creates a tablespace.
+    /// The end of the last WAL that cannot be restored: it was removed before it could be sent, or it creates a tablespace.
     pub skipped: Lsn,
-    /// The last round that has sent everything, and the last one that has also stored its time.
+    /// The last round that sent all flushed WAL. `stamped` is the last such round that also stored its time in the repository.
     pub complete: Option<Round>,
     pub stamped: Option<Round>,
-    /// Why the last round has failed, and when it began.
+    /// The start time and the error of the last round of sending, if that round failed.
     pub failure: Option<(Tick, String)>,
 }
 
@@ -55,24 +55,24 @@ pub struct Round {
     pub end: Position,
 }
 
-/// What the repository held at the last look.
+/// A summary of the cluster's backups and WAL in the repository, as of the last listing.
 #[derive(Clone, Debug, Default)]
 pub struct Held {
     pub restorable: Option<Restorable>,
-    /// The end of the newest backup, if the WAL leads from there to the newest state.
+    /// The end LSN of the newest backup, if the WAL is complete from there to the newest state.
     pub current: Option<Lsn>,
     pub gap: Option<(Moment, Moment)>,
     pub last_backup: Option<Moment>,
     pub source: Option<MemberId>,
     pub damage: Option<String>,
-    /// `FORMAT` or its copy.
+    /// The name of the repository's `FORMAT` object or its copy, if that object is missing or damaged.
     pub damaged_format: Option<String>,
     pub unlogged_change: Option<String>,
     pub torn_map: Option<String>,
     /// The directory of a tablespace that the leader has now.
     pub tablespace: Option<PathBuf>,
     pub ends_at_tablespace: bool,
-    /// The members whose last backup has failed on their own data, each with the error.
+    /// The members whose last backup failed because their own data is damaged, each with the error.
     pub damaged_members: BTreeMap<Incarnation, String>,
     pub backup_failure: Option<String>,
     pub upkeep_failure: Option<String>,
@@ -112,7 +112,7 @@ impl Keeper {
         self.note(move || Catalog::read(&archive)).await
     }
 
-    /// Runs work that ends with a look at the repository, and remembers what it has seen.
+    /// Runs `work`, which returns the repository's catalog, and stores a summary of that catalog for the node's report.
     pub async fn note(
         &self,
         work: impl FnOnce() -> pgstead_backups::Result<Catalog> + Send + 'static,
@@ -139,7 +139,7 @@ impl Keeper {
         blocking(move || work().inspect(remember)).await
     }
 
-    /// Waits until the repository has all WAL that is flushed now, and says so itself.
+    /// Waits until the repository has all WAL that is flushed now, and a timestamp that says so.
     pub async fn flush(&self) -> anyhow::Result<Round> {
         let (asked, mut wal) = (Tick::now(), self.wal.subscribe());
         self.send_now.notify_one();

@@ -1,5 +1,5 @@
-//! What a node does for backups. A leader's node has a `Keeper` for each repository of the cluster: it sends WAL (`sending`), has
-//! backups taken (`taking`) and expires them (`upkeep`). Every member keeps WAL for the repositories (`slots`).
+//! A node's work for backups. The leader's node has a `Keeper` for each repository of a cluster. Its tasks send WAL (`send_wal`), take
+//! backups (`take_backup`) and expire them (`schedule`). Every member keeps WAL for the repositories (`slots`).
 
 mod building;
 pub mod calls;

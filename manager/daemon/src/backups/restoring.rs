@@ -1,5 +1,5 @@
-//! The first member of a restored cluster gets its data. A drill, and a restore that cannot succeed, never complete it: they report
-//! their end and wait for the controller to delete the cluster.
+//! Restores the data of a restored cluster's first member. A restore drill, or a restore that cannot succeed, never completes the data.
+//! It reports its result and waits for the controller to delete the cluster.
 
 use super::calls::Nodes;
 use super::thread::stoppable;
@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Outlasts an election of the controller. A controller of version 0.2.0 never records a note, and each note then costs this time.
+/// How long a restore waits for its note to be recorded. It outlasts an election of the controller. A controller of version 0.2.0 never
+/// records a note, so each note then takes this long.
 const NOTE_TIME_MAX: Duration = Duration::from_secs(60);
 
 enum Stage {
@@ -26,11 +27,11 @@ enum Stage {
     Ended(RestoreEnd),
 }
 
-/// The restores on this node, by the new cluster.
+/// The stage of each restore on this node, by the id of the new cluster.
 #[derive(Clone, Default)]
 pub struct Restores(watch::Sender<BTreeMap<ClusterId, Stage>>);
 
-/// One restore is reported for as long as this lives.
+/// Keeps one restore in the node's report until this value is dropped.
 struct Shown<'a>(&'a Restores, ClusterId);
 
 impl Shown<'_> {
@@ -75,7 +76,7 @@ impl Restores {
         seen
     }
 
-    /// An error means that another attempt may succeed.
+    /// Runs a restore or a restore drill. An error means that another attempt may succeed.
     pub async fn run(
         &self,
         nodes: &Nodes,
@@ -104,7 +105,7 @@ impl Restores {
             }
             let prepared = instance.restored_prepared().await?;
             if from.drill {
-                // Their locks would fail the checks of an intact backup.
+                // A drill rolls back prepared transactions, because their locks would make the checks of an intact backup fail.
                 instance.roll_back_restored(&prepared).await?;
             } else if !prepared.is_empty() {
                 let names = prepared.iter().take(PREPARED_NAMED_MAX).map(ToString::to_string).collect();
@@ -141,12 +142,12 @@ impl Restores {
     }
 }
 
-/// Goes on from an older backup if the error names one. A drill fails instead: finding the damage is its purpose.
+/// Switches the restore to an older backup if the error names one. A drill fails instead, because its purpose is to find damage.
 async fn fall_back(nodes: &Nodes, from: Restored, error: anyhow::Error, shown: &Shown<'_>) -> anyhow::Result<Restored> {
     let Some(Error::NeedsOlderBackup { why, older }) = error.downcast_ref().filter(|_| !from.drill) else {
         return Err(error);
     };
-    // Recorded first: after a restart, `can_replay_again` must judge the WAL of the backup that is in the directory.
+    // Record the switch first: after a restart, `can_replay_again` must check the WAL of the backup that is in the data directory.
     if !shown.note(nodes, BackupNote::OlderBackup { why: why.clone(), older: *older }).await {
         return Err(error);
     }
@@ -154,7 +155,7 @@ async fn fall_back(nodes: &Nodes, from: Restored, error: anyhow::Error, shown: &
     Ok(Restored { backup, size, wal, ..from })
 }
 
-/// Keeps what an earlier attempt has left if the restore can go on with it, and begins an empty directory otherwise.
+/// Keeps the data directory of an earlier attempt if the restore can resume from it. Otherwise starts with an empty directory.
 async fn ensure_folder(instance: &Instance, from: &Restored, repository: &RepositoryRecord) -> anyhow::Result<()> {
     let resumes = match instance.take_over_restore().await? {
         true if instance.awaits_replay() => {

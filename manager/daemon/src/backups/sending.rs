@@ -1,4 +1,4 @@
-//! Sends a leader's WAL to one repository every few seconds. Nothing in Postgres waits for it.
+//! Sends a leader's WAL to one repository every few seconds. Postgres never waits for the sending.
 
 use super::filling;
 use super::keeper::{Keeper, Round};
@@ -11,14 +11,14 @@ use pgstead_types::{Bytes, Lsn, Tick, WallTime};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Leaves two of the promised five seconds to the store. A shorter time costs more requests.
+/// How often WAL is sent. Of the promised five seconds until WAL is stored, this leaves two for the store. Less would cost more requests.
 const SEND_EVERY: Duration = Duration::from_secs(3);
-/// How often the repository is told that no WAL is outstanding.
+/// How often a timestamp is stored in the repository to say that no WAL is outstanding.
 const STAMP_EVERY: Duration = Duration::from_secs(60);
-/// A new sender writes the chain of timelines again, in case somebody has deleted it.
+/// How often the WAL sender is reopened. That writes the timeline history to the repository again, in case it was deleted.
 const REOPEN_EVERY: Duration = Duration::from_hours(1);
-/// A member that may have WAL which the leader lacks is asked for so long. That is time for a former leader to come back. The
-/// repository gets no newer commits meanwhile.
+/// How long the leader waits for a member that may have WAL which the leader lacks. A former leader can return in this time.
+/// The repository gets no newer commits meanwhile.
 const FILL_PATIENCE: Duration = Duration::from_secs(60);
 
 struct Open {
@@ -49,7 +49,7 @@ pub async fn run(keeper: Arc<Keeper>) {
     }
 }
 
-/// Also while the repository is away. A backup is tried as soon as the last tablespace is gone.
+/// Checks the leader for tablespaces, even while the repository is unreachable. A backup is tried as soon as the last one is dropped.
 async fn watch_tablespaces(keeper: &Keeper) {
     let Ok(found) = keeper.instance.tablespace().await else { return };
     keeper.held.send_modify(|held| {
@@ -60,7 +60,7 @@ async fn watch_tablespaces(keeper: &Keeper) {
     });
 }
 
-/// `gap_since` is the time since which the repository has answered, and the members have failed to fill the gap.
+/// Opens the WAL sender, after other members have filled any gap. `gap_since` is when they began to fail while the repository answered.
 async fn open_without_gap(
     keeper: &Keeper,
     cluster_name: String,
@@ -73,7 +73,7 @@ async fn open_without_gap(
     if !has_gap {
         return Ok(opened);
     }
-    // The slots of all members stay where they are meanwhile: this keeper has reported nothing as sent.
+    // No member's slot advances meanwhile, because this keeper has not reported any WAL as sent.
     match filling::ask_members(keeper, opened.sender.sent().lsn, flushed, &mut since).await {
         Ok(true) => open(keeper, cluster_name).await,
         Ok(false) => Ok(opened),
@@ -111,7 +111,7 @@ async fn send_all(
     gap_since: &mut Option<Tick>,
 ) -> anyhow::Result<Open> {
     let at = WallTime::now().into();
-    // The question gives up quickly, because it shares its connection with the probe of the member.
+    // Retry the query: its timeout is short, because it shares a connection with the member's health probe.
     let patience = ConstantBuilder::new().with_delay(Duration::from_millis(200)).with_max_times(20);
     let ask = || keeper.instance.flushed_as_primary(keeper.promotion.timeline);
     let flushed = ask.retry(patience).when(|error| matches!(error, InstanceError::SqlTooSlow { .. })).await?;
@@ -139,7 +139,7 @@ async fn send_all(
         *stamp_due = begun + STAMP_EVERY;
         open.spec.allow_retry();
     }
-    // Before the round counts as complete: a deletion waits for that.
+    // Store the spec before the round counts as complete, because a cluster's deletion waits for a complete round.
     open.spec.ensure(keeper).await;
     keeper.wal.send_modify(|wal| {
         (wal.complete, wal.stamped) = (Some(round), is_due.then_some(round).or(wal.stamped));

@@ -1,4 +1,4 @@
-//! Answers what other nodes, and this one, ask about backups.
+//! Serves the requests about backups from other nodes and from this node.
 
 use super::calls::Call;
 use super::keeper::Keeper;
@@ -15,7 +15,7 @@ use serde_json::to_vec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The answer is JSON.
+/// Executes one request, and returns the answer as JSON.
 pub async fn serve(backups: &Backups, call: Call) -> anyhow::Result<Vec<u8>> {
     Ok(match call {
         Call::Find(repository) => to_vec(&open_in_time(&repository).await.map(drop)?),
@@ -70,7 +70,7 @@ async fn run_job(
     let catalog = match job {
         JobAsked::Verify => upkeep::verify(&keeper, &progress).await?,
         JobAsked::Backup { member, full } => match keeper.look().await? {
-            // An earlier leader has finished it.
+            // An earlier leader has already finished this backup.
             catalog if catalog.backup(id).is_ok() => catalog,
             _ => {
                 taking::take(&keeper, id, member, if full { Reuse::Nothing } else { Reuse::UnchangedPages }, &progress)

@@ -1,4 +1,4 @@
-//! Every member keeps the WAL that a repository lacks, so that any of them can send it after a failover.
+//! Keeps a replication slot for each repository on every member, so that any member can send the unsent WAL after a failover.
 
 use super::calls::Call;
 use super::state::Backups;
@@ -7,10 +7,10 @@ use pgstead_types::{ClusterId, Finding, Lsn, MemberId, RepositoryId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// So much more WAL is kept than needed.
+/// How often the repositories' slots are advanced. Members keep up to this much more WAL than needed.
 const ADVANCE_EVERY: Duration = Duration::from_secs(5);
 
-/// Ends when the member has no slot and is to have none.
+/// Creates, advances and drops a member's slots for repositories. Returns when the member has no such slot and needs none.
 pub async fn run(backups: Backups, cluster: ClusterId, member: MemberId, repositories: BTreeSet<RepositoryId>) {
     let mut sent = BTreeMap::<RepositoryId, Lsn>::new();
     loop {
@@ -41,7 +41,7 @@ pub async fn run(backups: Backups, cluster: ClusterId, member: MemberId, reposit
     }
 }
 
-/// A Postgres that is down or slow has findings of its own.
+/// Returns a finding only if `max_replication_slots` is exhausted. A Postgres that is down or slow has other findings.
 fn refusal(error: &anyhow::Error) -> Option<Finding> {
     const LIMIT_EXCEEDED: &str = "53400";
     let InstanceError::Sql { error, .. } = error.downcast_ref()? else { return None };

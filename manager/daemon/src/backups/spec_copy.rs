@@ -6,13 +6,13 @@ use pgstead_types::spec::ClusterSpec;
 
 #[derive(Default)]
 pub struct SpecCopy {
-    /// The spec of the last attempt.
+    /// The spec that the last attempt tried to store.
     tried: Option<ClusterSpec>,
     has_failed: bool,
 }
 
 impl SpecCopy {
-    /// Stores the spec if it has changed. A failure is only logged: WAL must go on being sent.
+    /// Stores the spec if it has changed. A failure is only logged, because it must not stop the sending of WAL.
     pub async fn ensure(&mut self, keeper: &Keeper) {
         let record = keeper.nodes.consensus.record();
         let changed = record.clusters.get(&keeper.cluster).filter(|held| self.tried.as_ref() != Some(&held.spec));
@@ -28,7 +28,7 @@ impl SpecCopy {
         *self = Self { tried: Some(cluster.spec.clone()), has_failed: stored.is_err() };
     }
 
-    /// Makes the next call repeat an attempt that has failed.
+    /// If the last attempt failed, makes the next call of `ensure` try again.
     pub fn allow_retry(&mut self) {
         self.tried.take_if(|_| self.has_failed);
     }

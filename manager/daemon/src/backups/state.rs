@@ -1,4 +1,4 @@
-//! All that this node holds in memory about backups. None of it is needed after a restart.
+//! This node's in-memory state for backups. None of it is needed after a restart.
 
 use super::building::Builds;
 use super::calls::{Copied, Nodes};
@@ -14,28 +14,28 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// A keeper at work. Dropping it ends its tasks and its jobs.
+/// A `Keeper` with its running tasks and jobs. Dropping this value cancels them.
 pub struct Running {
     pub keeper: Arc<Keeper>,
     pub jobs: Jobs<ArchiveView>,
     pub _tasks: JoinSet<()>,
 }
 
-/// Cheap to clone; all clones are the same.
+/// This node's state for backups. Cloning is cheap, and all clones share the state.
 #[derive(Clone)]
 pub struct Backups {
     pub nodes: Nodes,
     pub restores: Restores,
     pub builds: Builds,
-    /// On the controller: verifications of backups that no leader writes to.
+    /// On the controller: the verification jobs for archives that no leader writes to.
     pub verifications: Arc<Jobs<Option<ArchiveView>>>,
     /// On the controller: the jobs of `backup remove`, and the lock that lets one run at a time.
     pub removals: Arc<Jobs<ArchiveView>>,
     pub removal_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Of the members that cannot keep WAL for a repository.
+    /// A finding for each member that cannot keep WAL for a repository.
     pub(super) slot_findings: watch::Sender<BTreeMap<MemberId, Finding>>,
     pub(super) instances: Instances,
-    /// By cluster and name of the repository.
+    /// The running keepers, by cluster and repository name.
     pub(super) keepers: watch::Sender<BTreeMap<(ClusterId, String), Arc<Running>>>,
     pub(super) copies: Arc<Jobs<Copied>>,
     pub(super) fills: Arc<Jobs<bool>>,

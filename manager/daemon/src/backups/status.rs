@@ -1,4 +1,4 @@
-//! What people are told about backups: a node's report and findings, and the view of an archive.
+//! Reports the state of backups to operators: in a node's report, as findings, and as the API's view of an archive.
 
 use super::keeper::Keeper;
 use super::state::Backups;
@@ -10,7 +10,7 @@ use pgstead_types::record::Record;
 use pgstead_types::{ClusterId, Finding, Tick, WallTime};
 use std::time::Duration;
 
-/// Several rounds of sending: one slow request is no finding.
+/// Unsent WAL becomes a finding after this time. It spans several rounds of sending, so that one slow request raises none.
 const LATE_AFTER: Duration = Duration::from_secs(15);
 
 pub fn report(backups: &Backups, findings: &mut Vec<Finding>) -> BackupsSeen {
@@ -36,7 +36,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         Some(range) if held.current.is_some_and(|end| end > wal.skipped) => {
             range.until = wal.complete.map_or(range.until, |round| round.at.max(range.until))
         }
-        // The finding below explains it.
+        // The finding `tablespace` below explains why the restorable range ends.
         Some(_) if is_stopped_by_tablespace => {}
         Some(range) => {
             let text = format!(
@@ -136,7 +136,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
     }
 }
 
-/// On the controller: the reports of the present leaders. WAL gets older while a node is silent.
+/// On the controller: returns the current leaders' reports about their archives. The age of each report is added to its WAL age.
 pub fn reported(record: &Record, observed: &Observed, now: Tick) -> Vec<ArchiveSeen> {
     let all = observed.nodes.values().flat_map(|node| {
         let silent_ms = now.since(node.reported_at).as_millis() as u64;

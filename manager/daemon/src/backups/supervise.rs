@@ -1,4 +1,4 @@
-//! Starts and ends this node's tasks for backups as the record says. None outlives its epoch.
+//! Starts and stops this node's backup tasks according to the record. No task outlives the epoch in which it was started.
 
 use super::jobs::Jobs;
 use super::keeper::Keeper;
@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// A member's Postgres may be opened after the last change of the record.
+/// How often the tasks are checked without a change of the record. A member's instance may be opened after the last change.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The leader asks about a copy every second. Without the leader it would never become a backup.
+/// A copy job is cancelled if the leader, which polls every second, is silent this long. Only that leader could publish the backup.
 const ORPHANED_AFTER: Duration = Duration::from_secs(30);
 
 type SlotTasks = BTreeMap<(MemberId, Epoch, BTreeSet<RepositoryId>), JoinSet<()>>;

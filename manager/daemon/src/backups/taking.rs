@@ -10,7 +10,7 @@ use pgstead_types::{BackupId, Lsn, MemberId, WallTime};
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Longer than the checkpoint at the beginning of a copy may take.
+/// How long a backup's copy may make no progress. It is longer than the checkpoint at the start of the copy may take.
 const STALL_TIME_MAX: Duration = Duration::from_mins(15);
 
 /// What to do if the member lacks pages of the last backup, and the WAL does not explain it.
@@ -20,7 +20,7 @@ enum LostPages {
     Accept,
 }
 
-/// The caller has the keeper's turn. Without `only`, a member that fails is followed by the next one.
+/// Takes a backup from the member `only`, or else tries the members in turn. The caller must hold `Keeper::turn`.
 pub async fn take(
     keeper: &Keeper,
     id: BackupId,
@@ -28,14 +28,14 @@ pub async fn take(
     reuse: Reuse,
     progress: &Progress,
 ) -> anyhow::Result<Catalog> {
-    // Before any checkpoint is written for a repository that takes nothing.
+    // Send WAL first, so that no checkpoint is wasted on a repository that accepts no writes.
     keeper.flush().await?;
     let (cluster, last) = (keeper.nodes.cluster(keeper.cluster)?, keeper.held.borrow().source);
     let mut sources: Vec<_> =
         cluster.members.values().filter(|member| only.is_none_or(|only| only == member.id)).collect();
-    // Members differ in their hint bits, so a backup that reads every page stores least from the same source.
+    // Prefer standbys, and then the last backup's source. Members differ in hint bits, so the same source gives the fewest changed pages.
     sources.sort_by_key(|member| (member.id == keeper.promotion.leader, Some(member.id) != last));
-    // A full backup of a named member is the operator's way to go on after pages are lost on every member.
+    // A full backup of a named member is how an operator accepts that pages are lost on every member.
     let losses = if only.is_some() && reuse == Reuse::Nothing { LostPages::Accept } else { LostPages::Refuse };
     let mut failures = Vec::new();
     for source in sources {
@@ -84,7 +84,7 @@ async fn take_from(
     if losses == LostPages::Accept {
         contents.accept_lost_pages();
     }
-    // A member with another history has positions that look right and files that are not.
+    // A member on another timeline can have plausible LSNs, but its files do not match the leader's WAL.
     let timeline = keeper.promotion.timeline;
     ensure!(end.timelines == (timeline, timeline), "the member is not on the leader's timeline {timeline}");
     let round = keeper.flush().await?;

@@ -1,4 +1,5 @@
-//! Work on a repository blocks, for ever if a share hangs. It gets a thread that the daemon's end does not wait for.
+//! Runs repository calls on detached threads. A call blocks forever if a network share hangs, so the daemon's shutdown does not wait for
+//! it.
 
 use anyhow::anyhow;
 use pgstead_backups::{Progress, Repository};
@@ -7,7 +8,8 @@ use pgstead_types::record::RepositoryRecord;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For a few small requests. A bucket's own errors say more, and take up to 20 s with their retries. Nodes wait 30 s for each other.
+/// The time limits for a few small requests. A bucket gets longer, because its own, more useful errors take up to 20 s with retries.
+/// Both stay below the 30 s that nodes wait for each other.
 const DIRECTORY_TIME_MAX: Duration = Duration::from_secs(15);
 const BUCKET_TIME_MAX: Duration = Duration::from_secs(25);
 
@@ -19,7 +21,7 @@ pub async fn blocking<T: Send + 'static>(
     Ok(result.await??)
 }
 
-/// Runs a few small requests for a person who is waiting.
+/// Runs a few small repository requests with a time limit, because an operator is waiting.
 pub async fn in_time<T: Send + 'static>(
     location: &Location,
     work: impl FnOnce() -> pgstead_backups::Result<T> + Send + 'static,
@@ -37,7 +39,7 @@ pub async fn open_in_time(record: &RepositoryRecord) -> anyhow::Result<Repositor
     in_time(&record.location, move || Repository::open(&owned)).await
 }
 
-/// Dropping the future stops the work.
+/// Runs blocking repository work on a thread, and tells the work to stop if the future is dropped.
 pub async fn stoppable<T: Send + 'static>(
     progress: &Arc<Progress>,
     work: impl FnOnce(&Progress) -> pgstead_backups::Result<T> + Send + 'static,
@@ -52,7 +54,7 @@ pub async fn stoppable<T: Send + 'static>(
     blocking(move || work(&shared)).await
 }
 
-/// Gives the work up when its progress is the same at two looks.
+/// Runs `work`, and fails if its byte count does not change during one interval.
 pub async fn unless_stalled<T>(
     progress: &Progress,
     look_every: Duration,

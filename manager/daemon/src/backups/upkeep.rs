@@ -1,4 +1,4 @@
-//! What a keeper does without being asked: backups when they are due or the WAL has a gap, retention, and verification.
+//! Schedules a repository's automatic work: backups when they are due or the WAL has a gap, retention, and verification.
 
 use super::keeper::Keeper;
 use super::taking;
@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Each look lists the whole archive.
+/// The longest pause between two checks of the schedule. Each check lists the cluster's whole archive.
 const LOOK_EVERY: Duration = Duration::from_hours(1);
 const VERIFY_EVERY: Duration = Duration::from_hours(30 * 24);
-/// After the first failure; it doubles with each further one.
+/// The delay after the first failed backup. It doubles with each further failure.
 const RETRY: Duration = Duration::from_secs(5);
-/// A backup that has failed is more urgent than retention, so that many attempts go first. Then retention runs: the store may be full.
+/// A failed backup is tried this many times before retention runs again. Retention must run eventually, because the store may be full.
 const ATTEMPTS_FIRST: u32 = 5;
 
 pub async fn run(keeper: Arc<Keeper>) {
@@ -27,7 +27,7 @@ pub async fn run(keeper: Arc<Keeper>) {
         keeper.held.send_modify(|held| held.backup_failure = next.as_ref().err().map(|why| format!("{why:#}")));
         failures = if next.is_ok() { 0 } else { failures + 1 };
         if !(1..ATTEMPTS_FIRST).contains(&failures) {
-            // A verification that fails is not repeated every hour, and does not hold up retention.
+            // A failed verification is repeated only after a day, and does not block retention.
             if Tick::now() >= verify_after {
                 verify_failure = ensure_verified(&keeper).await.err().map(|why| format!("cannot verify it: {why:#}"));
                 verify_after = Tick::now() + Duration::from_hours(24);
@@ -52,15 +52,15 @@ pub async fn run(keeper: Arc<Keeper>) {
     }
 }
 
-/// Returns the time until the next one is due.
+/// Takes a backup if one is due. Returns the time until the next backup is due.
 async fn ensure_backup(keeper: &Keeper, interval: Duration) -> anyhow::Result<Duration> {
     let left = |catalog: Catalog| {
         catalog.current().and_then(|last| interval.checked_sub(last.begun.distance(WallTime::now().into())))
     };
-    // A gap shows only when WAL behind it is there.
+    // Send WAL before listing, because a gap is visible only when the repository has WAL after it.
     let flushed = keeper.flush().await;
     let mut catalog = keeper.look().await?;
-    // An older build has sent this tablespace's record without a mark.
+    // An older build may have sent the WAL record that creates this tablespace without marking it. Search the WAL for the record.
     if flushed.is_ok() && keeper.held.borrow().tablespace.is_some() && catalog.current().is_some() {
         let archive = keeper.archive().await?;
         let marked = stoppable(&Arc::default(), move |progress| find_tablespaces(&archive, &catalog, progress)).await?;
@@ -78,7 +78,7 @@ async fn ensure_backup(keeper: &Keeper, interval: Duration) -> anyhow::Result<Du
 
 async fn ensure_verified(keeper: &Keeper) -> anyhow::Result<()> {
     let created = keeper.nodes.cluster(keeper.cluster)?.created_at.into();
-    // A repository that cannot be listed has findings of its own.
+    // Ignore the error: other findings report a repository that cannot be listed.
     let Ok(catalog) = keeper.look().await else { return Ok(()) };
     if catalog.verified.map_or(created, |verified| verified.at).distance(WallTime::now().into()) >= VERIFY_EVERY {
         verify(keeper, &Arc::default()).await?;
@@ -100,7 +100,7 @@ async fn tidy(keeper: &Keeper) -> anyhow::Result<()> {
         if may_delete {
             expire(&archive, &cluster.spec.backups, cluster.spec.recovery_window, now, progress)?;
         }
-        // A key that could use the repository with version 0.2.0 may lack the right to write this object.
+        // Only warn: an access key that was sufficient for version 0.2.0 may lack permission to write this object.
         if let Err(error) = archive.ensure_format_copy() {
             tracing::warn!(cluster = %archive.cluster, %error, "cannot write FORMAT.copy into the repository");
         }
@@ -111,13 +111,13 @@ async fn tidy(keeper: &Keeper) -> anyhow::Result<()> {
     keeper.note(move || Ok(catalog)).await.map(drop)
 }
 
-/// The caller has the keeper's turn.
+/// Verifies the cluster's archive. The caller must hold `Keeper::turn`.
 pub async fn verify(keeper: &Keeper, progress: &Arc<Progress>) -> anyhow::Result<Catalog> {
     let archive = keeper.archive().await?;
     let catalog =
         stoppable(progress, move |progress| pgstead_backups::verify(&archive, WallTime::now().into(), progress))
             .await?;
-    // What it has found may call for a new backup.
+    // Wake the schedule, because damage that the verification found may require a new backup.
     keeper.look_now.notify_one();
     keeper.note(move || Ok(catalog)).await
 }

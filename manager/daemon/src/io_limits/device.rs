@@ -1,4 +1,4 @@
-//! The disk below a folder, as the kernel numbers it. Limits are of whole disks: of a partition's the kernel takes none.
+//! Finds the device number of the disk that holds a directory. `io.max` accepts only whole disks, not partitions.
 
 use std::fs;
 use std::io;
@@ -21,7 +21,7 @@ pub enum DeviceError {
     BadNumber { path: PathBuf, text: String },
 }
 
-/// Of the file system that holds the folder.
+/// Returns the major and minor number of the whole disk that holds the directory's file system.
 pub fn disk_below(folder: &Path) -> Result<(u32, u32), DeviceError> {
     let look = |error| DeviceError::Look { path: folder.into(), error };
     let number = rustix::fs::stat(folder).map_err(|errno| look(errno.into()))?.st_dev;
@@ -29,7 +29,7 @@ pub fn disk_below(folder: &Path) -> Result<(u32, u32), DeviceError> {
     disk_of(Path::new("/sys/dev/block"), number, folder)
 }
 
-/// `block` has a link by the number of every block device (sysfs(5)); a partition's folder lies in its disk's.
+/// Maps a partition to its disk. `block` has a link for every device number (sysfs(5)), and a partition's directory is inside its disk's.
 fn disk_of(block: &Path, (major, minor): (u32, u32), folder: &Path) -> Result<(u32, u32), DeviceError> {
     let device = match fs::canonicalize(block.join(format!("{major}:{minor}"))) {
         Ok(device) => device,
@@ -46,7 +46,7 @@ fn disk_of(block: &Path, (major, minor): (u32, u32), folder: &Path) -> Result<(u
     parse_number(text.trim()).ok_or(DeviceError::BadNumber { path, text })
 }
 
-/// `8:16`.
+/// Parses a device number such as `8:16`.
 pub fn parse_number(text: &str) -> Option<(u32, u32)> {
     let (major, minor) = text.split_once(':')?;
     Some((major.parse().ok()?, minor.parse().ok()?))
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
 
-    /// As a host with a partitioned disk and a thin volume has it.
+    /// Builds a fake sysfs tree of a host with a partitioned disk and a thin volume.
     fn tree() -> tempfile::TempDir {
         let sys = tempfile::tempdir().unwrap();
         let folders = [

@@ -1,7 +1,8 @@
-//! The control groups of members (cgroups(7), version 2). They lie below one group, which has no process of its own: the kernel
-//! gives controllers to a group's children only then, and takes no process into such a group any more. So it is never a group that
-//! the daemon is started in. It is the one that the configuration names; or, for a service of systemd that runs as root, one outside of the
-//! service; or else the parent of the daemon's own group where that is called `daemon`.
+//! Finds and creates the members' cgroups (cgroups(7), version 2), which share one parent cgroup. The kernel enables controllers for
+//! children only if the parent has no processes, and then admits none to the parent. So the daemon never starts in that parent.
+//!
+//! The parent is the cgroup that the configuration names. Otherwise, for a systemd service that runs as root, it is a cgroup outside the
+//! service. Otherwise it is the parent of the daemon's own cgroup, if that cgroup is named `daemon`.
 
 use super::io_max::{self, IoMax};
 use crate::error_chain::chain;
@@ -12,7 +13,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Limits of writes need both: without the one for memory the kernel does not know whose a page is that it writes back.
+/// Write limits need both controllers. Without `memory`, the kernel cannot attribute the writeback of a page to a cgroup.
 const CONTROLLERS: [&str; 2] = ["io", "memory"];
 /// With `cpu`, busy members get equal shares, however many sessions each has. Limits work without these two.
 const OPTIONAL_CONTROLLERS: [&str; 2] = ["cpu", "pids"];
@@ -58,19 +59,19 @@ fn cannot(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> GroupEr
     move |error| GroupError::Io { doing, path: path.into(), error }
 }
 
-/// Where members' groups are on this node, which is the same for as long as the daemon lives. Cheap to clone.
+/// The parent of the members' cgroups on this node, or why there is none. It is found once per daemon. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct Groups(Result<Top, Arc<GroupError>>);
 
 impl Groups {
-    /// `configured`: `cgroup` of the node's configuration.
+    /// Finds the parent cgroup. `configured` is the key `cgroup` of the node's configuration.
     pub fn find(configured: Option<&Path>) -> Self {
         let found = || {
             let mount = mount_point(&read(Path::new("/proc/self/mountinfo"))?).ok_or(GroupError::NoCgroup2)?;
             let text = read(Path::new("/proc/self/cgroup"))?;
             let own = own_group(&text).ok_or(GroupError::NoCgroup2)?;
             let own = mount.join(own.trim_start_matches('/'));
-            // Only root may take a process out of the group that was given to its service.
+            // Only root may move a process out of its systemd service's cgroup.
             let service = service_of(&own).filter(|_| rustix::process::geteuid().is_root());
             if let Some(service) = service
                 && let Err(error) = take_controllers(service)
@@ -83,35 +84,35 @@ impl Groups {
         Self(found().map_err(Arc::new))
     }
 
-    /// The member's, which may not be there yet.
+    /// Returns a member's cgroup, which may not exist yet.
     pub fn of(&self, member: MemberId) -> Result<Group, Arc<GroupError>> {
         let top = self.0.clone()?;
         Ok(Group { path: top.path.join(format!("{PREFIX}{member}")), top })
     }
 
-    /// Removes the groups of members that nobody knows; one with processes in it stays.
+    /// Removes the cgroups of all members that are not in `known`. A cgroup that still has processes stays.
     pub fn sweep(&self, known: &BTreeSet<MemberId>) {
         let Ok(entries) = self.0.as_ref().map(|top| fs::read_dir(&top.path)) else { return };
         for entry in entries.into_iter().flatten().flatten() {
             let name = entry.file_name();
             let member = name.to_str().and_then(|name| name.strip_prefix(PREFIX)).and_then(|id| id.parse().ok());
             if member.is_some_and(|member| !known.contains(&member)) {
-                // What is busy is tried again at the next change of the record.
+                // Ignore errors: a busy cgroup is tried again at the next change of the record.
                 let _ = fs::remove_dir(entry.path());
             }
         }
     }
 }
 
-/// The group above members'.
+/// The parent cgroup of all members' cgroups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Top {
     path: PathBuf,
-    /// It is made where it is not there, and given controllers by the group above.
+    /// pgstead creates this cgroup if it is missing, and enables the controllers in the cgroup above it.
     is_ours: bool,
 }
 
-/// `service`: the group of the daemon's service, where members can be outside of it.
+/// Chooses the parent cgroup. `service` is the cgroup of the daemon's systemd service, if members may be moved out of it.
 fn top(mount: &Path, own: &Path, service: Option<&Path>, configured: Option<&Path>) -> Result<Top, GroupError> {
     let is_in_service = |asked: &Path| service.is_some_and(|service| asked.starts_with(service));
     if let Some(asked) = configured.filter(|asked| !is_in_service(asked)) {
@@ -120,7 +121,7 @@ fn top(mount: &Path, own: &Path, service: Option<&Path>, configured: Option<&Pat
         return found.ok_or_else(|| GroupError::NotBelow { asked: asked.into(), mount: mount.into() });
     }
     if let Some(name) = service.and_then(Path::file_stem) {
-        // systemd takes controllers from a group above only while nothing below needs them, and removes only groups that are empty.
+        // systemd leaves this cgroup alone: it disables a controller only if no descendant needs it, and removes only empty cgroups.
         return Ok(Top { path: mount.join(format!("{}-members", name.to_string_lossy())), is_ours: true });
     }
     let named = own.file_name().is_some_and(|name| name == OWN_NAME);
@@ -130,8 +131,8 @@ fn top(mount: &Path, own: &Path, service: Option<&Path>, configured: Option<&Pat
     }
 }
 
-/// The group of the daemon's service in systemd: of the packaged one, or of one with the same `DelegateSubgroup`, which systemd knows
-/// from 254 on.
+/// Returns the cgroup of the daemon's systemd service, if that is the packaged service or has the same `DelegateSubgroup`.
+/// systemd knows `DelegateSubgroup` from version 254 on.
 fn service_of(own: &Path) -> Option<&Path> {
     let name = own.file_name()?.to_str()?;
     let service = if name == OWN_NAME { own.parent()? } else { own };
@@ -139,8 +140,8 @@ fn service_of(own: &Path) -> Option<&Path> {
     (is_service && (name == OWN_NAME || name.starts_with("pgstead"))).then_some(service)
 }
 
-/// From the groups in the daemon's service, where earlier builds had members. systemd 258 and 259 start a service in its own group, and
-/// the kernel refuses that for as long as groups in it have controllers. Members that are still there run on, and are moved from there.
+/// Disables the controllers below the service's cgroup, where earlier builds kept members. systemd 258 and 259 start the daemon in that
+/// cgroup, which the kernel refuses while its children have controllers. Members that are still there keep running, and are moved later.
 fn take_controllers(service: &Path) -> Result<(), GroupError> {
     let path = service.join("cgroup.subtree_control");
     for controller in read(&path)?.split_whitespace() {
@@ -149,7 +150,7 @@ fn take_controllers(service: &Path) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// One member's.
+/// The cgroup of one member.
 #[derive(Clone, Debug)]
 pub struct Group {
     path: PathBuf,
@@ -168,12 +169,12 @@ impl Group {
     pub fn at(path: &Path) -> Self {
         Self { path: path.into(), top: Top { path: path.into(), is_ours: false } }
     }
-    /// One of the kernel's files in the cgroup.
+    /// Reads one of the kernel's interface files in the cgroup.
     pub fn read(&self, file: &str) -> Result<String, GroupError> {
         read(&self.path.join(file))
     }
 
-    /// There, with the controllers that limits need.
+    /// Creates the cgroup if it is missing, and enables the controllers that the limits need.
     pub fn ensure_made(&self) -> Result<(), GroupError> {
         let Top { path: top, is_ours } = &self.top;
         if let Some(above) = top.parent().filter(|_| *is_ours)
@@ -194,7 +195,7 @@ impl Group {
         ensure_folder(&self.path)
     }
 
-    /// By `memory.high`, which ends no process: a Postgres that the kernel kills takes its cluster to another leader.
+    /// Sets the memory limit in `memory.high`, which throttles but never kills. If the kernel killed Postgres, the cluster would fail over.
     pub fn ensure_memory(&self, wanted: Option<Bytes>) -> Result<(), GroupError> {
         let path = self.path.join("memory.high");
         let wanted = wanted.map_or_else(|| "max".to_string(), |Bytes(most)| most.to_string());
@@ -205,7 +206,7 @@ impl Group {
         Ok(())
     }
 
-    /// Has one device the limits that are wanted, and no other any.
+    /// Sets `io.max` to the wanted limits, and removes the limits of all other devices.
     pub fn ensure_limits(&self, wanted: &IoMax) -> Result<(), GroupError> {
         let path = self.path.join("io.max");
         let lines = io_max::changes(&io_max::parse(&read(&path)?), wanted);
@@ -217,7 +218,7 @@ impl Group {
     }
 }
 
-/// Gives the controllers to the group's children.
+/// Enables the required controllers for the cgroup's children.
 fn enable(group: &Path) -> Result<(), GroupError> {
     if missing(group, "cgroup.subtree_control")?.is_none() {
         return Ok(());
@@ -237,7 +238,7 @@ fn enable_optional(group: &Path) -> Result<(), GroupError> {
     if text.is_empty() { Ok(()) } else { write(&control, &text).map_err(cannot("enable controllers in", &control)) }
 }
 
-/// The first of the controllers that the file does not list.
+/// Returns the first required controller that the cgroup's file does not list.
 fn missing(group: &Path, file: &str) -> Result<Option<&'static str>, GroupError> {
     let listed = read(&group.join(file))?;
     Ok(CONTROLLERS.into_iter().find(|name| !listed.split_whitespace().any(|word| word == *name)))
@@ -254,12 +255,12 @@ fn read(path: &Path) -> Result<String, GroupError> {
     fs::read_to_string(path).map_err(cannot("read", path))
 }
 
-/// Of the kernel's files, which are there or not: none is made here.
+/// Writes to an existing interface file of a cgroup. A missing file is an error, and is never created.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     OpenOptions::new().write(true).open(path)?.write_all(text.as_bytes())
 }
 
-/// From proc_pid_mountinfo(5): `35 24 0:30 / /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw`.
+/// Finds the cgroup2 mount in proc_pid_mountinfo(5): `35 24 0:30 / /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw`.
 fn mount_point(mountinfo: &str) -> Option<PathBuf> {
     mountinfo.lines().find_map(|line| {
         let (before, after) = line.split_once(" - ")?;
@@ -268,7 +269,7 @@ fn mount_point(mountinfo: &str) -> Option<PathBuf> {
     })
 }
 
-/// From proc_pid_cgroup(5): the line of version 2 begins with `0::`.
+/// Finds the process's cgroup in proc_pid_cgroup(5), where the line for version 2 begins with `0::`.
 fn own_group(text: &str) -> Option<&str> {
     text.lines().find_map(|line| line.strip_prefix("0::"))
 }
@@ -277,7 +278,7 @@ fn own_group(text: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    /// A group as the kernel makes it, but for what happens at a write.
+    /// Creates a fake cgroup of plain files. Unlike the kernel's files, they do not react to writes.
     fn group(path: &Path, controllers: &str, enabled: &str) {
         fs::create_dir_all(path).unwrap();
         fs::write(path.join("cgroup.controllers"), controllers).unwrap();
@@ -301,7 +302,7 @@ mod tests {
     fn no_member_has_its_group_where_systemd_starts_the_daemon() {
         let mount = Path::new("/sys/fs/cgroup");
         let service = mount.join("system.slice/pgstead.service");
-        // With and without `DelegateSubgroup`; and where somebody has named a group in the service itself.
+        // Test with and without `DelegateSubgroup`, and with a configured cgroup inside the service.
         for own in [service.join("daemon"), service.clone()] {
             for configured in [None, Some(service.join("members"))] {
                 let found = top(mount, &own, service_of(&own), configured.as_deref()).unwrap();
@@ -318,7 +319,7 @@ mod tests {
         let mount = Path::new("/sys/fs/cgroup");
         let own = |path: &str| top(mount, &mount.join(path), service_of(&mount.join(path)), None);
         assert_eq!(own("node/daemon").unwrap(), Top { path: mount.join("node"), is_ours: false });
-        // Of a user who cannot leave the service.
+        // A daemon that is not root cannot leave its service, so members' cgroups stay inside the service.
         let service = mount.join("system.slice/pgstead.service");
         let divided = top(mount, &service.join("daemon"), None, None).unwrap();
         assert_eq!(divided, Top { path: service, is_ours: false });

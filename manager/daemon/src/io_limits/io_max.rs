@@ -1,14 +1,14 @@
-//! The kernel's words for limits: `io.max` of a control group (cgroup-v2.rst, "IO Interface Files"), a line per device that has some.
+//! Parses and writes a cgroup's `io.max` (cgroup-v2.rst, "IO Interface Files"), which has one line for each device with limits.
 
 use super::device::parse_number;
 use pgstead_types::Bytes;
 use pgstead_types::io_limits::{IoLimits, IoRate, Iops};
 use std::collections::BTreeMap;
 
-/// By the numbers of the devices.
+/// I/O limits by the major and minor number of the device.
 pub type IoMax = BTreeMap<(u32, u32), IoLimits>;
 
-/// `253:4 rbps=2097152 wbps=max riops=max wiops=120`. A device whose line cannot be read has other limits than anybody wants.
+/// Parses lines such as `253:4 rbps=2097152 wbps=max riops=max wiops=120`. A value that is not a number counts as no limit.
 pub fn parse(text: &str) -> IoMax {
     let lines = text.lines().filter_map(|line| line.split_once(' '));
     lines.filter_map(|(device, limits)| Some((parse_number(device)?, parse_limits(limits)))).collect()
@@ -24,7 +24,7 @@ fn parse_limits(text: &str) -> IoLimits {
     IoLimits { read_iops: iops("riops"), write_iops: iops("wiops"), read_rate: rate("rbps"), write_rate: rate("wbps") }
 }
 
-/// A line that the kernel takes: all four of one device, so that none is left from before.
+/// Formats one line for `io.max`. It sets all four limits of the device, so that no earlier limit remains.
 fn render((major, minor): (u32, u32), limits: &IoLimits) -> String {
     let said = |limit: Option<u64>| limit.map_or_else(|| "max".to_string(), |limit| limit.to_string());
     let iops = |limit: Option<Iops>| said(limit.map(|limit| u64::from(limit.0)));
@@ -38,8 +38,8 @@ fn render((major, minor): (u32, u32), limits: &IoLimits) -> String {
     )
 }
 
-/// The lines that are to be written, each by itself, so that the devices have the limits that are wanted and others none. After a
-/// reboot of a pool a volume may have another number.
+/// Returns the lines to write to `io.max`, one per write, to set the wanted limits and clear those of all other devices.
+/// Stale limits arise because a volume may get another device number when its pool is reactivated.
 pub fn changes(found: &IoMax, wanted: &IoMax) -> Vec<String> {
     let others = found.iter().filter(|(held, limits)| !wanted.contains_key(held) && !limits.is_none());
     let others = others.map(|(other, _)| render(*other, &IoLimits::default()));
@@ -52,7 +52,7 @@ pub fn changes(found: &IoMax, wanted: &IoMax) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// As Linux 6.1 has written it.
+    /// The contents of `io.max` as recorded on Linux 6.1.
     const RECORDED: &str =
         "253:4 rbps=2097152 wbps=max riops=max wiops=120\n259:0 rbps=max wbps=1048576 riops=max wiops=max\n";
 
@@ -91,7 +91,7 @@ mod tests {
             ]
         );
         assert_eq!(changes(&found, &IoMax::new()).len(), 2);
-        // The log may be on another one than the data.
+        // The WAL may be on another device than the data, so two devices can have limits.
         assert_eq!(changes(&found, &[((253, 4), wanted), ((253, 5), wanted)].into()).len(), 3);
         assert_eq!(changes(&found, &[((259, 0), wanted)].into()).len(), 1);
     }

@@ -1,5 +1,5 @@
-//! Holds a member to the memory of its spec without stalling it (`docs/decisions/0071-memory-and-cpu-limits.md`).
-//! It is a task of its own, because the member's task may be waiting for the very Postgres that the kernel throttles.
+//! Enforces a member's memory limit without stalling the member (`docs/decisions/0071-memory-and-cpu-limits.md`).
+//! It runs as a separate task, because the member's task may be waiting for the Postgres that the kernel throttles.
 
 use super::groups::{GroupError, Groups};
 use super::memory_high::{self, Pressure};
@@ -13,9 +13,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// A stall must end long before the leader counts as hung, which takes 10 s.
+/// How often the memory use is checked. A stall must end long before the leader counts as hung, which takes 10 s.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The finding outlasts the shortage, which is usually over within seconds, so that monitoring sees it.
+/// How long a memory shortage stays a finding. A shortage usually ends within seconds, and monitoring would miss it.
 const REPORTED_FOR: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ struct State {
     exhausted_at: Option<Tick>,
 }
 
-/// The results of the latest checks. Clones share them.
+/// The results of a member's latest memory checks. All clones share them.
 #[derive(Clone, Default)]
 pub struct MemoryStatus(Arc<Mutex<State>>);
 
@@ -68,7 +68,7 @@ impl MemoryStatus {
     }
 }
 
-/// The task of one member.
+/// The task that enforces one member's memory limit.
 pub struct MemoryKeeper {
     pub cluster: ClusterId,
     pub member: MemberId,
@@ -93,7 +93,7 @@ impl MemoryKeeper {
             let checked = tokio::task::spawn_blocking(move || check_cgroup(&groups, member, limit)).await;
             let checked = checked.map_err(|error| error.to_string()).and_then(|done| done.map_err(|why| chain(&why)));
             self.status.note_cgroup(limit, checked, Tick::now());
-            // This part asks the guard, which the kernel may throttle too. So the loop never waits for it.
+            // The limit per session is set through the guard, which the kernel may throttle too. So this loop never waits for that task.
             let mut is_removed = false;
             if let Some((applied, task)) = sessions.take_if(|(_, task)| task.is_finished()) {
                 is_removed = task.await.unwrap_or(false) && applied.is_none() && limit.is_none();
@@ -126,7 +126,7 @@ fn check_cgroup(groups: &Groups, member: MemberId, limit: Option<Bytes>) -> Resu
     Ok(memory_high::ensure(&group, limit)?)
 }
 
-/// Returns whether the limit is in effect.
+/// Applies the memory limit for single sessions, and returns whether it is in effect.
 async fn limit_sessions(instance: Arc<Instance>, status: MemoryStatus, limit: Option<Bytes>) -> bool {
     let ensured = instance.ensure_session_memory(limit).await;
     status.state().session_error = ensured.as_ref().err().map(|error| chain(error));

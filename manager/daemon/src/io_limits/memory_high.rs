@@ -1,5 +1,5 @@
-//! Sets `memory.high` of a member's cgroup, and relieves a member whose memory the kernel cannot reclaim.
-//! Above that limit the kernel throttles every process of the cgroup, also one that is trying to exit.
+//! Sets `memory.high` of a member's cgroup. If the kernel cannot reclaim enough, lifts the limit and terminates the largest session.
+//! Above `memory.high` the kernel throttles every process of the cgroup, even a process that is trying to exit.
 
 use super::groups::{Group, GroupError};
 use pgstead_replication::instance::is_client_title;
@@ -15,11 +15,11 @@ const SESSION_BYTES_MIN: u64 = 16 << 20;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pressure {
     Fits,
-    /// The limit is lifted until the member fits again.
+    /// The member needs more unreclaimable memory than its limit. The limit is lifted until the member fits again.
     Exhausted,
 }
 
-/// It remembers nothing, so a restarted daemon restores a lifted limit too.
+/// Sets or lifts `memory.high` according to the current use. It keeps no state, so a restarted daemon also restores a lifted limit.
 pub fn ensure(group: &Group, limit: Option<Bytes>) -> Result<Pressure, GroupError> {
     let is_exhausted = match limit {
         Some(limit) => is_exhausted(&group.read("memory.current")?, &group.read("memory.stat")?, limit),
@@ -41,7 +41,8 @@ pub fn ensure(group: &Group, limit: Option<Bytes>) -> Result<Pressure, GroupErro
     Ok(Pressure::Exhausted)
 }
 
-/// The kernel's manual, "Control Group v2": `file` includes `shmem`, which holds the shared buffers and needs swap to be reclaimed.
+/// Returns whether unreclaimable memory fills the limit. In `memory.stat`, `file` includes `shmem`, which holds the shared buffers and can
+/// be reclaimed only with swap (the kernel's "Control Group v2").
 fn is_exhausted(current: &str, stat: &str, Bytes(limit): Bytes) -> bool {
     let field = |name: &str| {
         let value = stat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -71,7 +72,7 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// A process with the title of a Postgres process and that much private memory. It ends when its input closes.
+    /// Starts a process with a Postgres process title and the given private memory. It exits when its input closes.
     #[expect(clippy::disallowed_methods, reason = "the test needs processes with titles")]
     fn process(doing: &str, mebibytes: u64) -> Child {
         let incarnation = Incarnation { member: MemberId::from_u128(7), number: 1 };
@@ -89,7 +90,7 @@ mod tests {
         let group = Group::at(directory.path());
         let put = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
         let check = |current_mib: u64, cache_mib: u64| {
-            // The kernel's file is replaced by a write. This one would keep the end of a longer text.
+            // Empty the fake file first. Unlike the kernel's file, it would keep the tail of a longer earlier value.
             put("memory.high", "");
             put("memory.current", &format!("{}\n", current_mib * MIB));
             put("memory.stat", &format!("file_mapped 1\nfile {}\nshmem {}\n", (128 + cache_mib) * MIB, 128 * MIB));

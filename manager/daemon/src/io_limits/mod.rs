@@ -1,8 +1,8 @@
-//! Holds each member's Postgres to the limits of its cluster's spec, by a control group of its own. Looked at again and again: after
-//! a reboot, a restart of anything or a change by another hand the kernel's limits become what the spec says.
+//! Enforces the I/O and memory limits of a cluster's spec, with one cgroup per member. The limits are checked repeatedly, so they are
+//! restored after a reboot, a restart or a manual change.
 //!
-//! `groups` finds and makes the groups, `io_max` reads and writes what the kernel calls their limits, `device` finds the disk.
-//! `memory` is the task for the memory limit, and `memory_high` its part in the cgroup.
+//! `cgroups` finds and creates the cgroups, `io_max` reads and writes their I/O limits, and `device` finds the disk.
+//! `memory` is the task for the memory limit, and `memory_high` sets that limit in the cgroup.
 
 mod device;
 mod groups;
@@ -26,12 +26,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Between two looks when nothing has changed here. Only another hand changes what was set.
+/// How often unchanged I/O limits are checked, in case another program has changed the cgroup.
 const LOOK: Duration = Duration::from_secs(2);
-/// It is a few small files of the kernel's; a start of Postgres waits no longer for them.
+/// The longest that applying the limits may delay a start of Postgres. It only touches a few small kernel files.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Why limits are not in force.
+/// Why a member's I/O limits could not be applied.
 #[derive(Debug, thiserror::Error)]
 enum ApplyError {
     #[error(transparent)]
@@ -48,21 +48,21 @@ enum ApplyError {
     },
 }
 
-/// Of one member: what is to be, as of one look.
+/// The I/O limits that one member should have now, with the directories and the process that they apply to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wanted {
     pub limits: IoLimits,
-    /// Where the volume is, once it is there, and its log where that is apart.
+    /// The directories of the member's volume and of its separate WAL volume. The list is empty until the volume exists.
     pub folders: Vec<PathBuf>,
     pub guard: Option<ProcessId>,
 }
 
-/// Of one member: what was done, and why it was not.
+/// Applies one member's I/O limits, and remembers the last attempt and its error.
 pub struct Limiter {
     member: MemberId,
     groups: Groups,
     last: Option<(Wanted, Tick)>,
-    /// One that does not return is waited for by nobody, and no other is begun.
+    /// An attempt that is blocked in the kernel. The member's task does not wait for it, and starts no second attempt.
     running: Option<JoinHandle<Result<(), ApplyError>>>,
     failed: Option<String>,
 }
@@ -72,7 +72,7 @@ impl Limiter {
         Self { member, groups, last: None, running: None, failed: None }
     }
 
-    /// Makes it so where it is time to look. What cannot be done holds nothing up.
+    /// Applies the limits if they have changed or a check is due. A failure becomes a finding and does not block the member.
     pub async fn look(&mut self, wanted: Wanted) {
         let now = Tick::now();
         let fresh = |(last, at): &(Wanted, Tick)| *last == wanted && now.since(*at) < LOOK;
@@ -86,7 +86,7 @@ impl Limiter {
                 tokio::task::spawn_blocking(move || apply(&groups, member, &wanted))
             }
         };
-        // One that has not returned in time has been waited for once.
+        // Do not wait a second time for an attempt that has already timed out.
         let patience = if self.failed.as_deref() == Some(STUCK) { Duration::ZERO } else { PATIENCE };
         let failed = match tokio::time::timeout(patience, &mut running).await {
             Err(_) => {
@@ -118,7 +118,7 @@ const STUCK: &str = "the kernel does not answer requests about its cgroup or its
 
 fn apply(groups: &Groups, member: MemberId, wanted: &Wanted) -> Result<(), ApplyError> {
     let group = match groups.of(member) {
-        // Nobody has asked for any, and none can be in force.
+        // Having no cgroups is not an error if the spec asks for no limits.
         Err(_) if wanted.limits.is_none() => return Ok(()),
         found => found?,
     };
@@ -126,11 +126,11 @@ fn apply(groups: &Groups, member: MemberId, wanted: &Wanted) -> Result<(), Apply
     let limited = |folder: &PathBuf| Ok::<_, ApplyError>((device::disk_below(folder)?, wanted.limits));
     match &wanted.folders[..] {
         _ if wanted.limits.is_none() => group.ensure_limits(&IoMax::new())?,
-        // Whatever holds goes on until the volume is there again.
+        // The volume is not available, so keep the current limits until it is.
         [] => {}
         folders => group.ensure_limits(&folders.iter().map(limited).collect::<Result<IoMax, _>>()?)?,
     }
-    // After the limits: nothing is written without them that could be written with them.
+    // Move the processes only after the limits are set, so that they never write in the cgroup without limits.
     if let Some(guard) = wanted.guard {
         let entered = cgroup::move_guard_into(group.path(), guard);
         entered.map_err(|error| ApplyError::Enter { group: group.path().to_path_buf(), error })?;

@@ -1,4 +1,4 @@
-//! What every request of an operator works with: the record, the controller's view, and the other nodes.
+//! `NodeBackend`, which every operator request uses to reach the record, the controller's view, and the other nodes.
 
 use super::memory::drains::Draining;
 use super::memory::drills::Drills;
@@ -38,9 +38,9 @@ pub struct NodeBackend {
     pub controller: ControllerHandle,
     pub peers: Peers,
     pub revision: watch::Receiver<u64>,
-    /// Times by which nodes count as reachable, as the controller judges.
+    /// The controller's time limits, which decide when a node counts as unreachable.
     pub policy: Policy,
-    /// The Postgres of this node's own members.
+    /// The Postgres instances of this node's own members.
     pub instances: Instances,
     pub storage: Pools,
     pub draining: Draining,
@@ -48,7 +48,7 @@ pub struct NodeBackend {
     pub forks: Forks,
     pub backups: Backups,
     pub drills: Drills,
-    /// Of this node's own Postgres.
+    /// Checks Postgres settings with this node's own Postgres programs.
     pub settings: SettingsCheck,
     pub reachability: Reachability,
 }
@@ -67,8 +67,8 @@ impl NodeBackend {
         }
     }
 
-    /// Proposes a change that a person asked for. Without a revision it is tried again on the one found: nothing that the
-    /// controller does in between makes a person's request mean something else.
+    /// Proposes an operator's change to a cluster. Without `revision`, a stale proposal is retried with the current revision.
+    /// That is safe, because the controller's changes in between do not alter the meaning of the request.
     pub(crate) async fn change(
         &self,
         cluster: ClusterId,
@@ -94,7 +94,7 @@ impl NodeBackend {
         }
     }
 
-    /// Refuses what would stop a host that is here and runs an earlier build.
+    /// Refuses a feature if a connected node runs a build older than record format `form`. The new command would stop that node.
     pub(crate) fn check_known(&self, form: u32, what: &str) -> Result<(), Rejected> {
         let view = self.controller.view().ok_or(Rejected::NotController)?;
         let record = self.consensus.record();
@@ -113,7 +113,7 @@ impl NodeBackend {
         }
     }
 
-    /// Refuses a spec that names what the deployment does not have, or what some host does not know yet.
+    /// Refuses a spec that names an unknown repository, or uses a feature that some host's build lacks.
     pub(crate) fn check_supported(&self, spec: &ClusterSpec) -> Result<(), Rejected> {
         if !spec.survive.is_host() {
             self.check_known(SURVIVAL, "a cluster that survives the loss of a zone or region")?;
@@ -132,7 +132,7 @@ impl NodeBackend {
         record.clusters.get(&id).cloned().ok_or(Rejected::NotFound { what: "cluster", id: id.to_string() })
     }
 
-    /// Asks another node for something of its storage; `None`: it has no such thing.
+    /// Sends a request to an internal route of another node. Returns `None` if the node answers 404.
     pub(crate) async fn ask_node(&self, node: NodeId, path: &str, body: Vec<u8>) -> Result<Option<Bytes>, Rejected> {
         let record = self.consensus.record();
         let at = record.nodes.get(&node).ok_or(Rejected::NotFound { what: "node", id: node.to_string() })?;
@@ -149,7 +149,7 @@ impl NodeBackend {
         }
     }
 
-    /// Takes a snapshot on a node, this one or another.
+    /// Takes a snapshot on the given node, which may be this node.
     pub(crate) async fn ask_snapshot(&self, node: NodeId, asked: SnapshotRequest) -> Result<SnapshotSeen, Rejected> {
         if node == self.consensus.node() {
             let taken = self.storage.snapshot(asked).await;
@@ -161,7 +161,7 @@ impl NodeBackend {
         serde_json::from_slice(&answer).map_err(internal)
     }
 
-    /// A share of what its hosts have left, where nobody has said how much memory it is to use.
+    /// Calculates a new cluster's memory if its spec sets none: a share of the unassigned memory on its tightest host.
     pub(crate) fn default_memory(&self, new: &NewCluster) -> Option<MemorySize> {
         if new.spec.memory.is_some() || self.check_known(SETTINGS_CHANGE, "").is_err() {
             return None;
@@ -212,7 +212,7 @@ pub(crate) fn internal(error: impl std::fmt::Display) -> Rejected {
     Rejected::Internal { why: error.to_string() }
 }
 
-/// The node that has a member of a cluster.
+/// Returns the node that a member is on.
 pub(crate) fn node_of(cluster: &ClusterRecord, member: MemberId) -> Result<NodeId, Rejected> {
     let held = cluster.members.get(&member).ok_or(Rejected::NotFound { what: "member", id: member.to_string() })?;
     Ok(held.node)

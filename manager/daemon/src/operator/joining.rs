@@ -1,4 +1,4 @@
-//! Hosts that become nodes: a token that works once, and a certificate for whoever shows it.
+//! Admits new nodes: creates single-use join tokens, and signs a certificate for the host that presents a valid token.
 
 use super::context::{NodeBackend, internal};
 use crate::network::address_check;
@@ -14,11 +14,11 @@ use std::time::Duration;
 use subtle::ConstantTimeEq;
 use uuid::Uuid;
 
-/// A token that lives longer is a password.
+/// The longest lifetime of a join token. A token that stays valid longer is in effect a password.
 const TOKEN_TTL_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl NodeBackend {
-    /// Whether a node at that address would be reached there, and nobody else.
+    /// Checks that the joining host's address belongs to no other node, and is not a loopback address that other nodes cannot reach.
     async fn check_address(&self, record: &Record, request: &JoinRequest) -> Result<(), Rejected> {
         let (me, new) = (self.consensus.node(), NodeId::default());
         let own = record.nodes.get(&me).map(|node| node.host.as_str()).unwrap_or_default();
@@ -67,7 +67,7 @@ impl NodeBackend {
         self.check_address(&record, &request).await?;
         let ca = ca(&record)?;
         let node = NodeId::from_uuid(Uuid::now_v7());
-        // Signed before the token is used up: a request that cannot be signed leaves everything as it was.
+        // Sign before the token is used up, so that an invalid signing request changes nothing.
         let cert_pem = pki::sign_node(&ca, &request.csr_pem, node, &request.host)
             .map_err(|error| Rejected::Invalid { why: format!("the signing request cannot be signed: {error}") })?;
         let joining = NodeRecord {

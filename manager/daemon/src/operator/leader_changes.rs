@@ -1,5 +1,4 @@
-//! Changes of leader that a person asks for: what stands in their way, judged by the controller's view, and the one proposal
-//! that begins them.
+//! Switchovers and forced failovers that an operator requests. Each is checked against the controller's view, and started by one proposal.
 
 use super::context::NodeBackend;
 use crate::network::peers::{Lane, PeerAddress};
@@ -11,15 +10,15 @@ use pgstead_types::{ClusterId, Finding, MemberId, OperationId, Severity, Tick, W
 use std::time::Duration;
 use uuid::Uuid;
 
-/// For the leader's node to say what its clients are at.
+/// The time limit for the leader's node to report its client sessions.
 const SESSIONS_TIMEOUT: Duration = Duration::from_secs(4);
-/// For what blocks a switchover and passes by itself: a standby that has just begun to stream, a report under way. Well
-/// below what a caller waits for an answer.
+/// How long a switchover waits for an obstacle that may pass, such as a standby that has just begun to stream or a late report.
+/// It is well below the client's timeout.
 const PATIENCE: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 impl NodeBackend {
-    /// The controller's view as it is now.
+    /// Returns the controller's view, with its clocks set to now.
     fn observed_now(&self) -> Result<pgstead_core::Observed, Rejected> {
         let mut observed = self.controller.view().ok_or(Rejected::NotController)?.observed;
         observed.now = Tick::now();
@@ -27,7 +26,7 @@ impl NodeBackend {
         Ok(observed)
     }
 
-    /// Adds what the leader's clients are at.
+    /// Adds findings about the leader's sessions and logical slots to a switchover check.
     async fn with_sessions(&self, cluster: &ClusterRecord, mut check: SwitchoverCheck) -> SwitchoverCheck {
         if let Some(leader) = check.from.and_then(|leader| cluster.members.get(&leader)) {
             let seen = self.sessions_on(leader).await;
@@ -39,7 +38,7 @@ impl NodeBackend {
         check
     }
 
-    /// Looks again for a while where what blocks it may pass.
+    /// Checks a switchover, and repeats the check for a few seconds while the obstacle may pass.
     async fn check_patiently(
         &self,
         cluster: ClusterId,
@@ -146,7 +145,7 @@ impl NodeBackend {
         let operation = OperationId::from_uuid(Uuid::now_v7());
         let FailoverChecked { epoch, loss, .. } = checked;
         let change = ClusterChange::ForceEpoch { at: WallTime::now(), epoch, operation, to, by, loss };
-        // On exactly the revision that was judged: what has changed since may have made it needless.
+        // Require the revision that was checked. Any later change may have made the forced failover unnecessary.
         self.change(cluster, Some(revision.unwrap_or(held.revision)), change).await?;
         Ok(Accepted { operation, cluster })
     }
@@ -163,7 +162,7 @@ fn blocked(findings: &[Finding]) -> String {
     format!("a switchover is blocked: {reasons}{way}")
 }
 
-/// What a clean stop of the leader would do to its clients.
+/// Returns findings about the effects of a clean stop of the leader on its clients.
 fn said_of_sessions(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
     let seen = match seen {
         Ok(seen) => seen,

@@ -1,4 +1,4 @@
-//! What an operator asks for. Each request is checked here, and becomes a change of the record.
+//! The operator's requests. Each request is checked here, and becomes a change of the record.
 
 pub mod backups;
 pub mod context;

@@ -1,5 +1,5 @@
-//! Members that move to other nodes: because a person says so, or because their node is being drained, or is lost. What is recorded is one move;
-//! that a node is to be empty is recorded as well, and whoever is the controller begins the moves that it needs.
+//! Moves members to other nodes, on an operator's request or because their node is draining or lost. The record holds each move and each
+//! drain. The current controller starts the moves that a drain needs.
 
 use super::context::NodeBackend;
 use super::memory::drains::Key;
@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// Between two looks at nodes that are being drained.
+/// How often the controller checks draining and lost nodes for members to move.
 const LOOK: Duration = Duration::from_secs(1);
-/// Copies from one node at a time: each reads all of a cluster's data, from its leader.
+/// The most moves away from one node at a time. Each move copies all of a cluster's data from its leader.
 const MOVES_MAX: usize = 2;
 
 impl NodeBackend {
@@ -74,7 +74,7 @@ impl NodeBackend {
         }
     }
 
-    /// `member`: only if that one is being moved.
+    /// Cancels a move. If `member` is given, only the move of that member is cancelled.
     pub(crate) async fn take_back_move(
         &self,
         cluster: ClusterId,
@@ -96,7 +96,7 @@ impl NodeBackend {
         Ok(Accepted { operation, cluster })
     }
 
-    /// Begins what nodes that are being drained or are lost need, as long as this node is the controller, until `stop`.
+    /// Moves members off draining and lost nodes until `stop`. It acts only while this node is the controller.
     pub async fn drain(self, mut stop: watch::Receiver<bool>) {
         loop {
             tokio::select! {
@@ -124,7 +124,7 @@ impl NodeBackend {
         }
     }
 
-    /// By what is so now: what came before this one may have taken a while.
+    /// Starts the move or switchover for one member. It reads the record again, because the previous member may have taken a while.
     async fn empty_one(&self, node: NodeId, cluster: ClusterId) {
         let record = self.consensus.record();
         let Some(why) = self.leaving(&record).remove(&node) else { return };
@@ -158,7 +158,7 @@ impl NodeBackend {
         }
     }
 
-    /// To one on a node that stays.
+    /// Starts a switchover to a member whose node is reachable and still accepts members.
     async fn hand_over(
         &self,
         record: &Record,
@@ -186,7 +186,7 @@ impl NodeBackend {
         Err(refused.unwrap_or_else(none))
     }
 
-    /// Nodes that members have to leave. Only the controller knows any.
+    /// Returns the nodes that members must leave, each with the reason. The result is empty unless this node is the controller.
     fn leaving(&self, record: &Record) -> BTreeMap<NodeId, Evacuation> {
         let Some(view) = self.controller.view() else { return BTreeMap::new() };
         let why = |node: &NodeRecord| Some((node.id, evacuation_reason(node, &view.observed, &self.policy)?));
@@ -202,7 +202,7 @@ fn single(cluster: &ClusterRecord) -> String {
     )
 }
 
-/// New members of a cluster on these nodes, each with the lowest number that is free.
+/// Creates a member record for each node. Each member's name gets the lowest unused number.
 pub(crate) fn new_members(cluster: &ClusterRecord, nodes: Vec<NodeId>) -> Vec<MemberRecord> {
     let departed = cluster.departed.values().map(|departed| &departed.member);
     let taken: BTreeSet<&str> = cluster.members.values().chain(departed).map(|member| member.name.as_str()).collect();

@@ -8,7 +8,7 @@ use pgstead_types::record::{ClusterPorts, ClusterSecrets, Record, RolePasswords}
 use pgstead_types::spec::ClusterSpec;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Three neighbouring ports that no cluster has.
+/// Finds three consecutive ports that no cluster uses.
 pub(crate) fn free_ports(record: &Record) -> Result<ClusterPorts, Rejected> {
     let deployment =
         record.deployment.as_ref().ok_or(Rejected::Internal { why: "no deployment is recorded".into() })?;
@@ -46,7 +46,7 @@ pub(crate) fn make_secrets(record: &Record, spec: &ClusterSpec) -> Result<Cluste
     })
 }
 
-/// For roles that the spec asks for and that have no password yet.
+/// Generates a password for each login role of the spec, except the owner.
 pub(crate) fn passwords_for(spec: &ClusterSpec) -> BTreeMap<String, Secret> {
     let log_in = spec.roles.iter().filter(|(name, role)| role.logs_in() && **name != spec.owner);
     log_in.map(|(name, _)| (name.clone(), pki::random_secret())).collect()

@@ -1,4 +1,5 @@
-//! Databases, roles, extensions and passwords that a person asks for: the leader's Postgres does it, and the record keeps the passwords.
+//! The operator's requests about databases, roles, extensions and passwords. The leader's Postgres executes them, and the record keeps the
+//! passwords.
 
 use super::context::{NodeBackend, internal, node_of};
 use crate::pki;
@@ -12,7 +13,7 @@ use pgstead_types::spec::{CONSUMER_ROLE, ClusterSpec};
 use pgstead_types::{ClusterId, MemberId, Secret};
 use std::collections::BTreeMap;
 
-/// For the leader to report a new password. It tries again after 5 s where its first attempt has failed.
+/// How long a request waits for the leader to report that it has set a password. The leader retries a failed attempt after 5 s.
 const SETTLE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
 
 impl NodeBackend {
@@ -73,12 +74,12 @@ impl NodeBackend {
         if !role.logs_in() {
             return self.ask_leader(held, ObjectsAsked::CreateRole { name, role, password: None }).await;
         }
-        // Recorded first: whatever ends this now, no role has a password that nobody knows.
+        // Record the password first, so that an interruption cannot leave a role with an unknown password.
         let password = password.unwrap_or_else(pki::random_secret);
         self.record_password(held.id, name.clone(), Some(password.clone()), false).await?;
         let made = ObjectsAsked::CreateRole { name: name.clone(), role, password: Some(password) };
         let made = self.ask_leader(held, made).await;
-        // A statement that took too long may still succeed, so only the leader's word counts.
+        // A statement that timed out may still succeed. Forget the password only if the leader confirms that the role does not exist.
         if made.is_err() && matches!(self.listed_role(held, &name).await, Ok(None)) {
             self.forget_password(held.id, name).await;
         }
@@ -93,7 +94,7 @@ impl NodeBackend {
         password: Option<Secret>,
     ) -> Result<ObjectsAnswer, Rejected> {
         let mut answer = ObjectsAnswer::Done { changed: false };
-        // During an upgrade the request keeps its earlier meaning, which leaves the role alone.
+        // While some host runs an older build, the request keeps its old meaning and does not alter an existing role.
         if self.check_known(SAFEGUARDS, "").is_ok() {
             answer = self.ask_leader(held, ObjectsAsked::AlterRole { name: name.clone(), role }).await?;
         }
@@ -146,7 +147,7 @@ impl NodeBackend {
         self.change(cluster, None, ClusterChange::ChangePassword { role, password, has_it }).await
     }
 
-    /// Where one is recorded. It opens nothing any more.
+    /// Removes the password of a role that no longer exists from the record, if it is recorded.
     async fn forget_password(&self, cluster: ClusterId, role: String) {
         let is_recorded = self.cluster(cluster).is_ok_and(|held| held.secrets.roles.known.contains_key(&role));
         if is_recorded && let Err(why) = self.record_password(cluster, role, None, false).await {
@@ -170,7 +171,7 @@ impl NodeBackend {
         serde_json::from_slice(&answer.ok_or_else(older)?).map_err(internal)
     }
 
-    /// Those that another spec asks for.
+    /// Checks that every member's host has the extensions and locales that the new spec's databases need.
     pub(crate) fn check_extensions(&self, held: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
         match held.spec.databases == spec.databases {
             true => Ok(()),
@@ -178,7 +179,7 @@ impl NodeBackend {
         }
     }
 
-    /// An extension that a member's host lacks would stop working when that member leads.
+    /// Checks that every member's host has these extensions. A missing extension would stop working when that member becomes the leader.
     pub(crate) fn check_installed<'a>(
         &self,
         cluster: &ClusterRecord,
@@ -211,7 +212,7 @@ impl NodeBackend {
         }
     }
 
-    /// Whether the leader has it already; else it gets it as soon as there is one.
+    /// Records a role's new password. Returns whether the leader has set it. If not, the next leader sets it as soon as possible.
     pub(crate) async fn new_password(
         &self,
         cluster: ClusterId,
@@ -254,12 +255,12 @@ impl NodeBackend {
         if taken_over {
             return Ok(true);
         }
-        // At once where it can be; else the leader's node finds that the role waits for it.
+        // Try to set the password at once. If that fails, the leader's node finds the pending password in the record.
         let given = self.ask_leader(&held, ObjectsAsked::GivePassword { role: role.clone(), password }).await.is_ok();
         if role == CONSUMER_ROLE || !held.is_confirmed() {
             return Ok(given);
         }
-        // While the role waits, the leader overwrites whatever password it has, also one that is set by SQL after this answer.
+        // Wait until the password is no longer pending. Until then the leader overwrites the role's password, even one set later by SQL.
         let mut record = self.consensus.watch_record();
         let settled = record.wait_until(|record| {
             record.clusters.get(&cluster).is_some_and(|now| !now.secrets.roles.waiting.contains(&role))
@@ -277,8 +278,8 @@ impl NodeBackend {
         }
     }
 
-    /// What the leader keeps of passwords, for a cluster that takes this one's place. `None` where it cannot say, or where a host is here that
-    /// would not know what to do with them: then the recorded ones hold.
+    /// Reads the leader's password verifiers, for a cluster that will replace this one. Returns `None` if the leader does not answer or a
+    /// host runs a build that is too old. The recorded passwords are then used.
     pub(crate) async fn present_passwords(&self, cluster: &ClusterRecord) -> Option<BTreeMap<String, Secret>> {
         self.check_known(SETTINGS_CHANGE, "").ok()?;
         match self.ask_leader(cluster, ObjectsAsked::Verifiers).await {
@@ -298,7 +299,7 @@ fn needed_by<'a>(databases: impl IntoIterator<Item = &'a DatabaseSpec>) -> Softw
     used
 }
 
-/// Names that cannot be, and what the spec would have made again.
+/// Refuses invalid names, and refuses to drop an object that the spec would recreate or that the cluster needs.
 fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> {
     let spec = &cluster.spec;
     let in_spec = |what: &str, name: &str| {
@@ -367,7 +368,7 @@ fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> 
 }
 
 impl crate::member_state::instances::Instances {
-    /// The error is for whoever asked.
+    /// Runs a request about database objects on a member of this node. The error is a message for the operator.
     pub async fn objects(&self, member: MemberId, asked: &ObjectsAsked) -> Result<ObjectsAnswer, String> {
         let done = self.get(member)?.run_object_request(asked).await;
         done.map_err(|error| error.refusal().unwrap_or_else(|| crate::error_chain::chain(&error)))

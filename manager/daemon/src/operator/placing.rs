@@ -1,4 +1,4 @@
-//! What placement is decided by on this node: the record, and the controller's knowledge of the nodes.
+//! Runs placement for operator requests, with the record and the controller's view of the nodes. Waits for missing reports first.
 
 use super::context::{NODES_AGAIN, NodeBackend};
 use super::moving::new_members;
@@ -11,19 +11,19 @@ use pgstead_types::{ClusterId, NodeId, SnapshotId, Tick};
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// For nodes of the record to be heard, where too few are for what is asked.
+/// How long a request waits for reports from more nodes, if too few are reachable for the placement.
 const NODES_PATIENCE: Duration = Duration::from_secs(5);
-/// For a report that is on its way already.
+/// The polling interval for a report that the node has already sent.
 const REPORT_AGAIN: Duration = Duration::from_millis(5);
 
 impl NodeBackend {
-    /// Of the nodes, as this controller has heard them. To go by knowing nothing would be to say that no node is reachable.
+    /// Returns the controller's facts about the nodes. Fails on any other node, where empty facts would make every node seem unreachable.
     pub(crate) fn facts(&self) -> Result<Facts, Rejected> {
         let view = self.controller.view().ok_or(Rejected::NotController)?;
         Ok(Facts::seen(&view.observed, &self.policy, Tick::now()))
     }
 
-    /// A controller that has just begun, or a busy host: the reports of nodes that would do are on their way.
+    /// Waits briefly if the placement needs nodes that have not reported yet, as after a controller's election or on a busy host.
     pub(crate) async fn await_nodes(&self, can_place: impl Fn(&Record, &Facts) -> bool) {
         let until = Tick::now() + NODES_PATIENCE;
         loop {
@@ -37,7 +37,7 @@ impl NodeBackend {
         }
     }
 
-    /// Until the first reports have come, a new controller would call healthy members unwell, and snapshots unknown.
+    /// Waits for the nodes' first reports. Without them, a new controller would call healthy members unhealthy and snapshots unknown.
     pub(crate) async fn await_first_reports(&self) {
         let is_awaited = |observed: &Observed| {
             let is_unheard = |node: &NodeId| !observed.nodes.contains_key(node) && !observed.ended.contains(node);
@@ -50,7 +50,8 @@ impl NodeBackend {
         }
     }
 
-    /// Requests find a snapshot by its node's report, which follows the node's answer.
+    /// Waits until the node's report lists a new snapshot. Later requests find snapshots in that report, which arrives after the node's
+    /// answer.
     pub(crate) async fn await_snapshot(&self, node: NodeId, snapshot: SnapshotId) {
         let until = Tick::now() + NODES_PATIENCE;
         let is_listed = |observed: &Observed| {
@@ -62,7 +63,8 @@ impl NodeBackend {
         }
     }
 
-    /// This controller has just begun and has not heard every node yet: what it knows of some is no reason to choose these.
+    /// Returns whether this controller was just elected and lacks some nodes' reports. Placement would then favour the first nodes to
+    /// report.
     fn begins(&self, record: &Record) -> bool {
         let Some(view) = self.controller.view() else { return self.consensus.leadership().am_leader };
         let lately = Tick::now().since(view.observed.elected) < self.policy.suspicion;
@@ -83,7 +85,7 @@ impl NodeBackend {
         Err(Rejected::Conflict { why })
     }
 
-    /// The members that a cluster lacks to have as many as the spec says, each with the lowest number that is free and a node of its own.
+    /// Places the members that a cluster needs to reach the spec's count. Each gets its own node and the lowest unused number.
     pub(crate) async fn placed_more(
         &self,
         cluster: ClusterId,
@@ -109,7 +111,7 @@ impl NodeBackend {
         Ok(new_members(held, nodes))
     }
 
-    /// By the same decision, and after the same waiting, as if it were asked for.
+    /// Explains a placement. It waits and decides exactly as the real request would.
     pub(crate) async fn explained(&self, asked: PlacementAsked) -> Result<PlacementExplained, Rejected> {
         let placed = |record: &Record, facts: &Facts| match &asked {
             PlacementAsked::New(spec) => Some(place(record, facts, spec, PlacementRequest::New)),
@@ -119,7 +121,7 @@ impl NodeBackend {
             }
         };
         self.await_nodes(|record, facts| placed(record, facts).is_none_or(|placed| placed.refused.is_none())).await;
-        // A read that could not be forwarded ends here.
+        // `facts` fails here if the request could not be forwarded to the controller.
         let (record, facts) = (self.consensus.record(), self.facts()?);
         let Some(Placed { judgement, refused }) = placed(&record, &facts) else {
             return Err(Rejected::Conflict { why: "the cluster was deleted meanwhile".into() });
@@ -137,7 +139,7 @@ fn present(record: &Record, facts: &Facts, cluster: &ClusterRecord) -> Vec<Prese
     let one = |member: &MemberRecord| {
         let again = place(record, facts, &cluster.spec, PlacementRequest::Existing { cluster, member: member.id });
         let at = again.judgement.of(member.node)?.clone();
-        // Of two that are as good as each other, the one that has it is the better one.
+        // Another node counts as better only if it is strictly better. In a tie the member's current node wins.
         let worth =
             |judged: &Judged| (judged.against.is_some(), judged.in_zone, judged.in_region, Reverse(judged.score));
         let best = again.judgement.chosen().next();

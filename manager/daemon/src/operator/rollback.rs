@@ -1,5 +1,5 @@
-//! Clusters that go back to a snapshot: a fork is made, and takes the cluster's place. What is recorded is whose place it takes;
-//! whoever is the controller has it do so.
+//! Rolls a cluster back to a snapshot: a fork of the snapshot is created and then replaces the cluster.
+//! The record says which cluster the fork replaces, and the current controller carries out the replacement.
 
 use super::context::NodeBackend;
 use super::forking::Becomes;
@@ -13,15 +13,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// Between two looks at what is being made, which takes seconds at least.
+/// How often a pending rollback is checked while its fork is being built, which takes at least seconds.
 const LOOK: Duration = Duration::from_millis(250);
-/// And while clients wait for the exchange.
+/// How often a pending rollback is checked while clients wait for the replacement.
 const SOON: Duration = Duration::from_millis(25);
-/// A snapshot that goes so soon may be gone before its node knows what it is needed for.
+/// A snapshot that expires within this time is refused, because its node may remove it before it learns of the rollback.
 const EXPIRES_SOON: Duration = Duration::from_secs(60);
-/// Names that are tried for a cluster that nobody has named.
+/// How many numbered names are tried for a cluster that the operator has not named.
 const NAMES_MAX: usize = 1000;
-/// Of a cluster's name, so that what is added to it fits.
+/// How many characters of a cluster's name are kept in a generated name, so that the suffix fits.
 const NAME_KEPT: usize = 26;
 
 impl NodeBackend {
@@ -31,7 +31,7 @@ impl NodeBackend {
         let operation = OperationId::from_uuid(Uuid::now_v7());
         match asked {
             RollBackAsked::To { node, snapshot, keep_as } => {
-                // Its node may be about to remove it.
+                // Refuse a snapshot that its node may be about to remove.
                 let soon = WallTime::now().plus(EXPIRES_SOON);
                 if let Some(expires) = snapshot.expires.filter(|expires| *expires < soon) {
                     return Err(Rejected::Conflict {
@@ -46,7 +46,7 @@ impl NodeBackend {
                     members: held.spec.members,
                     of: ForkOf::Snapshot(node, snapshot),
                     keeps_passwords: true,
-                    // Who streams its changes goes on, as after a switchover.
+                    // Keep the system identifier, so that consumers of logical slots continue as after a switchover.
                     renumbered: false,
                 };
                 let kept_as = keep_as.map_or_else(|| free_name(&record, name, "kept"), Ok)?;
@@ -83,7 +83,7 @@ impl NodeBackend {
         Ok(Accepted { operation, cluster })
     }
 
-    /// Has clusters take the places that they are to take, as long as this node is the controller, until `stop`.
+    /// Carries out pending rollbacks until `stop`. It acts only while this node is the controller.
     pub async fn take_places(self, mut stop: watch::Receiver<bool>) {
         let mut record = self.consensus.watch_record();
         loop {
@@ -96,7 +96,7 @@ impl NodeBackend {
         }
     }
 
-    /// When to look again; `None`: once one is to take another one's place.
+    /// Advances each pending rollback by one step. Returns the time until the next check, or `None` if no rollback is pending.
     async fn take_each_place(&self) -> Option<Duration> {
         let record = self.consensus.record();
         let mut waits = BTreeMap::new();
@@ -118,7 +118,7 @@ impl NodeBackend {
                         let late = closed.is_some_and(|closed| Tick::now().since(closed) >= CLIENT_HOLD_MAX);
                         let why = finding.message.clone();
                         waits.insert(*cluster, Waits { finding, closed });
-                        // Clients are served again rather than made to wait for what may never come.
+                        // If clients have been held too long, abandon the rollback so that the old cluster serves them again.
                         let Some(held) = record.clusters.get(cluster).filter(|_| late) else { continue };
                         let Some(place) = &held.takes_place else { continue };
                         tracing::warn!(%cluster, why, "a rollback was abandoned");
@@ -133,7 +133,7 @@ impl NodeBackend {
                         Command::TakePlace { at: WallTime::now(), cluster, revision, of_revision }
                     }
                 };
-                // Decided anew, whatever became of it.
+                // Decide again soon, whatever the outcome of the proposal.
                 wait = SOON;
                 if let Err(why) = self.propose(proposed).await {
                     tracing::warn!(%cluster, ?why, "a cluster cannot replace another one yet");
@@ -149,14 +149,15 @@ impl NodeBackend {
     }
 }
 
-/// The other one takes no clients any more.
+/// Returns whether the cluster that `taker` replaces has already stopped accepting clients.
 fn is_between(record: &Record, taker: ClusterId) -> bool {
     let of = |held: &ClusterRecord| held.takes_place.as_ref().map(|place| place.of);
     let of = record.clusters.get(&taker).and_then(of).and_then(|of| record.clusters.get(&of));
     of.is_some_and(|of| of.aside.is_some_and(|aside| aside.to == taker))
 }
 
-/// What was made for a rollback goes, in the one change that lets the other one's clients in; what is kept aside stays that.
+/// Returns the change that abandons a rollback and readmits the old cluster's clients. A new fork is deleted, but a cluster that was kept
+/// aside stays so.
 fn give_up(taker: &ClusterRecord, operation: OperationId, why: String) -> ClusterChange {
     match taker.aside {
         Some(_) => ClusterChange::CancelPlace { operation, why },

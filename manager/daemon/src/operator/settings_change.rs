@@ -1,4 +1,4 @@
-//! Other Postgres settings for a cluster: checked on the leader's node, and what a restart is needed for.
+//! Checks a change of a cluster's Postgres settings on the leader's node, and finds the settings that need a restart.
 
 use super::context::NodeBackend;
 use crate::member::settings_check::{SettingsAnswer, SettingsQuestion};
@@ -44,8 +44,8 @@ impl NodeBackend {
         Ok(())
     }
 
-    /// Refuses settings with which Postgres would not start on that node, with Postgres' own words. A node of an earlier build, or one that
-    /// is away, is not asked: this one answers for it, if it has that Postgres.
+    /// Refuses settings with which Postgres would not start on `node`, and quotes Postgres' error. If that node is unreachable or runs an
+    /// older build, this node checks instead, provided that it has the same Postgres major version.
     pub(crate) async fn check_settings(
         &self,
         node: NodeId,
@@ -55,7 +55,7 @@ impl NodeBackend {
     ) -> Result<SettingsAnswer, Rejected> {
         let answer = self.ask_about_settings(node, member, major, spec).await?;
         match (spec.memory, answer.shared_memory) {
-            // The kernel would hold it below that for good, and it would crawl.
+            // With shared memory above the memory limit, the kernel would throttle Postgres permanently.
             (Some(memory), Some(shared)) if shared >= memory.0 => Err(Rejected::Invalid {
                 why: format!(
                     "Postgres would need {shared} of shared memory, but memory = {memory} must cover everything; \
@@ -103,14 +103,14 @@ impl NodeBackend {
         self.settings.check(&SettingsQuestion { member, ..question }).await.map_err(invalid)
     }
 
-    /// Of the settings that the spec would change, those that take effect only when members are restarted.
+    /// Returns the changed settings that take effect only when members are restarted.
     pub(crate) async fn settings_at_start(
         &self,
         cluster: &ClusterRecord,
         spec: &ClusterSpec,
     ) -> Result<BTreeSet<String>, Rejected> {
         refuse_apply_delay(&cluster.spec.settings, &spec.settings)?;
-        // What changed before and still waits is changed as well.
+        // Compare with the last proven settings, so that earlier changes that still wait for a restart count too.
         let before = cluster.unproven.as_ref();
         let before =
             before.map_or_else(|| cluster.spec.effective_settings(), |unproven| unproven.effective(&cluster.spec));
@@ -137,7 +137,7 @@ impl NodeBackend {
         Ok(differences.iter().map(|one| one.name).filter(at_start).map(str::to_string).collect())
     }
 
-    /// Whether members are to be restarted: not for settings that take effect without.
+    /// Checks the new settings. Returns `restart` if any of them needs a restart, and `None` otherwise.
     pub(crate) async fn checked_settings(
         &self,
         cluster: &ClusterRecord,

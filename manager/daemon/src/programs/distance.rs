@@ -1,4 +1,4 @@
-//! Measures the round trips from a joining host to the deployment's nodes, for a warning.
+//! Measures the round-trip times from a joining host to the deployment's nodes, and warns if they are too long for the configured timing.
 
 use futures::future::join_all;
 use pgstead_api::backend::Peer;
@@ -7,14 +7,14 @@ use pgstead_types::{NodeId, Tick};
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// The daemon measures the others later.
+/// The most nodes that `node join` measures. The daemon measures all nodes later.
 const PEERS_MAX: usize = 16;
-/// One slow handshake may be a lost packet or a busy host.
+/// How often a slow handshake is repeated, because one slow handshake may be a lost packet or a busy host.
 const ATTEMPTS: usize = 3;
-/// A node that is down delays the command by this.
+/// The time limit for a connection. A node that is down delays `node join` by this much.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// About the farthest node, if `timing` does not allow for it.
+/// Returns a warning about the farthest node, if its round-trip time is too long for `timing`.
 pub async fn warning(peers: &[Peer], me: NodeId, timing: &TimingConfig) -> Option<String> {
     let others = peers.iter().filter(|peer| peer.node != me).take(PEERS_MAX);
     let measured = join_all(others.map(async |peer| Some((round_trip(peer, timing).await?, &peer.host)))).await;
@@ -22,7 +22,7 @@ pub async fn warning(peers: &[Peer], me: NodeId, timing: &TimingConfig) -> Optio
     timing.check_round_trip(took).err().map(|why| format!("this host is too far from {host}: {why}"))
 }
 
-/// The time of TCP's handshake. It is repeated only while it is too long.
+/// Measures the time of a TCP handshake, and repeats it only while the result is too long.
 async fn round_trip(peer: &Peer, timing: &TimingConfig) -> Option<Duration> {
     let mut shortest = Duration::MAX;
     for _ in 0..ATTEMPTS {

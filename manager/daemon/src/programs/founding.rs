@@ -1,5 +1,5 @@
-//! `pgstead init` and `pgstead node join`: how a host becomes a node. Both write the node's keys and identity, whole or
-//! not at all, and leave the rest to the first start.
+//! `pgstead init` and `pgstead node join`, which make a host a node. Both write the node's keys and identity atomically, and leave the rest
+//! to the daemon's first start.
 
 use super::distance;
 use crate::host::config::NodeConfig;
@@ -43,14 +43,14 @@ fn check_new(layout: &Layout) -> anyhow::Result<()> {
     layout.ensure().context("cannot create the data directory; is data_dir on a writable disk and owned by this user?")
 }
 
-/// Makes this host the first node of a new deployment. Returns where the operator's profile is.
+/// Makes this host the first node of a new deployment. Returns the path of the operator's profile.
 pub fn init(config: &NodeConfig) -> anyhow::Result<PathBuf> {
     let layout = Layout::new(&config.data_dir);
     check_new(&layout)?;
     config.check_can_listen().map_err(anyhow::Error::msg)?;
     let deployment = DeploymentId::from_uuid(Uuid::now_v7());
     let node = NodeId::from_uuid(Uuid::now_v7());
-    // Fails early where Postgres is missing or broken.
+    // The result is unused: the call only fails early if Postgres is missing or broken.
     describe(config, node, WallTime::now())?;
     let ca = pki::make_ca(&pki::ca_name(deployment))?;
     let pair = pki::make_node(&ca, node, config.certified_hosts().iter().map(String::as_str))?;
@@ -67,7 +67,7 @@ pub fn init(config: &NodeConfig) -> anyhow::Result<PathBuf> {
             lease_ms: config.timing.lease_ms,
         },
     };
-    // The local address is for commands on this host, if its NAT does not lead back to it.
+    // Add the local address for commands on this host, in case its NAT does not route the public address back to it.
     let local = config.local_address().map(|address| address.to_string()).filter(|local| *local != config.host);
     let server = |host: &String| format!("https://{}", authority(host, config.port));
     let servers = [&config.host].into_iter().chain(&local).map(server).collect();
@@ -83,7 +83,7 @@ pub fn init(config: &NodeConfig) -> anyhow::Result<PathBuf> {
     };
     files::write_json(&layout.founding(), &founding)?;
     files::write_json(&layout.admin_profile(), &profile)?;
-    // Last: a node is there only with everything else in place.
+    // Write the identity last, because its existence marks the directory as a complete node.
     files::write_json(&layout.identity(), &identity)?;
     Ok(layout.admin_profile())
 }
@@ -140,7 +140,7 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
     )
 }
 
-/// Before the token is used up: nobody could reach a node there.
+/// Refuses a loopback address that other nodes could not reach, before the join token is used up.
 async fn check_host(host: &str, servers: &[String]) -> anyhow::Result<()> {
     let mut on_loopback = true;
     for server in servers {

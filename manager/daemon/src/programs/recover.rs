@@ -1,5 +1,5 @@
-//! `pgstead node recover-quorum`: with the daemon stopped, on a survivor of the permanent loss of most voters. It says what
-//! it is about to do, asks for the node's name, and only then rewrites the store of the record.
+//! `pgstead node recover-quorum`: recovers the record on a surviving node after most voters are permanently lost. The daemon must be
+//! stopped. The command shows its plan, asks for the node's name, and only then rewrites the record's store.
 
 use crate::host::config::NodeConfig;
 use crate::host::files;
@@ -116,7 +116,7 @@ fn join(
         return Ok(());
     }
     confirm(args, &config.name)?;
-    // Made aside and put in place whole: cut short, this node is still what it was.
+    // Create the new store under a temporary name and rename it, so that an interruption leaves this node unchanged.
     let new = file.with_extension("new");
     let _ = std::fs::remove_file(&new);
     start_anew(StoreAt::File(new.clone()), identity.node, identity.deployment, recovery)?;
@@ -148,7 +148,7 @@ fn survivors(seen: &StoreSeen, me: NodeId, lost: &BTreeSet<NodeId>) -> Vec<Strin
     nodes.filter(|node| node.id != me && !lost.contains(&node.id)).map(|node| node.name.clone()).collect()
 }
 
-/// What is about to be done, and how much could be missing.
+/// Describes the planned recovery, and how much of the record could be missing.
 fn describe(config: &NodeConfig, seen: &StoreSeen, me: NodeId, lost: &BTreeSet<NodeId>) -> String {
     let record = &seen.record;
     let names = |ids: &mut dyn Iterator<Item = NodeId>| ids.map(|id| name(record, id)).collect::<Vec<_>>().join(", ");
@@ -212,7 +212,7 @@ fn confirm(args: &RecoverArgs, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The store as it was stays beside it, for whoever has to look later.
+/// Saves a copy of the record's store beside it before the recovery, for later investigation.
 fn keep_copy(file: &Path, recovery: RecoveryId) -> anyhow::Result<()> {
     let copy = file.with_extension(format!("before-{}", recovery.short()));
     std::fs::copy(file, &copy).with_context(|| format!("cannot save a copy at {}", copy.display()))?;
@@ -225,7 +225,7 @@ fn sync_folder(file: &Path) -> anyhow::Result<()> {
     std::fs::File::open(folder)?.sync_all().context("cannot sync the record's directory")
 }
 
-/// For the record: the user and host that typed this.
+/// Returns the user and host that run this command, for the audit event in the record.
 fn who() -> String {
     let user = std::env::var("SUDO_USER").or_else(|_| std::env::var("USER")).unwrap_or_else(|_| "somebody".to_string());
     let host = std::fs::read_to_string("/etc/hostname").unwrap_or_default();

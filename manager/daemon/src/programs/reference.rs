@@ -6,7 +6,7 @@ use clap_complete::Shell;
 use std::path::Path;
 
 pub fn print_completions(mut command: Command, shell: Shell) -> anyhow::Result<()> {
-    // The generator panics if it cannot write.
+    // Generate into a buffer, because the generator panics if it cannot write.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "pgstead", &mut script);
     print!("{}", String::from_utf8_lossy(&script));

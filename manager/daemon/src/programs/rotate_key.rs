@@ -1,5 +1,5 @@
-//! `pgstead pool rotate-key`: makes a new key for the encrypted volumes of this host's pool. The daemon finds it by itself, gives it to
-//! what is there, and takes the old one away.
+//! `pgstead pool rotate-key`: creates a new key for the encrypted volumes of this host's pool. The daemon finds the key automatically, adds
+//! it to every volume and snapshot, and removes the old key from them.
 
 use crate::host::config::{NodeConfig, PoolConfig, PoolDriver};
 use anyhow::{Context, bail};

@@ -1,4 +1,4 @@
-//! What a look at the pool is worth telling a person.
+//! The findings about a pool's free space, its health, and its orphaned volumes.
 
 use pgstead_types::Finding;
 use pgstead_types::storage::{OrphanState, PoolSeen, PoolState, StorageSeen};

@@ -1,24 +1,25 @@
-//! When the driver is asked to bring what is encrypted up to the newest key: every minute, and at once again while there is more to do.
+//! The schedule and the findings of key rotation for a pool's encrypted volumes. It runs every minute, and continues until no volume is
+//! left.
 
 use pgstead_types::{Finding, Tick};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// It costs a run of LVM's program.
+/// How often the keys are checked. Each check runs LVM's `lvs`.
 const EVERY: Duration = Duration::from_secs(60);
-/// A volume that is being made or removed is another one a minute later.
+/// The most errors that key rotation reports. Volumes that are being created or removed change from minute to minute anyway.
 pub(super) const FAILS_TOLD: usize = 5;
-/// More than a pool has volumes and snapshots: what changes for ever is not to be run for ever.
+/// A bound on the rotations in one run, so that the loop always ends. A pool has fewer volumes and snapshots than this.
 pub(super) const ROUNDS_MAX: usize = 10_000;
 
-/// Of this run of the daemon.
+/// The state of a pool's key rotation since the daemon started.
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
     pub(super) tried: Option<Tick>,
     pub(super) seen: Seen,
 }
 
-/// What the driver said last, in words.
+/// The driver's last report about the keys, with its errors as text.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seen {
     pub(super) encrypted: usize,
@@ -26,7 +27,7 @@ pub(super) struct Seen {
     pub(super) pending: usize,
     pub(super) fails: Vec<String>,
     pub(super) locked: Vec<String>,
-    /// Why the driver said nothing.
+    /// The error, if the last call to the driver failed altogether.
     pub(super) failed: Option<String>,
     pub(super) headers_fail: Option<String>,
     pub(super) not_needed: Vec<PathBuf>,

@@ -1,5 +1,5 @@
-//! A pool that is not open yet. After a power failure LVM checks what it knows of a pool, which takes minutes where that is much; and a pool
-//! that cannot be used is tried again by itself. Nobody waits for either, and nobody may take what is in it for lost meanwhile.
+//! Opens a pool in the background, and retries if that fails. After a power failure, LVM's check of a large thin pool takes minutes.
+//! The daemon does not wait for that. Calls fail until the pool is open, so that no caller mistakes its volumes for lost.
 
 use crate::error_chain::chain;
 use crate::host::config::Pool;
@@ -16,11 +16,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 const AGAIN: Duration = Duration::from_secs(10);
-/// Whoever asks for something in the pool waits so long for it to open, which takes a second where all is well: other pools' members are
-/// asked for in every pool.
+/// How long a call waits for the pool to open, which normally takes a second. It is short, because a search for a volume asks every pool.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Opens a pool as it is configured.
+/// Opens the configured driver of a pool.
 async fn open(pool: Pool) -> anyhow::Result<Arc<dyn VolumeDriver>> {
     Ok(match pool {
         Pool::Dir(dir) => Arc::new(DirDriver::open(dir)?),
@@ -28,14 +27,14 @@ async fn open(pool: Pool) -> anyhow::Result<Arc<dyn VolumeDriver>> {
     })
 }
 
-/// How far the last attempt to open it has come.
+/// The state of the last attempt to open the pool.
 #[derive(Clone, Debug)]
 enum Attempt {
     Begun { at: Tick },
     Ended { at: Tick, why: Option<String> },
 }
 
-/// The driver of a pool that is being opened, until it is and from then on. Cheap to clone; all clones are the same.
+/// A driver that opens its pool in the background, and then forwards all calls to the real driver. All clones share the pool.
 #[derive(Clone, Debug)]
 pub struct LateDriver {
     name: String,
@@ -45,7 +44,7 @@ pub struct LateDriver {
 }
 
 impl LateDriver {
-    /// Begins to open it.
+    /// Starts opening the pool in the background.
     pub fn begin(name: &str, pool: Pool) -> Self {
         let late = Self::new(name, &pool);
         late.attempt(open(pool));
@@ -60,7 +59,7 @@ impl LateDriver {
     fn attempt(&self, opening: impl Future<Output = anyhow::Result<Arc<dyn VolumeDriver>>> + Send + 'static) {
         let late = self.clone();
         tokio::spawn(async move {
-            // One that panics has ended as well.
+            // Spawn again, so that a panic while opening counts as a failed attempt.
             let why = match tokio::spawn(opening).await {
                 Ok(Ok(opened)) => {
                     tracing::info!(pool = %late.name, "the pool is open");
@@ -74,7 +73,7 @@ impl LateDriver {
         });
     }
 
-    /// What comes of the attempt that is under way, or came of the last one; `None` when it takes longer than that.
+    /// Waits for the result of the current or last attempt to open the pool. Returns `None` after the timeout.
     pub async fn outcome(&self, patience: Duration) -> Option<Result<Arc<dyn VolumeDriver>, String>> {
         let mut last = self.last.subscribe();
         let ended = last.wait_for(|last| matches!(last, Attempt::Ended { .. }));
@@ -197,7 +196,7 @@ mod tests {
         let path = folder.path().join("pool");
         let pool = Pool::Dir(DirConfig::new(&path));
         let late = LateDriver::new("nvme", &pool);
-        // It is checked for as long as nobody says that it is done.
+        // Simulate LVM's check: the pool opens only when the test sends `done`.
         let (done, checked) = oneshot::channel::<()>();
         late.attempt(async move {
             checked.await?;

@@ -1,5 +1,5 @@
-//! When what a pool knows of itself is copied: soon after volumes or snapshots came or went, and daily. The driver does it, and says
-//! that nothing has changed where that is so.
+//! Schedules backups of a pool's metadata: soon after volumes or snapshots are created or removed, and daily. The driver takes the backup,
+//! and discards it if nothing has changed.
 
 use pgstead_types::storage::SnapshotSeen;
 use pgstead_types::{Bytes, Finding, SnapshotId, Tick, VolumeId};
@@ -7,13 +7,13 @@ use pgstead_volumes::Inventory;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Each reads all of the pool's metadata, and while it does, what is deleted gives no room back.
+/// The shortest interval between metadata backups. Each reads all metadata, and the thin pool frees no deleted blocks meanwhile.
 const SOON: Duration = Duration::from_secs(300);
 const AT_LEAST: Duration = Duration::from_secs(24 * 3600);
-/// A pool that is full for a while, or a disk that is, is told of by findings of its own.
+/// Failing metadata backups become a finding only after this time. A pool or disk that is briefly full has its own findings.
 const FAILS_LONG: Duration = Duration::from_secs(3600);
 
-/// What a copy would be needed for.
+/// The pool's size, volumes and snapshots. A change of any of them calls for a new metadata backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Contents {
     total: Bytes,
@@ -30,7 +30,7 @@ impl Contents {
         }
     }
 
-    /// The first copy is made as soon as there is something in the pool, and not minutes after one of nothing.
+    /// An empty pool is not backed up, so that the first volume gets a backup at once and not after the minimum interval.
     fn is_empty(&self) -> bool {
         self.volumes.is_empty() && self.snapshots.is_empty()
     }
@@ -40,11 +40,11 @@ impl Contents {
     }
 }
 
-/// Of this run of the daemon.
+/// The state of a pool's metadata backups since the daemon started.
 #[derive(Clone, Debug, Default)]
 pub struct Backups {
     tried: Option<Tick>,
-    /// What there was when the last one was made.
+    /// The pool's contents at the last successful backup.
     of: Option<Contents>,
     fails: Option<(Tick, String)>,
 }

@@ -1,5 +1,5 @@
-//! A pool of this node, looked at every now and then: how full it is, and what lies there that no member has. A volume is made
-//! and removed by its member's own task; here is only what such tasks cannot know of.
+//! Checks this node's pools periodically for free space and for volumes that belong to no member. A member's own task creates and removes
+//! its volume. This module does the work that needs a view of the whole pool.
 
 mod findings;
 mod keys;
@@ -30,10 +30,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
-/// A pool that was full has room again when it has had some for so long.
+/// A full pool counts as no longer full after it has had free space for this long.
 const ROOM_AGAIN: Duration = Duration::from_secs(10);
 
-/// Cheap to clone; all clones are the same.
+/// One pool of this node, with its driver and its last observed state. Cloning is cheap, and all clones share the state.
 #[derive(Clone)]
 pub struct Storage {
     pub volumes: Arc<dyn VolumeDriver>,
@@ -44,38 +44,39 @@ pub struct Storage {
     pub class: String,
     pub seen: Arc<Mutex<Seen>>,
     pub look: Arc<Notify>,
-    /// Something was found that was not before. All pools of a node have one.
+    /// Notified when the pool's observed state changes. All pools of a node share it.
     pub news: Arc<Notify>,
-    /// Copies of whole volumes: two at a time would each take the room that the other one has counted on.
+    /// Allows one copy of a whole volume at a time. Two concurrent copies would both count on the same free space.
     pub copies: Arc<AsyncMutex<()>>,
-    /// Where copies are kept of what the pool knows of itself.
+    /// The directory for backups of the pool's metadata and LUKS headers.
     pub backups: PathBuf,
 }
 
-/// What the last look found.
+/// The pool's state as of the last check.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
-    /// Counts the looks that found something out.
+    /// Counts the updates of this state, so that readers can detect a change.
     look: u64,
     storage: Option<StorageSeen>,
-    /// Why the last look came to nothing.
+    /// The error of the last check, if it failed.
     failed: Option<String>,
-    /// Of clusters whose snapshots are due and could not be taken, and why.
+    /// The clusters and members whose scheduled snapshot could not be taken, each with the error.
     not_taken: Vec<(ClusterId, MemberId, String)>,
-    /// How full the pool is for those who live there: rises at once, and falls after a while.
+    /// How full the pool counts for its members. The level rises at once, and falls only after a delay.
     fullness: Fullness,
-    /// Of members that stream, or lead.
+    /// The volumes of the members that stream or lead.
     settled: BTreeSet<VolumeId>,
-    /// Whose data is being copied now, for a snapshot that is a copy.
+    /// The member whose data is being copied now, for a snapshot in a directory pool.
     copying: Option<Copying>,
-    /// Why the last copies did not come to be.
+    /// The errors of recent snapshot copies that failed.
     failed_copies: BTreeMap<SnapshotId, String>,
     backups: Backups,
     keys: Keys,
 }
 
 impl Seen {
-    /// `begun` is the count of looks when this one began. It may have missed a snapshot that was taken or removed since.
+    /// Stores the result of a check. `begun` is the update count at its start. If the count has changed, the newer snapshots and orphans
+    /// stay.
     fn note_look(&mut self, begun: u64, mut found: StorageSeen) {
         if let Some(newer) = self.storage.take().filter(|_| self.look != begun) {
             (found.snapshots, found.orphans) = (newer.snapshots, newer.orphans);
@@ -84,21 +85,21 @@ impl Seen {
         (self.storage, self.failed) = (Some(found), None);
     }
 
-    /// What is told of the pool, which is `unseen` where no look has found anything yet.
+    /// Returns the pool's state to report. After a failed check the pool is unhealthy, and `unseen` stands in if no check ever succeeded.
     fn storage_or(&self, unseen: PoolSeen) -> Option<StorageSeen> {
         let Some(why) = &self.failed else { return self.storage.clone() };
         let nothing = StorageSeen { pool: unseen, others: Vec::new(), orphans: Vec::new(), snapshots: Vec::new() };
         let mut storage = self.storage.clone().unwrap_or(nothing);
-        // What was there is still told. Whether it is there now, nobody knows.
+        // Report the last known contents, but mark the pool as unhealthy, because they cannot be confirmed.
         storage.pool.state = PoolState::Unwell { why: why.clone() };
         Some(storage)
     }
 }
 
-/// Of one pool, over several looks. What fills it and goes would else limit clients and let them in by turns.
+/// A pool's fullness with hysteresis. Without it, short-lived data would restrict and readmit clients in quick succession.
 #[derive(Clone, Copy, Debug, Default)]
 struct Fullness {
-    /// `None` before the first look; then whether there is little room, `Some(false)`, or hardly any, `Some(true)`.
+    /// `None` before the first check. Then `Some(None)` if the pool has space, `Some(Some(false))` if full, `Some(Some(true))` if brimming.
     level: Option<Option<bool>>,
     lower_since: Option<Tick>,
 }
@@ -109,7 +110,7 @@ impl Fullness {
             PoolState::Fine | PoolState::NearlyFull { .. } => None,
             PoolState::Full { .. } => Some(false),
             PoolState::Brimming { .. } => Some(true),
-            // A fault makes no room.
+            // An unhealthy pool has not gained free space, so keep the level.
             PoolState::Unwell { .. } => return,
         };
         let Some(level) = self.level.filter(|level| seen < *level) else {
@@ -122,13 +123,13 @@ impl Fullness {
     }
 }
 
-/// A leader stays as limited as it is.
+/// Before the first check of a pool, a leader keeps its current restrictions for a full pool.
 fn trouble_before_a_look(of: &PostgresSeen) -> Option<Trouble> {
     let PostgresSeen::Primary(primary) = of else { return None };
     primary.read_only.then_some(Trouble::PoolFull { brimming: primary.access == ClientAccess::Holding })
 }
 
-/// A copy under way, for those who wait for it.
+/// The progress of a snapshot that is being copied, for the finding `copying`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Copying {
     cluster: ClusterId,

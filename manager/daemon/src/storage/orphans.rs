@@ -1,4 +1,4 @@
-//! Volumes that no member has: removed where a person says so, or where they hold nothing.
+//! Finds volumes that belong to no member. They are removed on an operator's request, or automatically if they are empty or in the trash.
 
 use super::Storage;
 use pgstead_types::record::Record;
@@ -22,9 +22,9 @@ pub enum RemoveError {
 }
 
 impl Storage {
-    /// Removes what holds nothing, or what was being removed already. Whether it did.
+    /// Deletes an orphan if it is empty or already in the trash. Returns whether it was deleted.
     pub(super) async fn clear(&self, orphan: &Orphan) -> Result<bool, VolumeError> {
-        // Looked at again: what came before this one may have taken hours.
+        // List the pool again, because deleting the previous orphan may have taken hours.
         let inventory = self.volumes.list().await?;
         let Some(record) = self.known() else { return Ok(false) };
         if !orphans(&record, self.consensus.node(), &inventory).contains(orphan) {
@@ -33,18 +33,18 @@ impl Storage {
         let tags = match &orphan.state {
             OrphanState::Whole { deployment, cluster, member, .. } => {
                 let in_use = *deployment != self.deployment || self.instances.has(*member);
-                // Made by the order of an old record, a moment before the new one came: nothing was ever written to it.
+                // An empty orphan was created from an outdated record just before the new record arrived, and was never written to.
                 if in_use || !is_empty(Path::new(&orphan.path)) {
                     return Ok(false);
                 }
-                // It was written to, then.
+                // A volume with snapshots has been written to, so keep it.
                 if self.volumes.snapshots().await?.iter().any(|snapshot| snapshot.of == orphan.id) {
                     return Ok(false);
                 }
                 VolumeTags { deployment: *deployment, cluster: *cluster, member: *member }
             }
             OrphanState::SetAside { .. } => {
-                // A removal takes whatever has the id: somebody may have put the volume back, or looks into a part of it.
+                // A removal deletes everything with this id. Skip it if an operator has restored the volume or is inspecting a part of it.
                 let unreadable =
                     |stray: &Stray| stray.id == orphan.id && matches!(stray.kind, StrayKind::Unreadable { .. });
                 if inventory.volumes.iter().any(|volume| volume.id == orphan.id)
@@ -54,7 +54,7 @@ impl Storage {
                 }
                 match set_aside_tags(&inventory, orphan) {
                     Some(Some(tags)) if tags.deployment == self.deployment => tags,
-                    // They go last: there is no data any more.
+                    // The tags are deleted last, so trash without tags has no data left.
                     Some(None) => VolumeTags {
                         deployment: self.deployment,
                         cluster: ClusterId::default(),
@@ -68,7 +68,7 @@ impl Storage {
         Ok(matches!(self.volumes.remove(orphan.id, &tags, Removal::Hard).await?, Removed::Deleted | Removed::NotThere))
     }
 
-    /// Removes a volume that no member has, because a person says so: out of the inventory at once, its data by and by.
+    /// Removes an orphaned volume on an operator's request. The volume moves into the trash at once, and its data is deleted later.
     pub async fn remove(&self, id: VolumeId) -> Result<(), RemoveError> {
         let inventory = self.volumes.list().await?;
         let all = orphans(&self.consensus.record(), self.consensus.node(), &inventory);
@@ -94,7 +94,7 @@ impl Storage {
                 "volume {id} is still in use on this node; try again in a moment"
             )));
         }
-        // Its snapshots go with it.
+        // The volume's snapshots are deleted with it, so refuse if a fork still needs one of them.
         let taken = self.volumes.snapshots().await?;
         let fork = taken.iter().filter(|snapshot| snapshot.of == id).find_map(|snapshot| self.fork_of(snapshot.id));
         if let Some(fork) = fork {
@@ -116,7 +116,7 @@ impl Storage {
     }
 }
 
-/// Those of what is set aside there: `None` where nothing is, and none inside where they are gone.
+/// Returns the tags of an orphan in the trash. The result is `None` if it is not in the trash, and `Some(None)` if its tags are gone.
 fn set_aside_tags(inventory: &Inventory, orphan: &Orphan) -> Option<Option<VolumeTags>> {
     let stray = inventory.strays.iter().find(|stray| stray.path.to_str() == Some(&orphan.path))?;
     match &stray.kind {
@@ -129,7 +129,7 @@ fn is_empty(folder: &Path) -> bool {
     std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none())
 }
 
-/// What no member of the record has on this node.
+/// Returns the pool's volumes that belong to no member that the record has on this node.
 pub(super) fn orphans(record: &Record, node: NodeId, inventory: &Inventory) -> Vec<Orphan> {
     let held: BTreeSet<VolumeId> = record.held_on(node).map(|(_, member)| member.volume).collect();
     let whole = inventory.volumes.iter().map(|volume| {
@@ -139,7 +139,7 @@ pub(super) fn orphans(record: &Record, node: NodeId, inventory: &Inventory) -> V
     });
     let strays = inventory.strays.iter().filter_map(|stray| {
         let state = match &stray.kind {
-            // Being made, or cleared when the pool is opened next: it never held data.
+            // An unfinished volume is being created, or is deleted when the pool is next opened. No member has used it.
             StrayKind::Unfinished => return None,
             StrayKind::SetAside { tags } => OrphanState::SetAside { member: tags.map(|tags| tags.member) },
             StrayKind::Unreadable { why } => OrphanState::Unreadable { why: why.clone() },

@@ -1,5 +1,5 @@
-//! All pools of this node: which of them a volume is in, and which one a new volume goes to. A volume is in one of them for as long as
-//! it is there; what cannot be read may have it.
+//! All pools of this node. Finds the pool that has a volume, and chooses the pool for a new volume. A volume never changes its pool.
+//! A volume that is not found may be in a pool that cannot be read.
 
 use super::snapshots::SnapshotError;
 use super::{RemoveError, SnapshotRequest, Storage};
@@ -15,12 +15,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-/// Cheap to clone; all clones are the same.
+/// All pools of this node. Cloning is cheap, and all clones share the state.
 #[derive(Clone)]
 pub struct Pools {
-    /// At least one, in the order in which they are configured.
+    /// The pools in the order of the configuration. There is at least one.
     pools: Arc<[Storage]>,
-    /// Where volumes were found, as places among the pools.
+    /// The index of the pool in which each volume was found.
     homes: Arc<Mutex<BTreeMap<VolumeId, usize>>>,
 }
 
@@ -37,7 +37,7 @@ impl Pools {
         self.homes.lock().expect("nothing panics while it holds where volumes are")
     }
 
-    /// Something was found in one of them that was not before.
+    /// Returns the signal that the observed state of some pool has changed.
     pub fn news(&self) -> &Notify {
         &self.first().news
     }
@@ -50,8 +50,8 @@ impl Pools {
         }
     }
 
-    /// The pool that a volume is in, asking all of them where that is not known. With several, what is in none of those that can be
-    /// read may be in the others: that is an error.
+    /// Finds the pool that has a volume, and lists all pools if that is not known yet. Returns an error if the volume is not found and some
+    /// pool cannot be read, because that pool may have it.
     async fn find(&self, id: VolumeId) -> Result<Option<&Storage>, VolumeError> {
         if let Some(home) = self.home(id) {
             return Ok(Some(home));
@@ -91,14 +91,14 @@ impl Pools {
         }
     }
 
-    /// Makes a volume reachable, in whichever pool it is; `None` when it is in none.
+    /// Opens a volume in the pool that has it. Returns `None` if no pool has it.
     pub async fn open(&self, id: VolumeId) -> Result<Option<Volume>, VolumeError> {
         let Some(home) = self.find(id).await? else { return Ok(None) };
         let opened = home.volumes.open(id).await?;
         if opened.is_some() || self.pools.len() == 1 {
             return Ok(opened);
         }
-        // It was there, and may be in another one now.
+        // The volume is no longer in its known pool, so search all pools again.
         self.homes().remove(&id);
         match self.find(id).await? {
             Some(home) => home.volumes.open(id).await,
@@ -106,7 +106,7 @@ impl Pools {
         }
     }
 
-    /// Where a volume is made, or was made already.
+    /// Chooses the pool for a new volume, or returns the pool in which the volume exists already.
     pub async fn for_new(&self, id: VolumeId, class: Option<&str>) -> Result<Result<&Storage, Refusal>, VolumeError> {
         if self.pools.len() > 1
             && let Some(home) = self.find(id).await?
@@ -120,13 +120,13 @@ impl Pools {
             let has = has.into_iter().collect::<Vec<_>>().join(", ");
             return Ok(Err(Refusal::NoPoolOfClass { class: class.to_string(), has }));
         }
-        // By the looks; before the first ones, the first of the class.
+        // Choose by the pools' last checks. Before the first checks, use the first pool of the class.
         let best = self.seen().and_then(|seen| seen.pool_for(Some(class)).map(|pool| pool.name.clone()));
         let chosen = of_class.clone().find(|pool| best.as_ref() == Some(&pool.pool)).or_else(|| of_class.next());
         Ok(Ok(chosen.expect("there is one of the class")))
     }
 
-    /// Where a volume is made of a snapshot, which is where that is; `None` where it is in none.
+    /// Returns the pool for a fork's volume, which is the pool that has the snapshot. Returns `None` if no pool has it.
     pub async fn for_fork(&self, id: VolumeId, from: SnapshotId) -> Result<Option<&Storage>, VolumeError> {
         if let [only] = &*self.pools {
             return Ok(Some(only));
@@ -145,7 +145,7 @@ impl Pools {
         failed.map_or(Ok(None), Err)
     }
 
-    /// Removes it from whichever pool has it or what is left of it.
+    /// Removes a volume, or its remains, from every pool that has it.
     pub async fn remove_volume(&self, id: VolumeId, tags: &VolumeTags, how: Removal) -> Result<Removed, VolumeError> {
         let (mut all, mut failed) = (Removed::NotThere, None);
         for pool in self.pools.iter() {
@@ -160,7 +160,7 @@ impl Pools {
         failed.map_or(Ok(all), Err)
     }
 
-    /// What is left of a volume that was not there a moment ago.
+    /// Returns what remains in any pool of a volume that an earlier lookup did not find.
     pub async fn left_of(&self, id: VolumeId) -> Result<Left, VolumeError> {
         let mut all = Left::Nothing;
         for pool in self.pools.iter() {
@@ -173,24 +173,24 @@ impl Pools {
         Ok(all)
     }
 
-    /// Whether the volume cannot outgrow its size.
+    /// Returns whether the volume's pool enforces the volume's size.
     pub fn limits_size(&self, id: VolumeId) -> bool {
         let limits = |home: &Storage| home.volumes.support(Capability::SizeLimit) == Support::Offered;
         self.home(id).is_some_and(limits)
     }
 
-    /// Whether volumes where this one is can have their log apart.
+    /// Returns whether the pool of this volume supports separate WAL volumes.
     pub fn keeps_log_apart(&self, id: VolumeId) -> Support {
         let support = |home: &Storage| home.volumes.support(Capability::WalPart);
         self.home(id).map_or(Support::Offered, support)
     }
 
-    /// Whether a volume can grow in any of them.
+    /// Returns whether any pool of this node can extend its volumes.
     pub fn may_extend(&self) -> bool {
         self.pools.iter().any(|pool| pool.volumes.support(Capability::Extend) == Support::Offered)
     }
 
-    /// What the looks mean for a member whose volume that is.
+    /// Returns the trouble that a full pool causes for the member on this volume, if any.
     pub fn trouble(&self, volume: VolumeId, of: &PostgresSeen) -> Option<Trouble> {
         match self.home(volume) {
             Some(home) => home.trouble(of),
@@ -198,7 +198,7 @@ impl Pools {
         }
     }
 
-    /// Room in the volume's pool, by its last look.
+    /// Returns the free space in the volume's pool, as of the last check.
     pub fn free(&self, volume: VolumeId) -> Option<Bytes> {
         self.home(volume)?.free()
     }
@@ -228,7 +228,7 @@ impl Pools {
         home.unwrap_or(self.first()).snapshot(asked).await
     }
 
-    /// Deletes one, because a person says so; whether it was there.
+    /// Deletes a snapshot on an operator's request, and returns whether it existed.
     pub async fn remove_snapshot(&self, id: SnapshotId) -> Result<bool, SnapshotError> {
         let mut failed = None;
         for pool in self.pools.iter() {
@@ -241,7 +241,7 @@ impl Pools {
         failed.map_or(Ok(false), Err)
     }
 
-    /// Removes a volume that no member has, because a person says so.
+    /// Removes an orphaned volume on an operator's request.
     pub async fn remove(&self, id: VolumeId) -> Result<(), RemoveError> {
         let mut failed = None;
         for pool in self.pools.iter() {
@@ -257,13 +257,13 @@ impl Pools {
         Err(failed.unwrap_or(RemoveError::NoOrphan(id)))
     }
 
-    /// How many looks there were, and what the last ones found where that is more than so many.
+    /// Returns the pools' total update count, and their state if that count is higher than the given one.
     pub fn seen_since(&self, look: u64) -> (u64, Option<StorageSeen>) {
         let all = self.pools.iter().map(|pool| pool.held().look).sum();
         (all, self.seen().filter(|_| all > look))
     }
 
-    /// Once each of them was looked at.
+    /// Returns the combined state of all pools, or `None` until each has been checked once.
     fn seen(&self) -> Option<StorageSeen> {
         let all: Option<Vec<StorageSeen>> = self.pools.iter().map(Storage::seen).collect();
         StorageSeen::of_all(all?)
@@ -273,7 +273,7 @@ impl Pools {
         self.pools.iter().flat_map(Storage::findings).collect()
     }
 
-    /// Looks at all of them until `stop`.
+    /// Checks all pools periodically until `stop`.
     pub async fn run(self, stop: watch::Receiver<bool>) {
         let mut looks: JoinSet<()> = self.pools.iter().map(|pool| pool.clone().run(stop.clone())).collect();
         while looks.join_next().await.is_some() {}

@@ -1,5 +1,5 @@
-//! Snapshots of this node's volumes: asked for, by schedule, and for forks; taken by the storage, or as a copy of a running Postgres
-//! where the storage takes none. What the storage takes of data and log one after the other is kept only if the two fit together.
+//! Takes snapshots of this node's volumes: on request, on schedule, for forks and before rewinds. If the storage has no snapshots, the
+//! running Postgres is copied. Snapshots of a data volume and its WAL volume are kept only if the WAL covers the data.
 
 use super::{Copying, Storage, orphans};
 use pgstead_types::record::{ClusterRecord, EpochConfig, MemberRecord, Record};
@@ -13,30 +13,30 @@ use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 use uuid::Uuid;
 
-/// What a rewind took away can be looked at for so long.
+/// How long the snapshot from before a rewind is kept, so that an operator can inspect the discarded commits.
 const KEPT_BEFORE_REWIND: Duration = Duration::from_secs(24 * 3600);
 const KEPT_OF_A_VOLUME: usize = 2;
 const FAILED_COPIES_KEPT: usize = 100;
-/// It takes less than a second, and checkpoints that remove log in such a time do not come one after the other.
+/// Attempts to get matching snapshots of data and WAL. Each takes under a second, and checkpoints that remove WAL do not come that often.
 const TRIES: usize = 5;
 
-/// What the controller asks a node for.
+/// The controller's request to a node for a snapshot.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct SnapshotRequest {
     pub id: SnapshotId,
     pub cluster: ClusterId,
     pub member: MemberId,
-    /// For so many seconds; for ever if absent. Counted by the clock of the node that has it.
+    /// The snapshot's lifetime in seconds, by the clock of its node. Without it the snapshot never expires.
     pub keep_s: Option<u64>,
-    /// A cluster is to be made from it.
+    /// The snapshot is taken for a fork.
     #[serde(default)]
     pub fork: bool,
-    /// Not what the member has, but this volume that it had, and that no member has.
+    /// An orphaned volume that the member once had, to snapshot instead of the member's current volume.
     #[serde(default)]
     pub orphan: Option<VolumeId>,
 }
 
-/// Why there is no snapshot.
+/// Why a snapshot was not taken or removed.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     #[error("{0}")]
@@ -45,7 +45,7 @@ pub enum SnapshotError {
     Volume(#[from] VolumeError),
 }
 
-/// Nobody is told of a copy that has ended, however it has.
+/// Clears the progress of a snapshot copy when dropped, however the copy ended.
 struct ToldOf<'a>(&'a Storage);
 
 impl Drop for ToldOf<'_> {
@@ -55,16 +55,16 @@ impl Drop for ToldOf<'_> {
 }
 
 impl Storage {
-    /// Keeps what a volume holds before that is rewritten in place. Repeated with its id, it is the one that there is.
+    /// Takes a snapshot of a member's volume before `pg_rewind` overwrites it. Repeating the call with the same id changes nothing.
     pub async fn keep_before_rewind(&self, id: SnapshotId, member: &MemberRecord) -> Result<(), SnapshotError> {
         let of = member.volume;
-        // What takes a copy is no better than a copy on the volume itself, which is known to the room that it takes.
+        // Refuse if the snapshot would be a file copy. A safety copy on the volume itself is as good, and its space is accounted for.
         if let Support::Unsupported { why } = self.volumes.support(Capability::Snapshot) {
             return Err(SnapshotError::Refused(why.to_string()));
         }
         let expires = Some(WallTime::now().plus(KEPT_BEFORE_REWIND));
         let new = NewSnapshot { id, of, why: SnapshotWhy::Rewind, expires };
-        // Whoever waits may be told to do something else, and half of a snapshot would stay.
+        // Spawn the work, because the member's task may be cancelled, which would leave half a snapshot.
         let (storage, whose) = (self.clone(), member.id);
         let taken = tokio::spawn(async move { storage.fitting(new, whose).await });
         match taken.await.map_err(|error| SnapshotError::Refused(error.to_string()))?? {
@@ -83,7 +83,7 @@ impl Storage {
         }
     }
 
-    /// Whether a member is where a rewind was to bring it: what was kept before that may go.
+    /// Records whether a volume's member streams or leads again. The snapshots from before its rewinds may then be removed.
     pub fn note_settled(&self, of: VolumeId, settled: bool) {
         let mut seen = self.held();
         match settled {
@@ -92,8 +92,8 @@ impl Storage {
         }
     }
 
-    /// What was kept before rewinds and goes now: of members that are back, when its time is over, when there are newer ones, or as soon
-    /// as the pool needs the room; of others where the pool has none left and somebody else has what they had.
+    /// Returns the snapshots from before rewinds that can be removed. A healthy member's snapshot goes when it expires, when newer ones
+    /// exist, or when the pool is nearly full. Any other goes only if the pool is full and other members have the cluster's data.
     pub(super) fn kept_in_vain(&self, storage: &StorageSeen, now: WallTime) -> Vec<SnapshotId> {
         let settled = self.held().settled.clone();
         let record = self.consensus.record();
@@ -111,7 +111,7 @@ impl Storage {
         rewound().filter(goes).map(|held| held.id).collect()
     }
 
-    /// By the specs of the clusters that are led from here. A leader that is new takes its first at once: there is none of its own yet.
+    /// Takes the scheduled snapshots of the leaders on this node. A new leader has no snapshot of its own, so its first is due at once.
     pub(super) async fn take_what_is_due(&self, all: Vec<Due>, now: WallTime) {
         let mut not_taken = Vec::new();
         for due in all {
@@ -130,7 +130,7 @@ impl Storage {
         self.news.notify_one();
     }
 
-    /// Takes a snapshot of a member's volume. Repeated with its id, it says what there is.
+    /// Takes a snapshot of a member's volume. Repeating the request with the same id returns the existing snapshot.
     pub async fn snapshot(&self, asked: SnapshotRequest) -> Result<SnapshotSeen, SnapshotError> {
         if let Some(volume) = asked.orphan {
             return self.snapshot_of_orphan(asked, volume).await;
@@ -155,7 +155,7 @@ impl Storage {
         Ok(snapshot)
     }
 
-    /// Nothing runs on it, so that it holds still.
+    /// Takes a snapshot of an orphaned volume. No Postgres runs on it, so its files do not change during a copy.
     async fn snapshot_of_orphan(&self, asked: SnapshotRequest, of: VolumeId) -> Result<SnapshotSeen, SnapshotError> {
         let inventory = self.volumes.list().await?;
         let all = orphans::orphans(&self.consensus.record(), self.consensus.node(), &inventory);
@@ -207,18 +207,17 @@ impl Storage {
         self.held().copying = Some(Copying { cluster, member, percent });
     }
 
-    /// One copy at a time.
+    /// Waits for the lock that allows one copy of a whole volume at a time.
     pub async fn copy_turn(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.copies).lock_owned().await
     }
 
-    /// Goes on to its end, also when nobody waits for it any more.
+    /// Takes a snapshot on its own task, so that it completes even if the caller drops the future.
     async fn taken(&self, new: NewSnapshot, member: MemberId) -> Result<SnapshotSeen, SnapshotError> {
         let storage = self.clone();
         let taken = tokio::spawn(async move {
             let (id, turn) = (new.id, storage.copy_turn().await);
-            // Asked for twice, it is there for the second one, or has failed for it as well: a copy is not begun anew for whoever has
-            // not heard how it ended.
+            // A repeated request gets the result of the first. A failed copy is not started again for a caller that missed the error.
             if let Some(why) = storage.held().failed_copies.get(&id) {
                 return Err(SnapshotError::Refused(why.clone()));
             }
@@ -229,8 +228,8 @@ impl Storage {
         taken.await.map_err(|error| SnapshotError::Refused(error.to_string()))?
     }
 
-    /// Where the log is apart its snapshot is later than that of the data, and a checkpoint in between may have removed log that the
-    /// data needs. Such a snapshot is taken again.
+    /// Takes a snapshot whose WAL covers its data. A separate WAL volume is snapshotted after the data, and a checkpoint in between may
+    /// remove WAL that the data needs. Such a snapshot is discarded and taken again.
     async fn fitting(&self, new: NewSnapshot, member: MemberId) -> Result<Snapshotted, SnapshotError> {
         for _ in 0..TRIES {
             let needed = self.instances.wal_needed(member).await.map_err(SnapshotError::Refused)?;
@@ -239,7 +238,7 @@ impl Storage {
                 other => return Ok(other),
             };
             let fits = match needed {
-                // There was no data to be recovered.
+                // The volume has no data that needs WAL for recovery.
                 None => Ok(true),
                 Some(needed) => self.instances.still_has_wal(member, &needed).await,
             };
@@ -263,7 +262,7 @@ impl Storage {
         };
         match self.fitting(new, member).await? {
             Snapshotted::Made(snapshot) | Snapshotted::ToCheck(snapshot) => taken(snapshot),
-            // Storage cannot copy what is written to meanwhile; whoever knows Postgres can.
+            // The driver cannot snapshot a volume in use, so copy the running Postgres into the snapshot's directory.
             Snapshotted::ToFill(ToFill { into, .. }) => {
                 let free = self.volumes.usage().await?.free;
                 let cluster = self
@@ -309,12 +308,12 @@ impl Storage {
         }
     }
 
-    /// A cluster that is being made of the snapshot.
+    /// Returns the name of a cluster that is being forked from this snapshot, if any.
     pub(super) fn fork_of(&self, id: SnapshotId) -> Option<String> {
         self.consensus.record().forks_of(id).next().map(|fork| fork.spec.name.clone())
     }
 
-    /// Removes a snapshot that was taken for a fork which has been made. One that cannot be goes when its time is over.
+    /// Removes a snapshot that was taken for a fork, once the fork exists. If the removal fails, the snapshot expires later.
     pub async fn discard_used(&self, id: SnapshotId) {
         let removed = async {
             let taken = self.volumes.snapshots().await?;
@@ -336,7 +335,7 @@ impl Storage {
         }
     }
 
-    /// Deletes one of this node, because a person says so; whether it was there.
+    /// Deletes a snapshot in this pool on an operator's request, and returns whether it existed.
     pub async fn remove_snapshot(&self, id: SnapshotId) -> Result<bool, SnapshotError> {
         if let Some(fork) = self.fork_of(id) {
             let why =
@@ -353,12 +352,12 @@ impl Storage {
 }
 
 pub(super) fn expired(snapshots: &[SnapshotSeen], now: WallTime) -> Vec<SnapshotId> {
-    // Whoever knows whether its member is well again removes the others.
+    // Snapshots from before rewinds are not removed here, because their removal depends on the member's health.
     let by_time = snapshots.iter().filter(|seen| seen.why != SnapshotWhy::Rewind);
     by_time.filter(|seen| seen.expires.is_some_and(|at| at <= now)).map(|seen| seen.id).collect()
 }
 
-/// A snapshot that it is time for.
+/// A scheduled snapshot that is due.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Due {
     cluster: ClusterId,
@@ -382,14 +381,14 @@ pub(super) fn due(record: &Record, node: NodeId, taken: &[SnapshotSeen], now: Wa
     led.filter(|(due, every)| is_time(of_it(due), *every, now)).map(|(due, _)| due).collect()
 }
 
-/// A leader that counts, and that acknowledges with others.
+/// Returns whether other members have the cluster's data: the leader is confirmed, and has not fallen back to committing without a standby.
 fn others_have_it(cluster: &ClusterRecord) -> bool {
     let alone = |config: &EpochConfig| config.commits_without_standby() && !config.asynchronous;
     cluster.is_confirmed() && cluster.config().is_some_and(|config| !alone(config))
 }
 
 fn is_time(taken: impl Iterator<Item = WallTime>, every: Duration, now: WallTime) -> bool {
-    // One from the future is of a clock that was put back since. It counts for nothing, and goes in its own time.
+    // Ignore snapshots from the future, which were taken before the clock was set back. They still expire normally.
     taken.filter(|at| *at <= now).max().is_none_or(|last| last.plus(every) <= now)
 }
 

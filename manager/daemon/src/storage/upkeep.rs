@@ -1,4 +1,4 @@
-//! Backs up a pool's metadata, and gives its volumes the newest key.
+//! Starts the backups of a pool's metadata and the key rotation of its volumes when they are due.
 
 use super::Storage;
 use super::keys::{FAILS_TOLD, ROUNDS_MAX, Seen};

@@ -1,4 +1,4 @@
-//! Looks at a pool regularly, and does what is due there.
+//! The loop that checks a pool periodically, extends it, and starts the snapshots, removals and metadata backups that are due.
 
 use super::findings::findings;
 use super::metadata_backups::Contents;
@@ -18,20 +18,20 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// A look costs one or two calls of LVM's programs, and a pool fills within minutes at the fastest.
+/// How often a pool is checked. A check runs one or two LVM commands, and a pool takes at least minutes to fill up.
 const LOOK: Duration = Duration::from_secs(10);
-/// A snapshot that is due and could not be taken is tried again after that: where it is a copy, each attempt may cost one.
+/// The delay before a failed scheduled snapshot is tried again. In a directory pool, each attempt may cost a full copy.
 const TAKE_AGAIN: Duration = Duration::from_secs(60);
-/// What was found for the first time may be about to have a member, or about to go; and what fills may be full soon.
+/// The shorter interval for a pool that is filling up, or that has a new orphan candidate which may soon get a member or be removed.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
 impl Storage {
-    /// Room in the pool, by the last look.
+    /// Returns the pool's free space as of the last check.
     pub fn free(&self) -> Option<Bytes> {
         self.held().storage.as_ref().map(|seen| seen.pool.free)
     }
 
-    /// What the looks mean for a member that lives there. Before the first one its leader stays as limited as it is.
+    /// Returns the trouble that a full pool causes for a member in it. Before the first check, a leader keeps its current restrictions.
     pub fn trouble(&self, of: &PostgresSeen) -> Option<Trouble> {
         let brimming = match (self.held().fullness.level, of) {
             (Some(level), _) => level?,
@@ -40,7 +40,7 @@ impl Storage {
         Some(Trouble::PoolFull { brimming })
     }
 
-    /// By the last look; `None` before the first.
+    /// Returns the pool's state as of the last check, or `None` before the first check.
     pub(super) fn seen(&self) -> Option<StorageSeen> {
         let unseen = PoolSeen {
             name: self.pool.clone(),
@@ -83,19 +83,19 @@ impl Storage {
             .collect()
     }
 
-    /// Looks until `stop`.
+    /// Checks the pool periodically until `stop`.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut candidates = BTreeSet::new();
-        // A deletion may take hours, and what is known of the pool must not grow old meanwhile.
+        // Deletions run as a separate task. They may take hours, and the pool's checks must continue meanwhile.
         let mut clearing: Option<JoinHandle<()>> = None;
-        // So may a copy, where a snapshot is one.
+        // Scheduled snapshots run as a separate task, because a snapshot in a directory pool is a long copy.
         let mut taking: Option<JoinHandle<()>> = None;
         let mut take_from = Tick::now();
-        // And the reading of a large pool's metadata.
+        // Metadata backups run as a separate task, because reading a large pool's metadata is slow.
         let mut backing_up: Option<JoinHandle<()>> = None;
         let mut tending_keys: Option<JoinHandle<()>> = None;
         loop {
-            // What it takes meanwhile, the look may not see.
+            // Note a running snapshot task before the check. The check may miss its snapshot, which would then seem due again.
             let takes = taking.as_ref().is_some_and(|taking| !taking.is_finished());
             let begun = self.held().look;
             let found = match self.look_once(&mut candidates).await {
@@ -105,7 +105,7 @@ impl Storage {
                     let (orphans, mut expired) = (storage.orphans.clone(), expired(&storage.snapshots, now));
                     expired.extend(self.kept_in_vain(&storage, now));
                     let mut due = due(&self.consensus.record(), self.consensus.node(), &storage.snapshots, now);
-                    // The others are in other pools of this node.
+                    // Keep only this pool's volumes. The other due snapshots belong to other pools of this node.
                     due.retain(|due| contents.has(due.volume));
                     self.back_up_when_due(contents, &mut backing_up);
                     {
@@ -160,7 +160,8 @@ impl Storage {
         }
     }
 
-    /// Tells of orphans that `candidates` has from the look before, and puts those of this one there.
+    /// Checks the pool once. An orphan is reported only if the previous check found it too. `candidates` carries the orphans between
+    /// checks.
     async fn look_once(
         &self,
         candidates: &mut BTreeSet<(VolumeId, String)>,
@@ -180,7 +181,7 @@ impl Storage {
             }
         }
         let Look { usage, inventory, snapshots, .. } = look;
-        // The record after the inventory: whatever was made by its order is in it.
+        // Read the record after the inventory, so that the record knows every volume that was created for it.
         let mut orphans = match self.known() {
             Some(record) => {
                 let mut orphans = orphans(&record, self.consensus.node(), &inventory);
@@ -189,7 +190,7 @@ impl Storage {
                 *candidates = found;
                 orphans
             }
-            // Nobody can say more than was known.
+            // The record may be outdated, so keep the previous list of orphans.
             None => self.held().storage.as_ref().map(|seen| seen.orphans.clone()).unwrap_or_default(),
         };
         orphans.truncate(ORPHANS_MAX);
@@ -211,7 +212,7 @@ impl Storage {
         Ok((StorageSeen { pool, others: Vec::new(), orphans, snapshots }, contents))
     }
 
-    /// The record, while it can be taken for the present one.
+    /// Returns the record if it can be assumed to be current, which needs a deployment and a known Raft leader.
     pub(super) fn known(&self) -> Option<Arc<Record>> {
         let record = self.consensus.record();
         (record.deployment.is_some() && self.consensus.leadership().leader.is_some()).then_some(record)
@@ -252,7 +253,7 @@ impl Storage {
         }
     }
 
-    /// Whoever has changed something sees it at once, and the next look sees it again.
+    /// Updates the observed state after a change, so that it is visible before the next check confirms it.
     pub(super) fn change_seen(&self, change: impl FnOnce(&mut StorageSeen)) {
         let mut seen = self.held();
         if let Some(storage) = &mut seen.storage {

@@ -1,4 +1,4 @@
-//! On the controller: begins the drills that are due, one at a time, and records how drills and failed restores have ended.
+//! On the controller: starts the restore drills that are due, one at a time, and records the results of drills and failed restores.
 
 use crate::backups::status::reported;
 use crate::operator::context::NodeBackend;
@@ -13,9 +13,9 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A drill on a host that is silent for so long has failed. Retention waits while it lasts.
+/// A restore drill fails if its host is unreachable this long. Retention of the source's backups waits while the drill lasts.
 const LOST_AFTER: Duration = Duration::from_mins(10);
-/// After a drill that could not begin.
+/// The delay before a restore drill that could not start is tried again.
 const RETRY: Duration = Duration::from_secs(60);
 
 fn is_due(record: &Record, seen: &ArchiveSeen) -> bool {
@@ -98,7 +98,7 @@ impl NodeBackend {
         let due = reported(&record, &view.observed, now).into_iter().filter(|seen| is_due(&record, seen));
         let due: Vec<_> = due.map(|seen| (seen.cluster, seen.repository)).collect();
         self.drills.0.send_modify(|refused| refused.retain(|key, _| due.contains(key)));
-        // A drill whose host is lost must not hold up all later ones.
+        // Count only drills on reachable hosts, so that a drill on a lost host does not block all later drills.
         let runs = |cluster: &ClusterRecord| {
             cluster.is_drill()
                 && cluster.deleted().is_none()

@@ -1,5 +1,5 @@
-//! The clusters in a repository, with their names and restorable times. Each rollback and each restore makes a cluster with a new
-//! id, so one name can stand for several.
+//! Lists the clusters in a repository, with their names and restorable times. Each rollback and each restore creates a cluster with a new
+//! id, so several clusters can have had the same name.
 
 use crate::backups::thread::blocking;
 use anyhow::anyhow;
@@ -11,14 +11,15 @@ use pgstead_types::{ClusterId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// For all clusters of a repository together. It comes on top of the time that the same request has spent on its own cluster.
+/// The time limit for listing all clusters of a repository. The same request may already have spent time on its own cluster.
 const LIST_TIME_MAX: Duration = Duration::from_secs(20);
-/// Each listing takes a thread.
+/// How many archives are listed in parallel. Each listing takes a thread.
 const LISTINGS_MAX: usize = 8;
-/// Clusters that one message names.
+/// The most clusters that one message lists.
 const NAMED_MAX: usize = 8;
 
-/// Oldest first: ids are UUIDs of version 7. With `called`, only the clusters that have had that name.
+/// Lists a repository's clusters, oldest first, because ids are version 7 UUIDs. With `called`, lists only clusters that have had that
+/// name.
 pub async fn list(
     record: &Record,
     repository: &RepositoryRecord,
@@ -31,7 +32,7 @@ pub async fn list(
     pairs.into_iter().for_each(|(id, name)| names.entry(id).or_default().push(name));
     names.retain(|_, names| called.is_none_or(|called| names.iter().any(|name| name == called)));
     let mut listings = Vec::new();
-    // Newest first, in case the time does not suffice for all.
+    // List the newest clusters first, in case the time runs out.
     for (id, names) in names.into_iter().rev() {
         let present = record.clusters.get(&id).map(|cluster| cluster.spec.name.clone());
         listings.push(describe(opened.archive(id), present, names, until));
@@ -67,7 +68,8 @@ async fn before<T: Send + 'static>(
     }
 }
 
-/// For a refusal: the other clusters that have had this name, with their restorable times. `None` if none is found.
+/// Describes the other clusters that have had this name, with their restorable times, for an error message. Returns `None` if there are
+/// none.
 pub async fn namesakes(record: &Record, name: &str, only: Option<&str>, own: Option<ClusterId>) -> Option<String> {
     let repositories: Vec<_> =
         record.repositories.values().filter(|held| only.is_none_or(|only| only == held.name)).collect();
@@ -90,7 +92,7 @@ pub async fn namesakes(record: &Record, name: &str, only: Option<&str>, own: Opt
     })
 }
 
-/// For a restore by name that can go ahead: it may not be the cluster that the operator means. Only names are listed.
+/// Returns a warning if other clusters have had this name, because the operator may mean one of them. It reads only names, not catalogs.
 pub async fn warn_of_namesakes(repository: &RepositoryRecord, name: &str, own: ClusterId) -> Option<String> {
     let held = repository.clone();
     let pairs = before(Tick::now() + LIST_TIME_MAX, move || Repository::open(&held)?.clusters()).await.ok()?;

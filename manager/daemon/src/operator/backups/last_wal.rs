@@ -6,10 +6,10 @@ use pgstead_types::backups::{ArchiveSeen, BackupNote, Moment};
 use pgstead_types::{ClusterId, Tick, WallTime};
 use std::time::Duration;
 
-/// Less than a client waits for the answer to a deletion.
+/// The time limit for sending the last WAL. It is shorter than the time that a client waits for the answer to a deletion.
 const SEND_TIME_MAX: Duration = Duration::from_secs(10);
-/// A restorable range ends at the last complete round of sending, by the leader's clock. One that ends this much earlier has a gap
-/// behind it. A smaller value would take a difference between clocks for a gap.
+/// A restorable range that ends this long before the last complete round of sending is followed by a WAL gap.
+/// The range's end is by the leader's clock, so a smaller value would mistake clock skew for a gap.
 const GAP_MIN: Duration = Duration::from_secs(20);
 
 pub async fn send(backend: &NodeBackend, cluster: ClusterId) -> Vec<BackupNote> {
@@ -29,7 +29,7 @@ pub async fn send(backend: &NodeBackend, cluster: ClusterId) -> Vec<BackupNote> 
     names.iter().zip(flushed).filter_map(note).collect()
 }
 
-/// WAL alone restores nothing: a backup must lead to it without a gap.
+/// Returns whether the last WAL that was sent is restorable. That needs a backup, and WAL without a gap from that backup on.
 fn reaches_last_round(seen: &ArchiveSeen, now: Moment) -> bool {
     seen.restorable.is_some_and(|range| now.since(range.until) < Duration::from_millis(seen.wal_age_ms) + GAP_MIN)
 }

@@ -1,4 +1,4 @@
-//! What an operator asks about backups, as the controller answers it. The work itself is done by `backups` on the members' nodes.
+//! Answers the operator's requests about backups on the controller. `crate::backups` does the work on the members' nodes.
 
 pub mod drills;
 mod held;
@@ -32,7 +32,7 @@ impl BackupService for NodeBackend {
     }
 
     async fn remove_repository(&self, name: String) -> Result<(), Rejected> {
-        // Before anything is proposed that an older voter would stop at.
+        // Check that the repository exists first. Otherwise a command could be proposed that stops a voter with an older build.
         self.consensus.record().repository(&name)?;
         self.propose(Command::RemoveRepository { at: WallTime::now(), name }).await.map(drop)
     }
@@ -113,7 +113,7 @@ impl BackupService for NodeBackend {
                 Ok(JobState::Running(done)) => (done.to_string(), None),
                 Ok(JobState::Ended(archive)) => ("done".to_string(), Some(archive)),
                 Ok(JobState::Failed(why)) => return Err(refused(why)),
-                // The next leader begins it again when it is asked.
+                // The leader is unreachable. The client's next poll starts the job again on the next leader.
                 Err(why) => {
                     tokio::time::sleep(ANSWER_AFTER).await;
                     (format!("waiting for the leader: {why:#}"), None)

@@ -2,7 +2,7 @@
 
 use pgstead_api::backend::Rejected;
 
-/// The message has the whole chain of causes.
+/// Returns a conflict whose message has the error's whole chain of causes.
 pub fn refused(why: impl std::fmt::Display) -> Rejected {
     Rejected::Conflict { why: format!("{why:#}") }
 }

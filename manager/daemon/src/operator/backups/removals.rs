@@ -53,7 +53,7 @@ async fn run(
     asked: RemoveBackups,
     progress: Arc<Progress>,
 ) -> anyhow::Result<ArchiveView> {
-    // Two removals at once could each count on the backup that the other one deletes.
+    // Allow one removal at a time. Two could each rely on the backup that the other removal deletes.
     let _turn = backups.removal_turn.try_lock().context("another removal is running; wait for it to end")?;
     let RemoveBackups { repository, backup_ids, expired, including_last, .. } = asked;
     let asked = PlanRemoval { repository, backup_ids, expired, ..PlanRemoval::default() };
@@ -86,7 +86,7 @@ async fn run(
     Ok(archive_view(&record, cluster, &repository, &catalog?))
 }
 
-/// A backup id is in one repository only, so the others may fail to find it.
+/// Plans the removal in each repository. A backup id exists in only one repository, so failures of the other repositories are ignored.
 async fn plan(nodes: &Nodes, source: &str, asked: &PlanRemoval) -> Result<Vec<Planned>, Rejected> {
     let refuse = |why: String| Err(Rejected::Conflict { why });
     if asked.expired != asked.backup_ids.is_empty() {

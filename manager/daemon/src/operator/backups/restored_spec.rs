@@ -12,7 +12,7 @@ use serde_json::Value;
 
 const WORKERS: &str = "max_logical_replication_workers";
 
-/// The record's spec, or else the repository's, or else that of the newest backup. The last case comes with a warning.
+/// Returns the source's spec from the record, or else from the repository, or else, with a warning, from the newest backup.
 pub fn newest_spec(live: Option<&ClusterRecord>, stored: Option<Value>, catalog: &Catalog) -> (Value, Option<String>) {
     match (live.and_then(|live| serde_json::to_value(&live.spec).ok()).or(stored), catalog.backups.last()) {
         (None, Some(last)) => {
@@ -41,7 +41,7 @@ pub fn for_restore(
 ) -> Result<(ClusterSpec, Vec<String>), Rejected> {
     let base = match live {
         Some(live) => live.spec.clone(),
-        // The hosts that these were chosen for may be lost.
+        // Drop the source's placement rules, because the hosts that they were chosen for may be lost.
         None => ClusterSpec {
             regions: Default::default(),
             zones_min: None,
@@ -52,7 +52,7 @@ pub fn for_restore(
     };
     let name = |what| asked.name.clone().map_or_else(|| free_name(record, &source.name, what), Ok);
     let mut change = asked.spec.clone().unwrap_or_default();
-    // The source's subscriptions would take changes from its publishers before they are disabled.
+    // Keep logical replication workers off. The restored subscriptions would consume their publishers' changes before they are disabled.
     change.settings.retain(|name, _| !name.eq_ignore_ascii_case(WORKERS));
     Ok(match asked.purpose {
         RestorePurpose::NewCluster => {
@@ -64,7 +64,7 @@ pub fn for_restore(
         }
         RestorePurpose::InPlace => (taker_spec(&base, &name("rollback")?), Vec::new()),
         RestorePurpose::Drill => {
-            // It may share a host with its source, whose memory it must not take.
+            // A drill may share a host with its source, so it must not use the source's memory settings.
             let mut spec = ClusterSpec { memory: None, memory_default: None, ..fork_spec(&base, &name("drill")?, 1) };
             spec.settings.retain(|name, _| !["shared_buffers", "huge_pages"].contains(&name.to_lowercase().as_str()));
             (SpecChange { settings: change.settings, ..SpecChange::default() }.apply_to(spec), Vec::new())
@@ -72,7 +72,7 @@ pub fn for_restore(
     })
 }
 
-/// Compares the written forms, so a key that is added to specs later is covered too.
+/// Lists the source's settings that the restore drops unasked. It compares JSON, so keys that specs get later are covered too.
 fn left_out(source: &ClusterSpec, new: &ClusterSpec, change: &SpecChange) -> Vec<String> {
     let [had, has, changed] = [serde_json::to_value(source), serde_json::to_value(new), serde_json::to_value(change)]
         .map(Result::unwrap_or_default);

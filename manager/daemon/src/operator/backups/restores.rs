@@ -1,4 +1,4 @@
-//! Plans a restore and records the cluster that it makes. Whatever speaks against it is found before anything is recorded.
+//! Plans a restore, and records the new cluster. All checks run before anything is recorded.
 
 use super::refusal::refused;
 use super::sources::{self, Source};
@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 const CHANGE_SETTINGS: &str = "A restore can change the source's settings with --set, --unset and --memory";
 
-/// The plan from one repository.
+/// A plan to restore from one repository.
 struct Planned {
     repository: String,
     cluster: ClusterId,
@@ -68,11 +68,11 @@ impl NodeBackend {
             .new_cluster(spec.clone(), placement)
             .map_err(|why| self.with_lacking_software(why, &spec, placement))?;
         if live.is_none() {
-            // pgstead chose that size for the source's hosts, and these may be smaller.
+            // pgstead chose the default memory for the source's hosts. The new hosts may be smaller.
             let here = self.default_memory(&new);
             new.spec.memory_default = new.spec.memory_default.map(|had| here.map_or(had, |here| here.min(had)));
         }
-        // A drill must fail, not be refused: it starts Postgres with the settings.
+        // A drill skips this check. It starts Postgres with the settings, so bad settings fail the drill instead of preventing it.
         if asked.purpose != RestorePurpose::Drill && (spec.memory.is_some() || !spec.settings.is_empty()) {
             let checked = self.check_settings(new.members[0].node, None, new.postgres_major, &new.spec).await;
             checked.map_err(|refusal| match refusal {
@@ -100,7 +100,7 @@ impl NodeBackend {
         self.check_room(&record, &new.spec, new.members.iter().map(|member| member.node), &restored)?;
         let mut takes_place = None;
         if let Some(replaced) = replaced {
-            // Clients are to find it as they left the other one.
+            // An in-place restore keeps the replaced cluster's passwords and certificates, so that clients can still connect.
             restored.verifiers = self.present_passwords(&replaced).await;
             new.secrets = replaced.secrets;
             let kept_as = asked.keep_as.map_or_else(|| free_name(&record, &restored.name, "kept"), Ok)?;
@@ -131,7 +131,7 @@ impl NodeBackend {
         Ok(view)
     }
 
-    /// The time that was asked for may belong to an earlier cluster of the same name.
+    /// Adds other clusters of the same name to an error, because the requested time may belong to one of them.
     async fn with_namesakes(&self, why: String, source: &str, asked: &RestoreBody) -> Rejected {
         let record = self.consensus.record();
         let live = sources::live(&record, source);
@@ -142,7 +142,7 @@ impl NodeBackend {
         }
     }
 
-    /// `placement explain` cannot show this reason: it knows nothing of the spec in a backup.
+    /// Rewrites a refusal if nodes lack software for the restore. `placement explain` cannot show that, as it knows no backup's spec.
     fn with_lacking_software(
         &self,
         refusal: Rejected,
@@ -164,10 +164,10 @@ impl NodeBackend {
         }
     }
 
-    /// From the repository that knows the newest timeline and reaches farthest; of equal ones, the one with the least WAL to replay.
+    /// Plans the restore from each repository. Prefers the newest timeline, then the latest LSN, then the least WAL to replay.
     async fn best_plan(&self, source: &str, target: Option<Target>, asked: &RestoreBody) -> Result<Planned, Rejected> {
         let (mut plans, mut refusals, purpose) = (Vec::new(), Vec::new(), asked.purpose);
-        // These targets mean the newest of their kind, which only a repository with all WAL knows.
+        // The latest state, or the newest restore point of a name, can be found only in a repository that has all WAL.
         let needs_all = matches!(target, None | Some(Target::Named(_)))
             && asked.repository.is_none()
             && purpose != RestorePurpose::Drill;
@@ -177,7 +177,8 @@ impl NodeBackend {
             let (record, name, from_backup) = (self.consensus.record(), repository.clone(), asked.from_backup);
             let planned = async {
                 let Source { archive, catalog, .. } = found?;
-                // A drill uses the deployment's key, which a restore after the loss of all hosts does not have.
+                // Fail the drill if `FORMAT` is damaged. The drill would pass with the deployment's key, which is gone after the loss of
+                // all hosts.
                 if let Some(object) = catalog.damaged_format.first().filter(|_| purpose == RestorePurpose::Drill) {
                     anyhow::bail!(
                         "{object} is missing or damaged; run `pgstead repository repair {name}` before a drill"
@@ -220,7 +221,7 @@ impl NodeBackend {
         Err(refused(refusals.join("; ")))
     }
 
-    /// Other clusters live in the same pools, so a reserve must stay free.
+    /// Checks that each node's pool has space for the restore, plus a reserve for the other clusters in that pool.
     pub(super) fn check_room(
         &self,
         record: &Record,
@@ -248,7 +249,7 @@ impl NodeBackend {
     }
 }
 
-/// A repository that has not heard of a failover may hold commits that the cluster has abandoned.
+/// Refuses a plan that replays WAL which a failover has abandoned. A repository may have such WAL if it has none from the new leader.
 fn check_history(live: &ClusterRecord, plan: &Plan) -> Result<(), Rejected> {
     let newest = live.history.last().map(|entry| entry.timeline).filter(|newest| *newest > plan.last_timeline);
     let forks = newest.map(|newest| live.ancestry(newest)).unwrap_or_default();

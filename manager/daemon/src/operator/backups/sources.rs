@@ -1,4 +1,4 @@
-//! Finds a cluster in the repositories. A name means the cluster that has it now; only without one the repositories are asked.
+//! Finds a cluster's archives in the repositories. A name means the cluster that has it now. If none has it, the repositories are searched.
 
 use crate::backups::calls::Nodes;
 use crate::backups::thread::blocking;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Together less than the API waits, so that a repository which hangs does not hide the others.
+/// The two limits together are below the API's timeout, so that a hung repository does not hide the answers of the other repositories.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(20);
 const LIST_TIME_MAX: Duration = Duration::from_secs(40);
 
@@ -21,12 +21,12 @@ pub struct Source {
     pub is_behind: bool,
 }
 
-/// The cluster of the deployment that has this id or name.
+/// Finds the cluster in the record that has this id or name.
 pub fn live<'a>(record: &'a Record, source: &str) -> Option<&'a ClusterRecord> {
     source.parse().ok().and_then(|id| record.clusters.get(&id)).or_else(|| record.cluster_named(source))
 }
 
-/// Like [`find_any`], with at least one entry.
+/// Like [`find_any`], but fails if no repository is found.
 pub async fn find(
     nodes: &Nodes,
     source: &str,
@@ -40,7 +40,7 @@ pub async fn find(
     if found.is_empty() { Err(Rejected::Conflict { why }) } else { Ok(found) }
 }
 
-/// By the names of the repositories that hold the cluster or cannot be read.
+/// Returns the name and the result of each repository that holds the cluster or cannot be read.
 pub async fn find_any(
     nodes: &Nodes,
     source: &str,

@@ -12,7 +12,7 @@ use pgstead_backups::{Progress, verify_stored};
 use pgstead_types::{BackupId, WallTime};
 use std::sync::Arc;
 
-/// Reads the first repository that holds the source. `None` if none does.
+/// Verifies the cluster's archive in the first repository that holds it. Returns `None` if no repository does.
 pub async fn verify(
     nodes: Nodes,
     source: String,
@@ -28,7 +28,7 @@ pub async fn verify(
     Ok(Some(archive_view(&nodes.consensus.record(), cluster, &repository, &catalog)))
 }
 
-/// Without `id`, the newest backup of any repository.
+/// Describes the backup `id`, or else the cluster's newest backup in any repository.
 pub async fn show(
     nodes: &Nodes,
     source: &str,

@@ -36,21 +36,21 @@ impl NodeBackend {
         let held = self.consensus.record().repositories.get(&name).cloned();
         let is_new = held.is_none();
         let unlock = move || {
-            // A repository that is recorded and not found is never made again.
+            // Create a repository only under a new name. A recorded repository that is not found must never be created again, empty.
             if is_new {
                 Repository::ensure(&location, key.as_ref())?;
             }
             Repository::unlock(&name, &location, key.as_ref())
         };
         let mut repository = blocking(unlock).await.map_err(refused)?;
-        // Nothing else shows damage to an unencrypted FORMAT without a checksum.
+        // A changed key means damage. An unencrypted `FORMAT` without a checksum shows damage in no other way.
         if held.is_some_and(|held| held.id == repository.id && held.key != repository.key) {
             return Err(refused(format!(
                 "FORMAT is damaged; run `pgstead repository repair {}` first",
                 repository.name
             )));
         }
-        // During an upgrade the repository is recorded as version 0.2.0 would, and a finding asks for the rest later.
+        // During an upgrade, record the repository without the wrapped key, as version 0.2.0 would. A finding asks for the key later.
         repository.wrapped_key.take_if(|_| self.check_known(SAFEGUARDS, "").is_err());
         self.try_and_record(repository, "Add it again with the same recovery key").await
     }
@@ -124,7 +124,7 @@ impl StoreService for NodeBackend {
             in_time(&held.location, move || repair(&asked, key.as_ref())).await.map_err(refused)?;
         let record = self.consensus.record();
         if repaired != held && self.check_known(SAFEGUARDS, "").is_ok() {
-            // The location may have changed meanwhile.
+            // Read the location again, because it may have changed during the repair.
             let location = record.repository(name)?.location.clone();
             let repository = RepositoryRecord { location, ..repaired };
             self.propose(Command::AddRepository { at: WallTime::now(), repository }).await?;

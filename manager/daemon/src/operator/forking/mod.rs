@@ -1,4 +1,5 @@
-//! Clusters that begin with the data of others: what is to be forked is found or taken first, and recorded with the fork.
+//! Creates forks, which are new clusters that begin with another cluster's data. The snapshot is found or taken first, and is recorded with
+//! the fork.
 
 mod seeds;
 
@@ -17,14 +18,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// A node that copies may be out of reach for so long.
+/// How long a node that is copying a snapshot may be unreachable before the fork fails.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 
-/// What a fork is to be.
+/// Whether a fork becomes an independent cluster or, in a rollback, replaces its source.
 #[derive(Clone, Debug)]
 pub(crate) enum Becomes {
     Itself,
-    /// It takes the place of the cluster that asked for it, which is called so from then on.
+    /// The fork replaces the source cluster, which is then kept aside under the name `kept_as`.
     Source {
         operation: OperationId,
         kept_as: String,
@@ -32,7 +33,7 @@ pub(crate) enum Becomes {
 }
 
 impl NodeBackend {
-    /// `of`: the cluster whose spec it has, and whose data but for a snapshot of another one.
+    /// Forks the cluster `of`. The fork gets its spec from `of`, and its data too, unless the snapshot belongs to another cluster.
     pub(crate) async fn make_fork(
         &self,
         of: ClusterId,
@@ -52,30 +53,30 @@ impl NodeBackend {
         };
         let (spec, secrets) = match becomes {
             Becomes::Itself => (fork_spec(&held.spec, &asked.name, asked.members), None),
-            // Clients are to find it as they left the other one.
+            // A rollback keeps the replaced cluster's passwords and certificates, so that clients can still connect.
             Becomes::Source { .. } => (taker_spec(&held.spec, &asked.name), Some(held.secrets.clone())),
         };
         let of_now = matches!(asked.of, ForkOf::Member(_));
-        // An older state has no standbys with as much of it, and a standby may have less than the others.
+        // Seeds need a fork of the leader's current state. Standbys may be ahead of an older snapshot, or of another standby.
         let of_leader = matches!(&asked.of, ForkOf::Member(member) if held.leadership.leader() == Some(*member));
-        // What its standbys have could not stream from a Postgres with another identifier.
+        // A standby's snapshot cannot stream from a fork that gets a new system identifier.
         let seeds_fit = of_leader && !asked.renumbered;
         let nowhere = BTreeSet::new();
         let fork =
             |beside| PlacementRequest::Fork { of: source, first: first_node, major: held.postgres_major, beside };
         self.await_nodes(|record, facts| place(record, facts, &spec, fork(&nowhere)).refused.is_none()).await;
-        // Whoever asks again may have asked while the first one waited.
+        // Check for a repeated request only now, because it may have arrived while the first request waited for nodes.
         if let Some(id) = asked.id
             && let Some(made) = self.begun_before(id, &asked.name).await
         {
             return made;
         }
-        // Not before the nodes were waited for: a controller that has just begun knows of no standby.
+        // Choose the seeds after waiting for the nodes, because a newly elected controller knows no standbys yet.
         let beside = match self.controller.view().filter(|_| seeds_fit) {
             Some(view) => seeds::beside(&held, &view.observed),
             None => BTreeSet::new(),
         };
-        // Whatever speaks against it is found before anything is copied.
+        // Run all checks before any data is copied.
         let mut new = self.new_cluster(spec, fork(&beside))?;
         if asked.keeps_passwords && secrets.is_none() {
             new.secrets.roles.known.clone_from(&held.secrets.roles.known);
@@ -122,7 +123,7 @@ impl NodeBackend {
                 }
             };
             let recorded = backend.propose(command).await.map(drop);
-            // What was taken for it alone; where nobody knows whether it was recorded, its time ends by itself.
+            // If the fork was certainly not recorded, remove the snapshots taken for it. If the outcome is unknown, they expire later.
             let is_not_made = |why: &Rejected| {
                 matches!(why, Rejected::Refused(_) | Rejected::NotController | Rejected::NoQuorum { .. })
             };
@@ -132,7 +133,7 @@ impl NodeBackend {
             }
             recorded.map(|()| accepted)
         };
-        // It goes on where whoever asked has gone: a snapshot may be a copy.
+        // Spawn the work, so that it continues if the client disconnects. A snapshot may be a long copy.
         let begun = async { tokio::spawn(make).await.map_err(internal).and_then(|recorded| recorded) };
         match id {
             Some(id) => self.outcome(id, &name, self.forks.first(id, begun.boxed().shared())).await,
@@ -140,7 +141,7 @@ impl NodeBackend {
         }
     }
 
-    /// What came of the same fork, if it was asked for already.
+    /// Returns the outcome of an earlier request for the same fork, if there was one.
     pub(crate) async fn begun_before(&self, id: ClusterId, name: &str) -> Option<Result<Accepted, Rejected>> {
         if let Some(made) = creation_of(&self.consensus.record(), id, name) {
             return Some(Ok(made));
@@ -153,7 +154,7 @@ impl NodeBackend {
             Err(why) => why,
             made => return made,
         };
-        // It may have been recorded all the same, or by another controller.
+        // The fork may have been recorded in spite of the error, or by another controller.
         if let Some(made) = creation_of(&self.consensus.record(), id, name) {
             return Ok(made);
         }
@@ -165,7 +166,7 @@ impl NodeBackend {
                 | Rejected::Unreachable { .. }
                 | Rejected::Internal { .. }
         );
-        // Whoever asks again has it tried again.
+        // Forget a transient failure, so that a repeated request tries the fork again.
         if ends {
             self.forks.forget(id);
         }
@@ -178,7 +179,7 @@ impl NodeBackend {
         }
     }
 
-    /// What is there to be forked, and where it is; a snapshot is taken only of a member that is asked for as it is now.
+    /// Returns the snapshot to fork. A fork of a member's current state takes a new snapshot first.
     async fn forked(&self, source: ClusterId, of: ForkOf) -> Result<SnapshotSeen, Rejected> {
         match of {
             ForkOf::Snapshot(_, snapshot) => Ok(snapshot),
@@ -198,7 +199,7 @@ impl NodeBackend {
                     let now = Tick::now();
                     let answer = self.ask_snapshot(node, asked).await;
                     match &answer {
-                        // A copy that takes longer than an answer may: asked for again, it is the same one.
+                        // The copy takes longer than the request's timeout. Repeating the request with the same id waits for the same copy.
                         Err(Rejected::Unknown { .. }) if now.since(begun) < FORK_TIME_MAX => {
                             copying = Some(Tick::now())
                         }
@@ -213,7 +214,7 @@ impl NodeBackend {
     }
 }
 
-/// As another controller may have recorded it.
+/// Finds the operation that created this cluster in the record. Another controller may have recorded it.
 fn creation_of(record: &Record, cluster: ClusterId, name: &str) -> Option<Accepted> {
     let creates = |held: &&OperationRecord| {
         held.cluster == cluster && held.cluster_name == name && held.kind == OperationKind::CreateCluster
@@ -221,10 +222,10 @@ fn creation_of(record: &Record, cluster: ClusterId, name: &str) -> Option<Accept
     record.operations.values().find(creates).map(|held| Accepted { operation: held.id, cluster })
 }
 
-/// What the source asks for, but for what is a fork's own: by default it has one member, and takes no snapshots and no backups.
+/// Returns a fork's spec: the source's spec with the given name and member count, and without scheduled snapshots or backups.
 pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> ClusterSpec {
     let mut settings = source.settings.clone();
-    // A fork has none of them, until somebody gives it some.
+    // A fork has no logical replication workers until an operator sets some, so that its subscriptions consume no changes.
     settings.retain(|name, _| !name.eq_ignore_ascii_case("max_logical_replication_workers"));
     ClusterSpec {
         name: name.to_string(),
@@ -240,10 +241,10 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
     }
 }
 
-/// All that the source asks for, but for workers of subscriptions. Its schedule of snapshots comes with its place.
+/// Returns the spec for a cluster that will replace `source`. It gets the source's snapshot schedule only when it replaces the source.
 pub(crate) fn taker_spec(source: &ClusterSpec, name: &str) -> ClusterSpec {
     let mut settings = source.settings.clone();
-    // Its subscriptions would take changes before they are disabled.
+    // Keep logical replication workers off. The subscriptions would consume their publishers' changes before they are disabled.
     settings.retain(|name, _| !name.eq_ignore_ascii_case("max_logical_replication_workers"));
     ClusterSpec { name: name.to_string(), snapshots: SnapshotSchedule::Off, settings, ..source.clone() }
 }

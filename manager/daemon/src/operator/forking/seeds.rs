@@ -1,5 +1,5 @@
-//! Further members of a fork begin with snapshots of the source's standbys, where these are on the same nodes and their storage copies at
-//! once: nothing goes over the network, whatever the size. What comes to nothing costs a copy, as everywhere else.
+//! Takes seeds: snapshots of the source's standbys, from which a fork's standbys on the same nodes start without a network copy.
+//! That needs storage with instant snapshots. A standby without a seed is copied from the fork's leader as usual.
 
 use crate::operator::context::{NODES_AGAIN, NodeBackend};
 use crate::operator::memory::forks::FORK_TIME_MAX;
@@ -14,15 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use uuid::Uuid;
 
-/// A standby that takes longer is not waited for: whoever asked for the fork waits for all of them.
+/// The time limit for taking a seed. The fork request waits for all seeds, so a slower standby is skipped.
 const TAKEN_WITHIN: Duration = Duration::from_secs(15);
-/// After that it goes by its own time.
+/// How long the removal of a late seed is attempted. After that the snapshot is left to expire.
 const LATE_MAX: Duration = Duration::from_secs(600);
 
-/// A standby that is so far behind may lack log that the leader has no more: it keeps 256 MB for others.
+/// The largest lag of a standby that can give a seed. The leader keeps only 256 MB of WAL for standbys, and the seed needs that WAL.
 const BEHIND_MAX: u64 = 128 << 20;
 
-/// Nodes whose member of the cluster streams, on storage that copies at once; nobody's where the leader's does not.
+/// Returns the nodes whose standby can give a seed. Both the standby and the leader must be healthy and have instant snapshots.
 pub(super) fn beside(source: &ClusterRecord, observed: &Observed) -> BTreeSet<NodeId> {
     let Some(leader) = source.leader().filter(|_| source.is_confirmed()) else { return BTreeSet::new() };
     let fits = |member: &&MemberRecord| {
@@ -38,10 +38,10 @@ pub(super) fn beside(source: &ClusterRecord, observed: &Observed) -> BTreeSet<No
     source.members.values().filter(|member| member.id != leader.id).filter(fits).map(|member| member.node).collect()
 }
 
-/// What is heard of a member whose storage copies at once, and who has no trouble; or why it is not that.
+/// Returns a member's report if the member is healthy and its storage has instant snapshots. Otherwise returns the reason.
 fn well<'a>(member: &MemberRecord, observed: &'a Observed) -> Result<&'a MemberReport, String> {
     let seen = &observed.nodes.get(&member.node).ok_or("its node is unreachable")?.report;
-    // Which of them has the member's volume, the report does not say.
+    // Check all pools of the node, because the report does not say which pool has the member's volume.
     let mut pools = seen.storage.as_ref().ok_or("the node has not checked its pools yet")?.pools();
     if let Some(pool) = pools.find(|pool| !pool.copies_at_once) {
         return Err(format!("pool {} cannot copy at once", pool.name));
@@ -53,7 +53,7 @@ fn well<'a>(member: &MemberRecord, observed: &'a Observed) -> Result<&'a MemberR
     }
 }
 
-/// Why a standby is not near enough to its leader.
+/// Returns why a standby is too far behind its leader for a seed, or `None` if it is close enough.
 fn behind(leader: &MemberReport, standby: &MemberReport) -> Option<String> {
     let Some(leads) = leader.as_primary() else { return Some("the leader is not running as a primary".into()) };
     let Some(standby) = standby.as_standby().filter(|standby| standby.receiver.is_some()) else {
@@ -71,8 +71,8 @@ fn behind(leader: &MemberReport, standby: &MemberReport) -> Option<String> {
 }
 
 impl NodeBackend {
-    /// Takes a snapshot for each of `further` that is on a node of these. Before that of the fork's first member is taken: what they
-    /// have is then a part of what that one has.
+    /// Takes a seed for each new member in `further` whose node is in `beside`. Call this before the leader's snapshot is taken, so that no
+    /// seed has WAL that the fork's first member lacks.
     pub(super) async fn take_seeds(
         &self,
         source: &ClusterRecord,
@@ -111,7 +111,7 @@ impl NodeBackend {
         join_all(taken).await.into_iter().flatten().collect()
     }
 
-    /// It may come to be though nobody waits for it any more: asked for again, it is the same one.
+    /// Removes a seed whose request timed out but that may still appear. Repeating the request returns the same snapshot.
     fn discard_late(&self, node: NodeId, asked: SnapshotRequest) {
         let (backend, begun) = (self.clone(), Tick::now());
         tokio::spawn(async move {
@@ -125,7 +125,7 @@ impl NodeBackend {
         });
     }
 
-    /// They were taken for a fork that is not made.
+    /// Removes the seeds of a fork that was not created.
     pub(super) async fn discard_seeds(&self, further: &[MemberRecord], seeds: &BTreeMap<MemberId, Seed>) {
         for (node, seed) in further.iter().filter_map(|new| Some((new.node, seeds.get(&new.id)?))) {
             self.discard_unused(node, seed.snapshot).await;

@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Before a cluster is asked again that refused.
+/// The delay before a refused move or switchover is tried again.
 const AGAIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// What keeps members from leaving nodes that are drained or lost. Only the controller knows.
+/// The reasons why members cannot leave draining or lost nodes. Only the controller has entries.
 #[derive(Clone, Debug, Default)]
 pub struct Draining {
     waits: Arc<Mutex<BTreeMap<Key, Waits>>>,
 }
 
-/// A member that is to leave its node, or first to hand over.
+/// Identifies a member that must leave its node. If `leads` is set, the member must first hand over the leadership.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Key {
     pub(crate) node: NodeId,
@@ -27,14 +27,14 @@ pub(crate) struct Key {
 
 #[derive(Clone, Debug)]
 struct Waits {
-    /// Why nothing could be begun.
+    /// Why the move or switchover could not start.
     why: Option<String>,
     until: Tick,
-    /// What was begun and came to nothing is begun again after a longer time each time.
+    /// The delay before a started move that failed is started again. It doubles with each attempt.
     pause: Duration,
 }
 
-/// Members of clusters that are deleted and kept: they move nowhere.
+/// Returns a finding for each member on the node whose cluster is deleted but still kept. A drain does not move such members.
 fn kept_on<'a>(record: &'a Record, node: &'a NodeRecord) -> impl Iterator<Item = Finding> + 'a {
     record.clusters_on(node.id).filter_map(|(cluster, _)| {
         let deleted = cluster.deleted()?;
@@ -62,7 +62,7 @@ pub fn waiting_members(record: &Record, observed: &Observed, policy: &Policy) ->
 
 impl Draining {
     fn held(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, Waits>> {
-        // Each change of it is whole.
+        // Each change of the map is a single operation, so poisoning can be ignored.
         self.waits.lock().unwrap_or_else(PoisonError::into_inner)
     }
     pub(crate) fn retain(&self, keep: impl Fn(&Key) -> bool) {
@@ -71,7 +71,7 @@ impl Draining {
     pub(crate) fn waits_still(&self, key: Key, now: Tick) -> bool {
         self.held().get(&key).is_some_and(|waits| now < waits.until)
     }
-    /// What was in the way before says nothing of now.
+    /// Clears the reason of an earlier refusal, because the member is not due to move now.
     pub(crate) fn is_not_due(&self, key: Key) {
         self.held().entry(key).and_modify(|waits| waits.why = None);
     }
@@ -86,7 +86,7 @@ impl Draining {
         held.insert(key, Waits { why: None, until: now + pause, pause });
     }
 
-    /// How far nodes are that are being drained, and what is in the way.
+    /// Returns findings about the progress of drains, and about members that cannot leave a draining or lost node.
     pub fn findings(&self, record: &Record) -> Vec<Finding> {
         let mut findings = Vec::new();
         for node in record.nodes.values().filter(|node| node.service == NodeService::Draining) {

@@ -7,23 +7,23 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// A snapshot that was taken for a fork goes after that, whatever became of the fork.
+/// A snapshot that was taken for a fork expires after this time, whatever happened to the fork.
 pub(crate) const FORK_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Forks that were asked for by id lately, and what came of them: who asks again waits for the same one.
+/// Recent fork requests and their outcomes, by the new cluster's id. A repeated request waits for the same fork.
 #[derive(Clone, Default)]
 pub struct Forks(Arc<Mutex<BTreeMap<ClusterId, Begun>>>);
 
 pub(crate) type Begun = Shared<BoxFuture<'static, Result<Accepted, Rejected>>>;
 
-/// Ids begin with the time, so the oldest is forgotten first.
+/// How many fork requests are remembered. Ids begin with a timestamp, so the oldest request is forgotten first.
 const FORKS_KEPT: usize = 100;
 
 impl Forks {
     pub(crate) fn of(&self, id: ClusterId) -> Option<Begun> {
         self.0.lock().expect("nothing panics while it holds the forks").get(&id).cloned()
     }
-    /// The one that was asked for first, which may be this one.
+    /// Registers a fork request, and returns the first request with this id, which may be this one.
     pub(crate) fn first(&self, id: ClusterId, begun: Begun) -> Begun {
         let mut forks = self.0.lock().expect("nothing panics while it holds the forks");
         let first = forks.entry(id).or_insert(begun).clone();

@@ -1,4 +1,4 @@
-//! What the controller remembers of requests that take a while. A new controller starts without it.
+//! The controller's in-memory state for long-running requests. A newly elected controller starts without it.
 
 pub mod drains;
 pub mod drills;

@@ -1,11 +1,11 @@
-//! What each rollback is waiting for.
+//! Remembers why each rollback is waiting, and reports clusters that are kept aside.
 
 use pgstead_types::record::Record;
 use pgstead_types::{ClusterId, Finding, Tick};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What clusters wait for that are to take others' places. Only the controller knows.
+/// The reason why each pending rollback waits, by the id of the replacing cluster. Only the controller has entries.
 #[derive(Clone, Debug, Default)]
 pub struct Places {
     waits: Arc<Mutex<BTreeMap<ClusterId, Waits>>>,
@@ -14,12 +14,12 @@ pub struct Places {
 #[derive(Clone, Debug)]
 pub(crate) struct Waits {
     pub(crate) finding: Finding,
-    /// Since when the other one has taken no clients, as far as this node has seen.
+    /// When this node first saw that the replaced cluster accepts no clients.
     pub(crate) closed: Option<Tick>,
 }
 
 impl Places {
-    /// What is kept aside, and what keeps clusters from taking others' places.
+    /// Returns findings about clusters that are kept aside, and about rollbacks that are waiting.
     pub fn findings(&self, record: &Record) -> Vec<Finding> {
         let kept = record.clusters.values().filter_map(|cluster| {
             let to = record.clusters.get(&cluster.aside?.to)?;

@@ -1,6 +1,6 @@
 //! `pgstead backup expire`: retention for a repository from which the database hosts cannot delete.
 //!
-//! The policy comes from the command line. The one in the manifests was written by those hosts.
+//! The retention policy comes from the command line. The policy in the manifests is not trusted, because the database hosts wrote it.
 
 use anyhow::ensure;
 use pgstead_backups::{
@@ -43,7 +43,7 @@ pub struct ExpireArgs {
     location: LocationArgs,
 }
 
-/// What retention did for one cluster.
+/// The result of retention for one cluster.
 #[derive(Default, Serialize)]
 struct Outcome {
     cluster: ClusterId,
@@ -101,7 +101,7 @@ enum Pass {
     Apply,
 }
 
-/// A cluster that fails does not keep the others from their turn.
+/// Applies retention to one cluster. An error is stored in the outcome, so that the other clusters are still processed.
 fn outcome(archive: &Archive, args: &ExpireArgs, pass: Pass) -> Outcome {
     let views = |all: Vec<Dated>| {
         all.into_iter().map(|one| BackupView { id: one.id, finished_at: one.finished.to_string() }).collect()

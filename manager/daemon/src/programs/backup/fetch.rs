@@ -40,7 +40,7 @@ pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
     if let Some(backup) = args.from_backup {
         plan = plan.starting_from(&catalog, backup)?;
     }
-    // The newest spec says nothing about an earlier moment.
+    // Use the newest spec only for the latest state. An earlier target may have had other settings.
     let spec = if target == Target::Latest { archive.newest_spec()? } else { None };
 
     let progress = &Progress::default();
@@ -48,7 +48,7 @@ pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
         Some(begun) if args.from_backup.is_some_and(|chosen| chosen != begun.backup) => {
             discard_unfinished(into, progress).map(|()| plan.backup.id)?
         }
-        // A newer backup may have been taken since.
+        // Resume with the backup of the interrupted fetch, even if a newer backup has been taken since.
         Some(begun) => begun.backup,
         None => prepare(into, &plan).map(|()| plan.backup.id)?,
     };
@@ -79,7 +79,7 @@ pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
         format!("{shown} is incomplete; run the command again to resume, or empty the directory to start over")
     })?;
 
-    // One write, so that a reader of the first line has not closed the pipe before the last one.
+    // Print with one write. A reader such as `head -1` could otherwise close the pipe between two lines.
     let text = match output {
         Output::Table => describe(args, &plan, &settings),
         Output::Json => format!(

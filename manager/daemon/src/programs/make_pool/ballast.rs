@@ -1,4 +1,4 @@
-//! `pgstead pool ballast`: it works on the host itself, also when the daemon does not run, and beside one that does.
+//! `pgstead pool ballast`: reserves or releases a pool's emergency space. It runs on the host, with or without a running daemon.
 
 use crate::host::config::{NodeConfig, Pool};
 use anyhow::{Context, bail};

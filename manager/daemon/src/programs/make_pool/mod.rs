@@ -1,4 +1,4 @@
-//! `pgstead pool create`: makes a pool of this host's disks. It talks to LVM alone; no daemon has to run.
+//! `pgstead pool create`: creates an LVM pool on this host's disks. It needs no running daemon.
 
 mod ballast;
 
@@ -68,7 +68,7 @@ pub struct CreatePool {
     yes: bool,
 }
 
-/// The thin pool's name in its group.
+/// The name of the thin pool in a new volume group.
 const THIN_POOL: &str = "pool";
 
 pub fn run(command: PoolCommand) -> anyhow::Result<()> {
@@ -133,7 +133,7 @@ fn create(mut asked: CreatePool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a person has to do for members to live there.
+/// Returns the instructions for adding the new pool to `node.toml`.
 fn configured(name: &str, loop_file: Option<&Path>) -> String {
     let mut text = format!(
         "The pool {name} is there. To store members on it, add this to node.toml and restart the \
