@@ -34,7 +34,7 @@ use host::{command, config};
 use network::{address_check, tls};
 use pgstead_cli::{Failure, Output};
 use pgstead_types::Secret;
-use programs::{backup, founding, inject, make_pool, recover, reference};
+use programs::{backup, init_and_join, inject, make_pool, recover, reference};
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -220,7 +220,7 @@ fn gateway(args: GatewayArgs) -> ExitCode {
 
 fn init(args: &ConfigArgs) -> anyhow::Result<()> {
     let config = config::NodeConfig::load(&args.config)?;
-    let profile = founding::init(&config)?;
+    let profile = init_and_join::init(&config)?;
     if let Some(why) =
         address_check::loopback_refusal(&config.host, &address_check::resolve_blocking(&config.host), false)
     {
@@ -255,7 +255,7 @@ fn join(args: &ConfigArgs, token: String) -> anyhow::Result<()> {
         _ => token,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let node = runtime.block_on(founding::join(&config, &Secret::new(token)))?;
+    let node = runtime.block_on(init_and_join::join(&config, &Secret::new(token)))?;
     println!("This host is node {node} ({}) of the deployment.", config.name);
     println!("Next: systemctl enable --now pgstead");
     println!("      (or, in the foreground: pgstead node run --config {})", args.config.display());

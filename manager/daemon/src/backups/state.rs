@@ -1,6 +1,6 @@
 //! This node's in-memory state for backups. None of it is needed after a restart.
 
-use super::building::Builds;
+use super::build_standby::Builds;
 use super::calls::{Copied, Nodes};
 use super::jobs::Jobs;
 use super::keeper::Keeper;

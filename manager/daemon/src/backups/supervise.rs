@@ -3,7 +3,7 @@
 use super::jobs::Jobs;
 use super::keeper::Keeper;
 use super::state::{Backups, Running};
-use super::{sending, slots, upkeep};
+use super::{schedule, send_wal, slots};
 use pgstead_types::record::{ClusterRecord, Lifecycle, MemberRecord, Record};
 use pgstead_types::{Epoch, MemberId, RepositoryId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,8 +79,8 @@ fn ensure_keepers(backups: &Backups, record: &Record, members: &[(&ClusterRecord
                     Arc::clone(&instance),
                 ));
                 let mut tasks = JoinSet::new();
-                tasks.spawn(sending::run(Arc::clone(&keeper)));
-                tasks.spawn(upkeep::run(Arc::clone(&keeper)));
+                tasks.spawn(send_wal::run(Arc::clone(&keeper)));
+                tasks.spawn(schedule::run(Arc::clone(&keeper)));
                 Arc::new(Running { keeper, jobs: Jobs::new(), _tasks: tasks })
             });
             wanted.insert((cluster.id, repository.name.clone()), running);

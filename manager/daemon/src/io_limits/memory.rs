@@ -1,7 +1,7 @@
 //! Enforces a member's memory limit without stalling the member (`docs/decisions/0071-memory-and-cpu-limits.md`).
 //! It runs as a separate task, because the member's task may be waiting for the Postgres that the kernel throttles.
 
-use super::groups::{GroupError, Groups};
+use super::cgroups::{GroupError, Groups};
 use super::memory_high::{self, Pressure};
 use crate::error_chain::chain;
 use crate::stop::stopped;

@@ -1,7 +1,7 @@
 //! Sets `memory.high` of a member's cgroup. If the kernel cannot reclaim enough, lifts the limit and terminates the largest session.
 //! Above `memory.high` the kernel throttles every process of the cgroup, even a process that is trying to exit.
 
-use super::groups::{Group, GroupError};
+use super::cgroups::{Group, GroupError};
 use pgstead_replication::instance::is_client_title;
 use pgstead_replication::{cgroup, proc};
 use pgstead_types::Bytes;

@@ -4,17 +4,17 @@
 //! `cgroups` finds and creates the cgroups, `io_max` reads and writes their I/O limits, and `device` finds the disk.
 //! `memory` is the task for the memory limit, and `memory_high` sets that limit in the cgroup.
 
+mod cgroups;
 mod device;
-mod groups;
 mod io_max;
 mod memory;
 mod memory_high;
 
-pub use groups::{Group, Groups};
+pub use cgroups::{Group, Groups};
 pub use memory::{MemoryKeeper, MemoryStatus};
 
 use crate::error_chain::chain;
-use groups::GroupError;
+use cgroups::GroupError;
 use io_max::IoMax;
 use pgstead_replication::cgroup;
 use pgstead_replication::proc::ProcessId;

@@ -1,19 +1,19 @@
 //! Checks this node's pools periodically for free space and for volumes that belong to no member. A member's own task creates and removes
 //! its volume. This module does the work that needs a view of the whole pool.
 
+mod check_pool;
 mod findings;
-mod keys;
-mod late;
+mod key_rotation;
 pub mod metadata_backups;
 mod orphans;
+mod pool_opening;
 mod pools;
 mod snapshots;
 mod upkeep;
-mod watch;
 
-use keys::Keys;
-pub use late::LateDriver;
+use key_rotation::Keys;
 pub use orphans::RemoveError;
+pub use pool_opening::LateDriver;
 pub use pools::Pools;
 pub use snapshots::SnapshotRequest;
 

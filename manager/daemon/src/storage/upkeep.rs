@@ -1,7 +1,7 @@
 //! Starts the backups of a pool's metadata and the key rotation of its volumes when they are due.
 
 use super::Storage;
-use super::keys::{FAILS_TOLD, ROUNDS_MAX, Seen};
+use super::key_rotation::{FAILS_TOLD, ROUNDS_MAX, Seen};
 use super::metadata_backups::Contents;
 use pgstead_types::Tick;
 use pgstead_volumes::BackedUp;

@@ -1,15 +1,15 @@
 //! Answers the operator's requests about backups on the controller. `crate::backups` does the work on the members' nodes.
 
 pub mod drills;
-mod held;
 mod last_wal;
+mod list_clusters;
 mod refusal;
 mod removals;
+mod repositories;
 mod restored_spec;
 mod restores;
+mod show_and_verify;
 mod sources;
-mod stored;
-mod stores;
 
 use super::context::NodeBackend;
 use crate::backups::calls::Call;
@@ -60,7 +60,7 @@ impl BackupService for NodeBackend {
 
     async fn held_clusters(&self, repository: &str) -> Result<Vec<HeldClusterView>, Rejected> {
         let record = self.consensus.record();
-        held::list(&record, record.repository(repository)?, None).await.map_err(refused)
+        list_clusters::list(&record, record.repository(repository)?, None).await.map_err(refused)
     }
 
     async fn backup(
@@ -69,7 +69,7 @@ impl BackupService for NodeBackend {
         repository: Option<&str>,
         id: Option<BackupId>,
     ) -> Result<BackupDetailView, Rejected> {
-        stored::show(&self.backups.nodes, source, repository, id).await
+        show_and_verify::show(&self.backups.nodes, source, repository, id).await
     }
 
     async fn verify_stored(
@@ -79,7 +79,7 @@ impl BackupService for NodeBackend {
         id: BackupId,
     ) -> Result<Option<JobView>, Rejected> {
         repository.as_deref().map(|name| self.consensus.record().repository(name).map(drop)).transpose()?;
-        let verify = |progress| stored::verify(self.backups.nodes.clone(), source, repository, progress);
+        let verify = |progress| show_and_verify::verify(self.backups.nodes.clone(), source, repository, progress);
         match self.backups.verifications.follow(id, verify).await {
             JobState::Running(done) => Ok(Some(JobView { id, progress: done.to_string(), result: None })),
             JobState::Ended(found) => Ok(found.map(|view| JobView { id, progress: "done".into(), result: Some(view) })),

@@ -2,7 +2,7 @@
 
 use super::refusal::refused;
 use super::sources::{self, Source};
-use super::{held, restored_spec};
+use super::{list_clusters, restored_spec};
 use crate::backups::thread::blocking;
 use crate::operator::context::NodeBackend;
 use crate::operator::rollback::free_name;
@@ -46,7 +46,7 @@ impl NodeBackend {
         let record = self.consensus.record();
         let mut warnings = Vec::from_iter(outdated);
         if source.parse::<ClusterId>().is_err() {
-            warnings.extend(held::warn_of_namesakes(record.repository(&repository)?, source, cluster).await);
+            warnings.extend(list_clusters::warn_of_namesakes(record.repository(&repository)?, source, cluster).await);
         }
         let live = record.clusters.get(&cluster);
         let replaced = (asked.purpose == RestorePurpose::InPlace).then(|| self.cluster(cluster)).transpose()?;
@@ -136,7 +136,7 @@ impl NodeBackend {
         let record = self.consensus.record();
         let live = sources::live(&record, source);
         let name = live.map_or(source, |live| &live.spec.name);
-        match held::namesakes(&record, name, asked.repository.as_deref(), live.map(|live| live.id)).await {
+        match list_clusters::namesakes(&record, name, asked.repository.as_deref(), live.map(|live| live.id)).await {
             Some(others) => refused(format!("{why}. {others}")),
             None => refused(why),
         }

@@ -1,7 +1,7 @@
 //! `pgstead init` and `pgstead node join`, which make a host a node. Both write the node's keys and identity atomically, and leave the rest
 //! to the daemon's first start.
 
-use super::distance;
+use super::round_trips;
 use crate::host::config::NodeConfig;
 use crate::host::files;
 use crate::host::files::Layout;
@@ -125,7 +125,7 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
                     recovery: answer.recovery,
                 };
                 files::write_json(&layout.identity(), &identity)?;
-                if let Some(why) = distance::warning(&identity.peers, identity.node, &config.timing).await {
+                if let Some(why) = round_trips::warning(&identity.peers, identity.node, &config.timing).await {
                     eprintln!("Warning: {why}");
                 }
                 return Ok(identity.node);

@@ -1,7 +1,7 @@
 //! Schedules a repository's automatic work: backups when they are due or the WAL has a gap, retention, and verification.
 
 use super::keeper::Keeper;
-use super::taking;
+use super::take_backup;
 use super::thread::stoppable;
 use pgstead_backups::{Catalog, Progress, Reuse, expire, find_tablespaces, merge};
 use pgstead_types::backups::Moment;
@@ -70,7 +70,7 @@ async fn ensure_backup(keeper: &Keeper, interval: Duration) -> anyhow::Result<Du
         Some(left) => flushed.map(|_| left),
         None => {
             let id = BackupId::from_uuid(Uuid::now_v7());
-            Ok(left(taking::take(keeper, id, None, Reuse::UnchangedPages, &Progress::default()).await?)
+            Ok(left(take_backup::take(keeper, id, None, Reuse::UnchangedPages, &Progress::default()).await?)
                 .unwrap_or(RETRY))
         }
     }

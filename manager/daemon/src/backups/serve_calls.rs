@@ -5,7 +5,7 @@ use super::keeper::Keeper;
 use super::state::Backups;
 use super::status::archive_view;
 use super::thread::{blocking, open_in_time};
-use super::{copying, filling, taking, upkeep};
+use super::{copy_files, fill_wal_gap, schedule, take_backup};
 use anyhow::Context;
 use pgstead_api::backups::JobAsked;
 use pgstead_api::view::ArchiveView;
@@ -34,12 +34,15 @@ pub async fn serve(backups: &Backups, call: Call) -> anyhow::Result<Vec<u8>> {
             &backups
                 .copies
                 .follow(asked.id, |progress| {
-                    copying::copy(backups.nodes.clone(), backups.instances.clone(), asked, progress)
+                    copy_files::copy(backups.nodes.clone(), backups.instances.clone(), asked, progress)
                 })
                 .await,
         ),
         Call::Fill(asked) => to_vec(
-            &backups.fills.follow(asked.id, |progress| filling::fill(backups.instances.clone(), asked, progress)).await,
+            &backups
+                .fills
+                .follow(asked.id, |progress| fill_wal_gap::fill(backups.instances.clone(), asked, progress))
+                .await,
         ),
         Call::Sent(cluster) => {
             let keepers = backups.keepers().into_iter().filter(|keeper| keeper.cluster == cluster);
@@ -68,13 +71,19 @@ async fn run_job(
 ) -> anyhow::Result<ArchiveView> {
     let _turn = keeper.turn.lock().await;
     let catalog = match job {
-        JobAsked::Verify => upkeep::verify(&keeper, &progress).await?,
+        JobAsked::Verify => schedule::verify(&keeper, &progress).await?,
         JobAsked::Backup { member, full } => match keeper.look().await? {
             // An earlier leader has already finished this backup.
             catalog if catalog.backup(id).is_ok() => catalog,
             _ => {
-                taking::take(&keeper, id, member, if full { Reuse::Nothing } else { Reuse::UnchangedPages }, &progress)
-                    .await?
+                take_backup::take(
+                    &keeper,
+                    id,
+                    member,
+                    if full { Reuse::Nothing } else { Reuse::UnchangedPages },
+                    &progress,
+                )
+                .await?
             }
         },
     };

@@ -1,6 +1,6 @@
 //! Sends a leader's WAL to one repository every few seconds. Postgres never waits for the sending.
 
-use super::filling;
+use super::fill_wal_gap;
 use super::keeper::{Keeper, Round};
 use super::spec_copy::SpecCopy;
 use super::thread::blocking;
@@ -74,7 +74,7 @@ async fn open_without_gap(
         return Ok(opened);
     }
     // No member's slot advances meanwhile, because this keeper has not reported any WAL as sent.
-    match filling::ask_members(keeper, opened.sender.sent().lsn, flushed, &mut since).await {
+    match fill_wal_gap::ask_members(keeper, opened.sender.sent().lsn, flushed, &mut since).await {
         Ok(true) => open(keeper, cluster_name).await,
         Ok(false) => Ok(opened),
         Err(error) if since.is_some_and(|since| Tick::now().since(since) > FILL_PATIENCE) => {
