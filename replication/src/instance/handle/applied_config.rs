@@ -29,7 +29,8 @@ pub enum SyncNames {
 pub struct DynamicConfig {
     pub access: ClientAccess,
     pub sync_names: SyncNames,
-    /// The incarnations that may replicate from this member, and the epoch of their certificates. `None` on a standby that is no relay.
+    /// The incarnations that may replicate from this member, and the epoch of their certificates. `None` on a standby, unless it
+    /// is a relay or is prepared for promotion.
     pub admitted: Option<Admitted>,
     pub upstream: Option<Follow>,
     /// The value of `default_transaction_read_only`.
