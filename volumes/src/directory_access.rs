@@ -19,22 +19,22 @@ pub fn lock(path: &Path) -> io::Result<Option<File>> {
 
 /// Returns the topmost directory on the way into `dir` for which `owner` lacks execute permission. Supplementary groups and ACLs are
 /// ignored, so a host that relies on them must still grant execute permission to others.
-pub fn blocked_at(folder: &Path, owner: Owner) -> io::Result<Option<PathBuf>> {
+pub fn blocked_at(dir: &Path, owner: Owner) -> io::Result<Option<PathBuf>> {
     if owner.uid == 0 {
         return Ok(None);
     }
-    let folder = fs::canonicalize(folder)?;
-    let mut folders: Vec<_> = folder.ancestors().collect();
-    folders.reverse();
-    for folder in folders {
-        let found = fs::metadata(folder)?;
+    let dir = fs::canonicalize(dir)?;
+    let mut dirs: Vec<_> = dir.ancestors().collect();
+    dirs.reverse();
+    for dir in dirs {
+        let found = fs::metadata(dir)?;
         let may_pass = match () {
             () if found.uid() == owner.uid => found.mode() & 0o100,
             () if found.gid() == owner.gid => found.mode() & 0o010,
             () => found.mode() & 0o001,
         };
         if may_pass == 0 {
-            return Ok(Some(folder.to_path_buf()));
+            return Ok(Some(dir.to_path_buf()));
         }
     }
     Ok(None)

@@ -62,7 +62,7 @@ pub trait VolumeDriver: Send + Sync + fmt::Debug {
     async fn remove_snapshot(&self, id: SnapshotId) -> Result<bool, VolumeError>;
 
     /// Extends a pool that is filling up, if spare space exists. Returns a description of the change.
-    async fn relieve(&self) -> Result<Option<String>, VolumeError>;
+    async fn extend_pool(&self) -> Result<Option<String>, VolumeError>;
 
     /// Backs up the pool's metadata, without which its volumes would be lost. `to` is a directory outside the pool that only this pool
     /// uses.
@@ -71,15 +71,15 @@ pub trait VolumeDriver: Send + Sync + fmt::Debug {
 
     /// Rotates one encrypted volume or snapshot to the newest key. One per call lets the caller report progress.
     /// Also backs up the LUKS headers into `headers`, a directory outside the pool that holds nothing else.
-    async fn tend_keys(&self, headers: &Path) -> Result<KeysSeen, VolumeError>;
+    async fn maintain_keys(&self, headers: &Path) -> Result<KeyStatus, VolumeError>;
 
     /// Returns the pool's current size, usage and state.
     async fn usage(&self) -> Result<Usage, VolumeError>;
 
     /// Returns [`Self::usage`], [`Self::list`] and [`Self::snapshots`] together, so that the LVM driver needs to run `lvs` only once.
-    async fn look(&self) -> Result<Look, VolumeError> {
+    async fn report(&self) -> Result<PoolReport, VolumeError> {
         let (usage, inventory) = (self.usage().await?, self.list().await?);
-        Ok(Look { usage, inventory, snapshots: self.snapshots().await?, wants_room: true })
+        Ok(PoolReport { usage, inventory, snapshots: self.snapshots().await?, needs_extension: true })
     }
 }
 
@@ -94,12 +94,12 @@ pub enum Left {
 }
 
 pub async fn left_of(driver: &dyn VolumeDriver, id: VolumeId) -> Result<Left, VolumeError> {
-    let held = driver.list().await?;
+    let inventory = driver.list().await?;
     let unreadable = |stray: &Stray| stray.id == id && matches!(stray.kind, StrayKind::Unreadable { .. });
-    if held.volumes.iter().any(|volume| volume.id == id) || held.strays.iter().any(unreadable) {
+    if inventory.volumes.iter().any(|volume| volume.id == id) || inventory.strays.iter().any(unreadable) {
         return Ok(Left::Whole);
     }
-    let remains = held.strays.iter().any(|stray| stray.id == id);
+    let remains = inventory.strays.iter().any(|stray| stray.id == id);
     Ok(if remains { Left::Remains } else { Left::Nothing })
 }
 
@@ -157,7 +157,7 @@ pub enum BackedUp {
 
 /// The state of a pool's encrypted volumes, and the progress of a key rotation.
 #[derive(Debug, Default)]
-pub struct KeysSeen {
+pub struct KeyStatus {
     /// The number of encrypted volumes, including removed volumes and snapshots.
     pub encrypted: usize,
     /// The number of the newest key, to which all volumes are rotated.
@@ -205,12 +205,12 @@ pub enum StrayKind {
 
 /// The results of [`VolumeDriver::usage`], [`VolumeDriver::list`] and [`VolumeDriver::snapshots`] together.
 #[derive(Clone, Debug)]
-pub struct Look {
+pub struct PoolReport {
     pub usage: Usage,
     pub inventory: Inventory,
     pub snapshots: Vec<Snapshot>,
     /// The pool may be full enough for [`VolumeDriver::extend_pool`] to extend it.
-    pub wants_room: bool,
+    pub needs_extension: bool,
 }
 
 /// The size, usage and state of a pool.

@@ -65,11 +65,11 @@ pub struct Key {
 }
 
 #[derive(Clone, Debug)]
-pub struct KeyFolder {
+pub struct KeyDirectory {
     path: PathBuf,
 }
 
-impl KeyFolder {
+impl KeyDirectory {
     pub fn new(path: &Path) -> Self {
         Self { path: path.to_path_buf() }
     }
@@ -125,7 +125,7 @@ impl KeyFolder {
         // Use a hard link, because a rename could overwrite an existing key.
         fs::hard_link(&new, &path).map_err(KeyError::io("name a key", &path))?;
         fs::remove_file(&new).map_err(KeyError::io("remove", &new))?;
-        let sync = |folder: &Path| File::open(folder).and_then(|folder| folder.sync_all());
+        let sync = |dir: &Path| File::open(dir).and_then(|dir| dir.sync_all());
         sync(&self.path).map_err(KeyError::io("sync", &self.path))?;
         if let Some(above) = self.path.parent() {
             sync(above).map_err(KeyError::io("sync", above))?;
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn a_key_is_made_for_its_owner_alone_and_the_newest_comes_first() {
         let home = tempfile::tempdir().unwrap();
-        let keys = KeyFolder::new(&home.path().join("keys"));
+        let keys = KeyDirectory::new(&home.path().join("keys"));
         assert_eq!(keys.all().unwrap(), []);
         let (first, second) = (keys.add().unwrap(), keys.add().unwrap());
         assert_eq!((first.number, second.number), (1, 2));
@@ -206,9 +206,9 @@ mod tests {
     }
 
     #[test]
-    fn what_others_may_read_is_refused_with_what_to_do() {
+    fn keys_that_other_users_can_read_are_refused_with_a_remedy() {
         let home = tempfile::tempdir().unwrap();
-        let keys = KeyFolder::new(&home.path().join("keys"));
+        let keys = KeyDirectory::new(&home.path().join("keys"));
         let key = keys.add().unwrap();
         for (path, bad, good) in [(key.path.clone(), 0o640, 0o600), (keys.path().to_path_buf(), 0o755, 0o700)] {
             mode(&path, bad);
@@ -220,9 +220,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_or_no_new_one_is_refused_and_other_files_are_left_alone() {
+    fn invalid_and_duplicate_keys_are_refused_and_other_files_are_ignored() {
         let home = tempfile::tempdir().unwrap();
-        let keys = KeyFolder::new(&home.path().join("keys"));
+        let keys = KeyDirectory::new(&home.path().join("keys"));
         let key = keys.add().unwrap();
         fs::write(keys.path().join("README"), "mine").unwrap();
         fs::write(keys.path().join(NEW), "half").unwrap();
@@ -238,9 +238,9 @@ mod tests {
     }
 
     #[test]
-    fn there_are_so_many_at_most() {
+    fn the_number_of_keys_is_limited() {
         let home = tempfile::tempdir().unwrap();
-        let keys = KeyFolder::new(&home.path().join("keys"));
+        let keys = KeyDirectory::new(&home.path().join("keys"));
         for _ in 0..KEYS_MAX {
             keys.add().unwrap();
         }

@@ -17,13 +17,13 @@ pub use ballast::{release_in_dir, release_in_group, reserve_in_dir, reserve_in_g
 pub use ballast_error::BallastError;
 pub use dir::{DirConfig, DirDriver, PoolError};
 pub use driver::{
-    BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, Left, Look, Removal, Removed, Stray, StrayKind,
-    Support, Usage, VolumeDriver, VolumeError, left_of,
+    BackedUp, Capability, Creation, Extension, Inventory, KeyStatus, Left, PoolReport, Removal, Removed, Stray,
+    StrayKind, Support, Usage, VolumeDriver, VolumeError, left_of,
 };
-pub use keys::{Key, KeyError, KeyFolder};
+pub use keys::{Key, KeyDirectory, KeyError};
 pub use lvm::{
-    DeviceSeen, DiskError, FileSystemKind, LoopFileError, LvmConfig, LvmDriver, LvmPoolError, MakePoolError, PoolBegun,
-    PoolPlan, PoolRequest, attach_loop_file, make_loop_file, make_pool, plan_loop_file, plan_pool,
+    DeviceInfo, DiskError, FileSystemKind, LoopFileError, LvmConfig, LvmDriver, LvmPoolError, MakePoolError, PoolPlan,
+    PoolProgress, PoolRequest, attach_loop_file, make_loop_file, make_pool, plan_loop_file, plan_pool,
 };
 pub use snapshot::{Forking, NewSnapshot, SNAPSHOTS_MAX, Snapshot, Snapshotted, ToFill};
 pub use volume::{NewVolume, Owner, Part, Refusal, Volume, VolumeTags, WalPart};

@@ -19,15 +19,15 @@ struct DirBench {
     pool: PathBuf,
     /// `None` only while the driver is being reopened.
     driver: Option<DirDriver>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl DirBench {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let pool = folder.path().join("pool");
+        let dir = tempfile::tempdir().unwrap();
+        let pool = dir.path().join("pool");
         let driver = Some(open(&pool).unwrap());
-        Self { pool, driver, _folder: folder }
+        Self { pool, driver, _dir: dir }
     }
 }
 
@@ -76,7 +76,7 @@ async fn an_unfinished_volume_is_no_volume_and_is_cleared_at_the_next_start() {
 }
 
 #[tokio::test]
-async fn a_creation_replaces_what_an_earlier_one_left_half_made() {
+async fn a_creation_replaces_an_unfinished_volume() {
     let bench = DirBench::new();
     let new = new_volume(5);
     let left = bench.pool.join(format!(".new-{}", new.id));
@@ -140,7 +140,7 @@ async fn a_pool_below_its_floor_refuses_a_volume_but_still_removes_one() {
 }
 
 #[tokio::test]
-async fn a_pool_that_postgres_cannot_reach_is_refused_with_the_folder_that_blocks() {
+async fn a_pool_that_postgres_cannot_reach_is_refused_with_the_blocking_directory() {
     let bench = DirBench::new();
     let above = bench.pool.parent().unwrap().to_path_buf();
     mode(&above, 0o700);
@@ -154,8 +154,8 @@ async fn a_pool_that_postgres_cannot_reach_is_refused_with_the_folder_that_block
 
 #[test]
 fn a_pool_is_made_when_it_is_not_there() {
-    let folder = tempfile::tempdir().unwrap();
-    let pool = folder.path().join("a/b/pool");
+    let dir = tempfile::tempdir().unwrap();
+    let pool = dir.path().join("a/b/pool");
     open(&pool).unwrap();
     open(&pool).unwrap();
     assert_eq!(fs::read_dir(&pool).unwrap().count(), 0, "nothing of the checks is left");
@@ -163,13 +163,13 @@ fn a_pool_is_made_when_it_is_not_there() {
 
 #[test]
 fn a_path_that_cannot_be_a_pool_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("file");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
     fs::write(&file, "x").unwrap();
     assert!(matches!(open(&file), Err(PoolError::NotADirectory { .. })));
     assert!(matches!(open(&file.join("pool")), Err(PoolError::NotMade { .. })));
     assert!(matches!(open(Path::new("pool")), Err(PoolError::NotAbsolute { .. })));
-    let world = folder.path().join("world");
+    let world = dir.path().join("world");
     fs::create_dir(&world).unwrap();
     mode(&world, 0o777);
     let error = open(&world).unwrap_err();
@@ -182,10 +182,10 @@ fn a_pool_serves_one_process_at_a_time() {
     let bench = DirBench::new();
     assert!(matches!(open(&bench.pool), Err(PoolError::InUse { .. })));
     let pool = bench.pool.clone();
-    let DirBench { driver, _folder: folder, .. } = bench;
+    let DirBench { driver, _dir: dir, .. } = bench;
     drop(driver);
     open(&pool).unwrap();
-    drop(folder);
+    drop(dir);
 }
 
 #[tokio::test]
@@ -221,8 +221,8 @@ async fn a_kill_at_any_moment_leaves_only_whole_volumes() {
     if let Ok(pool) = std::env::var("PGSTEAD_TEST_POOL") {
         return make_and_remove_volumes_for_ever(Path::new(&pool)).await;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let pool = folder.path().join("pool");
+    let dir = tempfile::tempdir().unwrap();
+    let pool = dir.path().join("pool");
     let mut seen = 0;
     for round in 0..6_u32 {
         let _ = fs::remove_dir_all(&pool);

@@ -93,7 +93,7 @@ impl Backend for NodeBackend {
         }
         observations.findings.extend(drains::waiting_members(&record, &view.observed, &self.policy));
         observations.findings.extend(self.draining.findings(&record));
-        observations.findings.extend(self.places.findings(&record));
+        observations.findings.extend(self.rollbacks.findings(&record));
         observations.findings.extend(self.drills.findings(&record));
         observations.archives = status::reported(&record, &view.observed, now);
         Some(observations)

@@ -10,7 +10,7 @@ use contract::Bench;
 use pgstead_sim::pool::Pool;
 use pgstead_types::{Bytes, SnapshotId, VolumeId, WallTime};
 use pgstead_volumes::{
-    BackedUp, Capability, Creation, Extension, Forking, Inventory, KeysSeen, NewSnapshot, NewVolume, Part, Removal,
+    BackedUp, Capability, Creation, Extension, Forking, Inventory, KeyStatus, NewSnapshot, NewVolume, Part, Removal,
     Removed, Snapshot, Snapshotted, Support, Usage, Volume, VolumeDriver, VolumeError, VolumeTags,
 };
 use std::fs::{self, Permissions};
@@ -108,14 +108,14 @@ impl VolumeDriver for Simulated {
     async fn remove_snapshot(&self, id: SnapshotId) -> Result<bool, VolumeError> {
         Ok(self.pool.lock().unwrap().remove_snapshot(id))
     }
-    async fn relieve(&self) -> Result<Option<String>, VolumeError> {
+    async fn extend_pool(&self) -> Result<Option<String>, VolumeError> {
         Ok(None)
     }
     async fn back_up(&self, _: &Path) -> Result<BackedUp, VolumeError> {
         Ok(BackedUp::NothingToKeep)
     }
-    async fn tend_keys(&self, _: &Path) -> Result<KeysSeen, VolumeError> {
-        Ok(KeysSeen::default())
+    async fn maintain_keys(&self, _: &Path) -> Result<KeyStatus, VolumeError> {
+        Ok(KeyStatus::default())
     }
     async fn usage(&self) -> Result<Usage, VolumeError> {
         Ok(self.pool.lock().unwrap().usage())

@@ -47,9 +47,9 @@ pub struct Verdict {
 }
 
 /// Boots a virtual machine, passes each console line to `on_line`, and waits until the guest's command ends.
-pub fn run(boot: &Boot<'_>, mut hear: impl FnMut(&str)) -> anyhow::Result<Verdict> {
-    let folder = TempDir::new().context("cannot make a folder for the machine")?;
-    let payload = make_payload(folder.path(), boot)?;
+pub fn run(boot: &Boot<'_>, mut on_line: impl FnMut(&str)) -> anyhow::Result<Verdict> {
+    let dir = TempDir::new().context("cannot make a folder for the machine")?;
+    let payload = make_payload(dir.path(), boot)?;
     let mut args = vec!["-M", "q35", "-accel", "tcg,thread=multi,tb-size=512", "-cpu", PROCESSOR, "-nodefaults"];
     args.extend(["-no-user-config", "-nographic", "-no-reboot", "-serial", "stdio", "-append"]);
     args.push(KERNEL);
@@ -62,7 +62,7 @@ pub fn run(boot: &Boot<'_>, mut hear: impl FnMut(&str)) -> anyhow::Result<Verdic
     qemu.arg("-drive").arg(drive(&boot.root.join("root.img"), ",snapshot=on"));
     qemu.arg("-drive").arg(drive(&payload, ",readonly=on"));
     for number in 0..boot.disks {
-        let path = folder.path().join(format!("disk-{number}"));
+        let path = dir.path().join(format!("disk-{number}"));
         let file = File::create(&path).context("cannot make a disk")?;
         file.set_len(boot.disk_bytes).context("cannot make a disk")?;
         // `cache=unsafe`: the disk is discarded with the virtual machine, so syncing it to the host's disk gains nothing.
@@ -71,7 +71,7 @@ pub fn run(boot: &Boot<'_>, mut hear: impl FnMut(&str)) -> anyhow::Result<Verdic
     let child = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn();
     let mut child = Ended(child.context("cannot start qemu-system-x86_64; run scripts/setup.sh vm")?);
     let stdout = child.0.stdout.take().context("its output was asked for")?;
-    let (lines, heard) = std::sync::mpsc::channel();
+    let (lines, console) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         for line in BufReader::new(stdout).lines() {
             let Ok(line) = line else { return };
@@ -82,15 +82,15 @@ pub fn run(boot: &Boot<'_>, mut hear: impl FnMut(&str)) -> anyhow::Result<Verdic
     });
     let begun = Tick::now();
     let mut said = Vec::new();
-    let mut folder = Some(folder);
+    let mut dir = Some(dir);
     loop {
         let left = boot.limit.saturating_sub(Tick::now().since(begun));
-        match heard.recv_timeout(left) {
+        match console.recv_timeout(left) {
             Ok(line) => {
                 // QEMU has opened its disk images by now. Delete them, so that an interrupted run leaves no files behind.
-                folder.take();
+                dir.take();
                 let line = plain(&line);
-                hear(&line);
+                on_line(&line);
                 if let Some(status) = line.strip_prefix(VERDICT) {
                     return Ok(Verdict { succeeded: status.trim() == "0", said });
                 }
@@ -124,8 +124,8 @@ impl Drop for Ended {
     }
 }
 
-fn make_payload(folder: &Path, boot: &Boot<'_>) -> anyhow::Result<PathBuf> {
-    let files = folder.join("payload");
+fn make_payload(dir: &Path, boot: &Boot<'_>) -> anyhow::Result<PathBuf> {
+    let files = dir.join("payload");
     fs::create_dir(&files).context("cannot make the payload's folder")?;
     let mut bytes = 0;
     for (name, program) in boot.programs {
@@ -141,7 +141,7 @@ fn make_payload(folder: &Path, boot: &Boot<'_>) -> anyhow::Result<PathBuf> {
     let start = files.join("start");
     fs::write(&start, format!("#!/bin/bash\n{}\n", boot.run)).context("cannot write the start")?;
     fs::set_permissions(&start, fs::Permissions::from_mode(0o755)).context("cannot set a mode")?;
-    let image = folder.join("payload.img");
+    let image = dir.join("payload.img");
     let size = format!("{}M", bytes / 1_000_000 + 16);
     let mut make = command("mke2fs");
     make.args(["-q", "-t", "ext4", "-O", "^has_journal", "-d"]).arg(&files).arg(&image).arg(size);
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_for_a_terminal_is_left_out() {
+    fn terminal_control_sequences_are_removed() {
         assert_eq!(plain("\u{1b}c\u{1b}[?7l\u{1b}[2Jok\r"), "ok");
     }
 }

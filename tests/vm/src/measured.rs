@@ -49,7 +49,7 @@ const RATIOS: [(&str, &str, &str); 8] = [
 
 impl Measured {
     /// Records a console line of the form `bench <name> <value> <unit>`, and ignores all other lines.
-    pub fn hear(&mut self, line: &str) -> anyhow::Result<()> {
+    pub fn record_line(&mut self, line: &str) -> anyhow::Result<()> {
         let Some(said) = line.strip_prefix("bench ") else { return Ok(()) };
         let words: Vec<&str> = said.split_whitespace().collect();
         ensure!(words.len() == 3, "the script said {line:?}; expected a name, a value and a unit");
@@ -97,14 +97,14 @@ mod tests {
             "bench fork_small 4 ms",
             "bench fork_large 6 ms",
         ] {
-            measured.hear(line).unwrap();
+            measured.record_line(line).unwrap();
         }
         let said = measured.to_string();
         let ratio = said.lines().find(|line| line.starts_with("fork of much by of little")).unwrap();
         assert!(ratio.ends_with(" 1.500"), "{said}");
         assert!(said.contains("4.0        8.0  ms"), "{said}");
         for odd in ["bench fork 8", "bench fork eight ms"] {
-            measured.hear(odd).unwrap_err();
+            measured.record_line(odd).unwrap_err();
         }
     }
 }

@@ -17,11 +17,11 @@ impl Lvm {
         let Err(refused) = self.run(&path.group, change()).await else { return Ok(()) };
         // If this report fails too, return the activation error: the operator needs that error most.
         let listed = self.report("lvs", COLUMNS, &["--all", path.group.as_str()]).await;
-        let left_over = listed.ok().and_then(|text| left_over(&text).ok()).unwrap_or_default();
-        if left_over.is_empty() {
+        let orphaned = listed.ok().and_then(|text| orphaned_sub_volumes(&text).ok()).unwrap_or_default();
+        if orphaned.is_empty() {
             return Err(refused);
         }
-        for part in left_over {
+        for part in orphaned {
             tracing::warn!(group = %path.group, part, "a part of a pool was left active without the pool; removing its device");
             self.deactivate_named(&path.group, &part).await?;
         }
@@ -40,27 +40,27 @@ impl Lvm {
 
 /// Returns the sub-volumes that are active while their thin pool is not. Read-only sub-volumes are left out: LVM makes the device read-only
 /// when an operator activates a sub-volume for a repair.
-fn left_over(text: &str) -> Result<Vec<String>, BadReport> {
+fn orphaned_sub_volumes(text: &str) -> Result<Vec<String>, BadReport> {
     let rows = report::rows(text, "lv")?;
     // In `lv_attr`, index 1 is the permission and index 4 the state (lvs(8)). A device that exists without a table has state X.
     let attr =
-        |row: &report::Row, place: usize| row.text("lv_attr").and_then(|attr| attr.as_bytes().get(place).copied());
+        |row: &report::Row, index: usize| row.text("lv_attr").and_then(|attr| attr.as_bytes().get(index).copied());
     let is_active = |row: &report::Row| attr(row, 4) != Some(b'-');
     let is_idle_pool = |row: &report::Row| attr(row, 0) == Some(b't') && !is_active(row);
     let idle_pool = |name: &str| rows.iter().any(|row| row.text("lv_name") == Some(name) && is_idle_pool(row));
-    let is_left = |row: &&report::Row| {
+    let is_orphaned = |row: &&report::Row| {
         row.text("lv_parent").is_some_and(idle_pool) && is_active(row) && attr(row, 1) != Some(b'R')
     };
     // LVM prints the names of hidden volumes in brackets.
     let name = |row: &report::Row| row.text("lv_name").map(|name| name.trim_matches(['[', ']']).to_string());
-    Ok(rows.iter().filter(is_left).filter_map(name).collect())
+    Ok(rows.iter().filter(is_orphaned).filter_map(name).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn told(pool: &str, data: &str, metadata: &str) -> String {
+    fn report_of(pool: &str, data: &str, metadata: &str) -> String {
         let row = |name: &str, parent: &str, attr: &str| {
             format!(r#"{{"lv_name":"{name}", "lv_parent":"{parent}", "lv_attr":"{attr}"}}"#)
         };
@@ -75,8 +75,8 @@ mod tests {
     }
 
     #[test]
-    fn parts_without_their_pool_are_left_over_unless_a_person_reads_them() {
-        let left = |pool, data, metadata| left_over(&told(pool, data, metadata)).unwrap();
+    fn active_sub_volumes_of_an_inactive_pool_are_orphaned_unless_read_only() {
+        let left = |pool, data, metadata| orphaned_sub_volumes(&report_of(pool, data, metadata)).unwrap();
         assert_eq!(left("twi-aotz--", "Twi-ao----", "ewi-ao----"), [""; 0]);
         assert_eq!(left("twi---tz--", "Twi-------", "ewi-------"), [""; 0]);
         assert_eq!(left("twi---tz--", "Twi-a-----", "ewi-a-----"), ["pool_tdata", "pool_tmeta"]);

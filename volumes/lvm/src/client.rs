@@ -202,11 +202,11 @@ impl Lvm {
     }
 
     pub(crate) async fn report(&self, command: &str, columns: &str, of: &[&str]) -> Result<String, LvmError> {
-        self.report_by("", command, columns, of).await
+        self.report_with_settings("", command, columns, of).await
     }
 
     /// Runs a report. `settings` overrides `lvm.conf` for this report only.
-    pub(crate) async fn report_by(
+    pub(crate) async fn report_with_settings(
         &self,
         settings: &str,
         command: &str,
@@ -216,12 +216,12 @@ impl Lvm {
         // The host's `lvm.conf` may set another list separator.
         let settings = format!("report {{ list_item_separator=\",\" }} {settings}");
         let options = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", columns];
-        let run = self.plain(command).args(["--config", settings.trim_end()]).args(options);
+        let run = self.read_only_command(command).args(["--config", settings.trim_end()]).args(options);
         Ok(run.args(of.iter().copied()).output().await?.stdout)
     }
 
     /// Starts building an LVM command that changes nothing.
-    pub(crate) fn plain(&self, command: &str) -> Run {
+    pub(crate) fn read_only_command(&self, command: &str) -> Run {
         Run::new(&self.program).arg(command)
     }
 
@@ -234,7 +234,8 @@ impl Lvm {
         devices: &[PathBuf],
         tags: &BTreeSet<Tag>,
     ) -> Result<(), LvmError> {
-        let command = self.careful("vgcreate").args(add_tags(tags)).arg(name.as_str()).args(device_args(devices)?);
+        let command =
+            self.change_answering_no("vgcreate").args(add_tags(tags)).arg(name.as_str()).args(device_args(devices)?);
         self.run(name, command).await
     }
 
@@ -244,7 +245,7 @@ impl Lvm {
     }
 
     pub async fn extend_group(&self, name: &GroupName, devices: &[PathBuf]) -> Result<(), LvmError> {
-        self.run(name, self.careful("vgextend").arg(name.as_str()).args(device_args(devices)?)).await
+        self.run(name, self.change_answering_no("vgextend").arg(name.as_str()).args(device_args(devices)?)).await
     }
 
     /// Removes a volume group with all its logical volumes. LVM refuses while any of the volumes is in use.
@@ -254,14 +255,14 @@ impl Lvm {
 
     /// Runs `pvremove` on the given devices that have an LVM label and are in no volume group. The command runs under the lock of
     /// `former_group`.
-    pub async fn clear_devices(&self, devices: &[PathBuf], lately_of: &GroupName) -> Result<(), LvmError> {
+    pub async fn clear_devices(&self, devices: &[PathBuf], former_group: &GroupName) -> Result<(), LvmError> {
         let is_asked = |path: &PathBuf| devices.contains(&fs::canonicalize(path).unwrap_or_else(|_| path.clone()));
         let all = self.devices().await?.into_iter().filter(|device| device.is_free);
         let labelled: Vec<PathBuf> = all.filter_map(|device| device.device).filter(is_asked).collect();
         if labelled.is_empty() {
             return Ok(());
         }
-        self.run(lately_of, self.careful("pvremove").args(device_args(&labelled)?)).await
+        self.run(former_group, self.change_answering_no("pvremove").args(device_args(&labelled)?)).await
     }
 
     // --- pools
@@ -296,8 +297,8 @@ impl Lvm {
 
     /// Creates an inactive linear volume. Its extents are not zeroed and keep their old contents.
     pub async fn create_plain_volume(&self, new: &NewPlainVolume) -> Result<(), LvmError> {
-        let as_it_is = ["--type", "linear", "--activate", "n", "--zero", "n", "--wipesignatures", "n", "--size"];
-        let create = self.change("lvcreate").args(as_it_is).arg(size(new.size)).arg("--name");
+        let uninitialised = ["--type", "linear", "--activate", "n", "--zero", "n", "--wipesignatures", "n", "--size"];
+        let create = self.change("lvcreate").args(uninitialised).arg(size(new.size)).arg("--name");
         let create = create.arg(new.path.name.as_str()).args(add_tags(&new.tags)).arg(new.path.group.as_str());
         self.run(&new.path.group, create).await
     }
@@ -371,12 +372,12 @@ impl Lvm {
     /// Starts building a command that answers LVM's prompts with yes (`-y`). No operator can be asked, and the caller has already checked
     /// the change.
     pub(crate) fn change(&self, command: &str) -> Run {
-        self.careful(command).arg("-y")
+        self.change_answering_no(command).arg("-y")
     }
     /// Starts building a command that answers LVM's prompts with no, such as the prompt to wipe an existing signature.
-    pub(crate) fn careful(&self, command: &str) -> Run {
+    pub(crate) fn change_answering_no(&self, command: &str) -> Run {
         // The deadline is long because the first activation after a crash reads all of a thin pool's metadata.
-        Run::new(&self.program).args([command, "--quiet"]).lasting().deadline(CHANGE_DEADLINE)
+        Run::new(&self.program).args([command, "--quiet"]).never_kill().deadline(CHANGE_DEADLINE)
     }
 
     pub(crate) async fn run(&self, group: &GroupName, command: Run) -> Result<(), LvmError> {
@@ -385,7 +386,7 @@ impl Lvm {
             let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(groups.entry(group.clone()).or_default())
         };
-        let _turn = lock.lock().await;
+        let _guard = lock.lock().await;
         command.output().await?;
         Ok(())
     }
@@ -418,7 +419,7 @@ pub(crate) mod fake {
     /// A shell script that replaces `lvm`. The script is deleted when this value is dropped.
     pub struct Fake {
         lvm: Lvm,
-        folder: tempfile::TempDir,
+        dir: tempfile::TempDir,
     }
     impl std::ops::Deref for Fake {
         type Target = Lvm;
@@ -429,18 +430,18 @@ pub(crate) mod fake {
     impl Fake {
         /// Returns the arguments of each run of the fake program, one line per run.
         pub fn runs(&self) -> Vec<String> {
-            let text = fs::read_to_string(self.folder.path().join("runs")).unwrap_or_default();
+            let text = fs::read_to_string(self.dir.path().join("runs")).unwrap_or_default();
             text.lines().map(str::to_string).collect()
         }
     }
 
     /// Creates a fake `lvm` that runs the shell script `answer`.
     pub fn lvm(answer: &str) -> Fake {
-        let folder = tempfile::tempdir().unwrap();
-        let program = folder.path().join("lvm");
-        fs::write(&program, format!("#!/bin/sh\necho \"$*\" >>{}/runs\n{answer}\n", folder.path().display())).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let program = dir.path().join("lvm");
+        fs::write(&program, format!("#!/bin/sh\necho \"$*\" >>{}/runs\n{answer}\n", dir.path().display())).unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        Fake { lvm: Lvm { program, version: VERSION_MIN, groups: Arc::default() }, folder }
+        Fake { lvm: Lvm { program, version: VERSION_MIN, groups: Arc::default() }, dir }
     }
 }
 
@@ -449,7 +450,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_group_is_asked_for_without_the_others_unless_it_is_missed() {
+    async fn all_volume_groups_are_listed_only_if_the_named_one_is_not_found() {
         let row =
             r#"{"vg_name":"nvme","vg_uuid":"u","vg_attr":"wz--n-","vg_size":"8","vg_free":"8","vg_extent_size":"4"}"#;
         let lvm = fake::lvm(&format!(
@@ -463,7 +464,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_that_is_kept_is_not_activated_by_a_host_that_starts() {
+    async fn a_read_only_snapshot_gets_the_activation_skip_flag() {
         let lvm = fake::lvm("");
         for (use_as, skips) in [(SnapshotUse::Kept, "y"), (SnapshotUse::Written, "n")] {
             let of = LvPath { group: "nvme".parse().unwrap(), name: "vol-1".parse().unwrap() };

@@ -63,7 +63,7 @@ impl Lvm {
                 (None, _) => None,
             });
         }
-        let text = self.report_by(ALL_DISKS, "pvs", "pv_name,vg_name", &all).await?;
+        let text = self.report_with_settings(ALL_DISKS, "pvs", "pv_name,vg_name", &all).await?;
         let rows = report::rows(&text, "pv")?;
         let of_it = rows.iter().filter(|row| row.text("vg_name") == Some(name.as_str()));
         let disks: Vec<PathBuf> = of_it.filter_map(|row| row.text("pv_name").map(PathBuf::from)).collect();
@@ -72,7 +72,7 @@ impl Lvm {
 
     /// Returns this host's LVM system ID, or an empty string if the host has none.
     async fn system_id(&self) -> Result<String, LvmError> {
-        let said = self.plain("systemid").output().await?.stdout;
+        let said = self.read_only_command("systemid").output().await?.stdout;
         Ok(said.split_once(':').map(|(_, id)| id.trim().to_string()).unwrap_or_default())
     }
 }
@@ -82,12 +82,12 @@ mod tests {
     use super::*;
     use crate::client::fake;
 
-    fn told(hidden: Option<HiddenGroup>) -> String {
+    fn message(hidden: Option<HiddenGroup>) -> String {
         hidden.map(|hidden| hidden.to_string()).unwrap_or_default()
     }
 
     #[tokio::test]
-    async fn a_group_that_lvm_leaves_alone_is_told_as_what_it_is() {
+    async fn each_reason_for_a_hidden_volume_group_has_its_own_message() {
         let answer = r#"
             case "$*" in
             systemid) echo "  system ID: db1" ;;
@@ -99,7 +99,7 @@ mod tests {
             *) exit 5 ;;
             esac"#;
         let lvm = fake::lvm(answer);
-        let of = async |name: &str| told(lvm.hidden_group(&name.parse().unwrap()).await.unwrap());
+        let of = async |name: &str| message(lvm.hidden_group(&name.parse().unwrap()).await.unwrap());
         let theirs = of("theirs").await;
         assert!(theirs.contains("its system id is \"db0\", and this host's is \"db1\""), "{theirs}");
         assert!(theirs.contains(r#"local { system_id="db0" }' --systemid "db1" theirs`"#), "{theirs}");

@@ -115,9 +115,9 @@ impl LogicalVolume {
             return Ok(None);
         };
         let attr = row.required("lv_attr")?.as_bytes();
-        let attr = |place: usize| attr.get(place).copied().unwrap_or(b'-');
+        let attr = |index: usize| attr.get(index).copied().unwrap_or(b'-');
         let layout = row.words("lv_layout")?;
-        let is = |word: &str| layout.iter().any(|held| held == word);
+        let is = |word: &str| layout.iter().any(|listed| listed == word);
         let kind = if is("thin") && is("pool") {
             Kind::ThinPool {
                 data_used: row.percent("data_percent")?,
@@ -231,9 +231,9 @@ mod tests {
             assert!(
                 matches!(&snapshot.kind, Kind::Thin { origin: Some(origin), thin_id: 3, .. } if *origin == vol.name)
             );
-            let away = named(&volumes, "vol-2");
-            assert!(!away.active && !away.open && away.device_number.is_none());
-            assert!(matches!(away.kind, Kind::Thin { data_used: None, .. }));
+            let inactive = named(&volumes, "vol-2");
+            assert!(!inactive.active && !inactive.open && inactive.device_number.is_none());
+            assert!(matches!(inactive.kind, Kind::Thin { data_used: None, .. }));
             assert!(volumes.iter().all(|volume| volume.health == Health::Fine));
         }
     }

@@ -11,7 +11,8 @@ use std::time::Duration;
 impl Lvm {
     /// Writes LVM's metadata of a volume group to a file that `vgcfgrestore` can read.
     pub async fn back_up_group(&self, group: &GroupName, to: &Path) -> Result<(), LvmError> {
-        self.run(group, self.careful("vgcfgbackup").arg("--file").arg(file_arg(to)?).arg(group.as_str())).await
+        self.run(group, self.change_answering_no("vgcfgbackup").arg("--file").arg(file_arg(to)?).arg(group.as_str()))
+            .await
     }
 
     /// Returns the device-mapper name of the thin-pool target. Once the pool has thin volumes, that is the `-tpool` device below the pool's
@@ -41,13 +42,13 @@ impl Lvm {
         &self,
         pool: &LvPath,
         to: &Path,
-        most: Bytes,
+        size_max: Bytes,
         deadline: Duration,
     ) -> Result<(), LvmError> {
         let dump = find("thin_dump", "thin-provisioning-tools")?;
         // The device comes first, because `--metadata-snap` takes an optional value and would consume the next argument.
         let run = Run::new(find("prlimit", "util-linux")?)
-            .arg(format!("--fsize={}", most.0))
+            .arg(format!("--fsize={}", size_max.0))
             .arg(dump.to_string_lossy())
             .arg(metadata_device(pool).to_string_lossy())
             .args(["--metadata-snap", "-o"])
@@ -67,7 +68,7 @@ fn dmsetup() -> Result<Run, LvmError> {
 
 async fn message(pool: &LvPath, text: &str) -> Result<(), LvmError> {
     let device = pool_device(pool).await?;
-    dmsetup()?.arg("message").arg(device).args(["0", text]).lasting().output().await?;
+    dmsetup()?.arg("message").arg(device).args(["0", text]).never_kill().output().await?;
     Ok(())
 }
 
@@ -83,10 +84,9 @@ async fn pool_device(pool: &LvPath) -> Result<String, LvmError> {
 /// LVM ends the target's UUID with `-tpool`. The device that LVM stacks on top has the pool's name and another UUID suffix.
 fn is_thin_pool(name: &str) -> bool {
     let Ok(devices) = std::fs::read_dir("/sys/block") else { return false };
-    let read = |folder: &Path, what: &str| std::fs::read_to_string(folder.join("dm").join(what)).unwrap_or_default();
-    let mut folders = devices.flatten().map(|device| device.path());
-    folders
-        .any(|folder| read(&folder, "name").trim_end() == name && read(&folder, "uuid").trim_end().ends_with("-tpool"))
+    let read = |dir: &Path, what: &str| std::fs::read_to_string(dir.join("dm").join(what)).unwrap_or_default();
+    let mut dirs = devices.flatten().map(|device| device.path());
+    dirs.any(|dir| read(&dir, "name").trim_end() == name && read(&dir, "uuid").trim_end().ends_with("-tpool"))
 }
 
 fn mapper_name(pool: &LvPath) -> String {

@@ -101,12 +101,12 @@ impl Run {
     }
     /// At the deadline, stops waiting for the program but does not kill it. An interrupted storage change may leave a device suspended, and
     /// then every user of the device hangs.
-    pub fn lasting(mut self) -> Self {
+    pub fn never_kill(mut self) -> Self {
         self.lasting = true;
         self
     }
     /// Treats these exit codes as results and not as failures, as `fsck` needs.
-    pub fn answers(mut self, codes: impl IntoIterator<Item = i32>) -> Self {
+    pub fn allow_exit_codes(mut self, codes: impl IntoIterator<Item = i32>) -> Self {
         self.answers.extend(codes);
         self
     }
@@ -204,9 +204,9 @@ impl<T> Ended<T> {
 
 /// Reads up to `size_max` bytes, and says whether that was all. The rest is read and dropped, so that the program does not block on the
 /// pipe.
-async fn read_some(mut from: impl AsyncRead + Unpin, most: u64) -> io::Result<(String, bool)> {
+async fn read_some(mut from: impl AsyncRead + Unpin, size_max: u64) -> io::Result<(String, bool)> {
     let mut bytes = Vec::new();
-    (&mut from).take(most).read_to_end(&mut bytes).await?;
+    (&mut from).take(size_max).read_to_end(&mut bytes).await?;
     let rest = tokio::io::copy(&mut from, &mut tokio::io::sink()).await?;
     Ok((String::from_utf8_lossy(&bytes).into_owned(), rest == 0))
 }
@@ -247,7 +247,7 @@ fn plain_environment() -> [(&'static str, &'static str); 4] {
 /// Searches for a program in the standard system directories.
 pub fn find(name: &str) -> Option<PathBuf> {
     let (_, path) = plain_environment()[0];
-    path.split(':').map(|folder| Path::new(folder).join(name)).find(|file| file.exists())
+    path.split(':').map(|dir| Path::new(dir).join(name)).find(|file| file.exists())
 }
 
 #[cfg(test)]
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_holds_what_was_run_and_what_it_said() {
+    async fn an_error_contains_the_command_and_its_error_output() {
         let error = shell("echo oh no >&2; echo File descriptor 7 leaked >&2; exit 3").output().await.unwrap_err();
         let text = error.to_string();
         assert!(text.contains("oh no") && text.contains("sh -c") && text.contains('3'), "{text}");
@@ -282,9 +282,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_status_that_is_an_answer_is_no_failure() {
-        assert_eq!(shell("exit 1").answers([1, 2]).output().await.unwrap().code, 1);
-        assert!(shell("exit 4").answers([1, 2]).output().await.is_err());
+    async fn an_allowed_exit_code_is_not_a_failure() {
+        assert_eq!(shell("exit 1").allow_exit_codes([1, 2]).output().await.unwrap().code, 1);
+        assert!(shell("exit 4").allow_exit_codes([1, 2]).output().await.is_err());
     }
 
     #[tokio::test]
@@ -294,13 +294,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_goes_in_is_never_in_an_error() {
+    async fn standard_input_never_appears_in_an_error() {
         let error = shell("cat >/dev/null; exit 1").stdin(b"hunter2".to_vec()).output().await.unwrap_err();
         assert!(!format!("{error} {error:?}").contains("hunter2"));
     }
 
     #[tokio::test]
-    async fn much_on_standard_error_is_cut_and_nobody_hangs() {
+    async fn long_error_output_is_truncated_without_blocking_the_program() {
         let error = shell("yes x | head -c 3000000 >&2; exit 1").output().await.unwrap_err();
         assert!(error.stderr().len() < 100_000);
     }

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_no_number() {
+    fn an_empty_or_unknown_column_is_none() {
         let row = row(r#"{"a":"","b":"-1","c":" 4096 ","d":"4096B","e":null,"f":7,"g":"x","h":-1,"i":"-5"}"#);
         assert_eq!(row.number("a").unwrap(), None);
         assert_eq!(row.number("b").unwrap(), None);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_report_is_an_error_that_shows_its_beginning() {
+    fn text_that_is_not_a_report_is_an_error() {
         for bad in ["", "nonsense", "{}", "{\"report\":{}}", "{\"report\":[{}]}", "{\"report\":[{\"lv\":[1]}]}"] {
             assert!(rows(bad, "lv").is_err(), "{bad:?}");
         }

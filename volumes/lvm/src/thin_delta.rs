@@ -198,7 +198,7 @@ mod tests {
     const RECORDED: &str = include_str!("../tests/reports/2.03.16/thin-delta.xml");
 
     #[test]
-    fn ranges_are_told_in_bytes_and_by_what_happened_to_them() {
+    fn ranges_are_reported_in_bytes_with_their_kind_of_change() {
         const BLOCK: u64 = 64 << 10;
         let found = read(RECORDED, [2, 4]).unwrap();
         let found: Vec<_> = found.iter().map(|range| (range.from.0, range.length.0, range.change)).collect();
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_or_not_what_was_asked_for_is_an_error() {
+    fn truncated_or_invalid_output_is_an_error() {
         for end in 0..RECORDED.trim_end().len() {
             assert!(read(&RECORDED[..end], [2, 4]).is_err(), "it is cut after {end} bytes");
         }

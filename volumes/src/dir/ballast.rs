@@ -20,12 +20,12 @@ pub(super) fn size(pool: &Path) -> Bytes {
 pub(crate) fn reserve(config: &DirConfig, asked: Bytes) -> Result<Bytes, BallastError> {
     let pool = &config.path;
     let failed = |source| BallastError::Io { path: file(pool), source };
-    let held = size(pool);
-    if held >= asked {
-        return Ok(held);
+    let existing = size(pool);
+    if existing >= asked {
+        return Ok(existing);
     }
-    if held > Bytes(0) {
-        return Err(BallastError::Smaller { has: held, asked });
+    if existing > Bytes(0) {
+        return Err(BallastError::Smaller { has: existing, asked });
     }
     let found =
         rustix::fs::statvfs(pool).map_err(|error| BallastError::Io { path: pool.clone(), source: error.into() })?;
@@ -55,9 +55,9 @@ pub(crate) fn reserve(config: &DirConfig, asked: Bytes) -> Result<Bytes, Ballast
 
 /// Deletes the ballast file, and returns its size.
 pub(crate) fn release(config: &DirConfig) -> Result<Bytes, BallastError> {
-    let held = size(&config.path);
+    let existing = size(&config.path);
     match fs::remove_file(file(&config.path)) {
-        Ok(()) => Ok(held),
+        Ok(()) => Ok(existing),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes(0)),
         Err(source) => Err(BallastError::Io { path: file(&config.path), source }),
     }
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_takes_room_until_it_is_released_and_never_the_last() {
+    fn ballast_is_reserved_and_released_but_never_fills_the_disk() {
         let pool = tempfile::tempdir().unwrap();
         let config = DirConfig { path: pool.path().into(), free_min: Bytes(1 << 20) };
         assert_eq!(release(&config).unwrap(), Bytes(0));

@@ -28,16 +28,16 @@ pub fn delete_some(parent: &Path, name: &str, first: &str, entries: usize) -> Re
     };
     let mut budget = entries;
     let result = (|| {
-        let parent = open_folder(rustix::fs::CWD, parent)?;
+        let parent = open_dir(rustix::fs::CWD, parent)?;
         let name = c_string(name);
-        let folder = match open_folder(parent.as_fd(), &name) {
+        let dir = match open_dir(parent.as_fd(), &name) {
             Err(Errno::NOENT) => return Ok(Progress::Done),
             other => other?,
         };
-        if delete_entry(folder.as_fd(), &c_string(first), &mut budget, 0)? == Progress::MoreLeft {
+        if delete_entry(dir.as_fd(), &c_string(first), &mut budget, 0)? == Progress::MoreLeft {
             return Ok(Progress::MoreLeft);
         }
-        delete_folder(parent.as_fd(), &name, &mut budget, 0)
+        delete_dir(parent.as_fd(), &name, &mut budget, 0)
     })();
     result.map_err(fail)
 }
@@ -56,7 +56,7 @@ fn c_string(name: &str) -> CString {
     CString::new(name).expect("our own names have no NUL")
 }
 
-fn open_folder(parent: BorrowedFd<'_>, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
+fn open_dir(parent: BorrowedFd<'_>, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
     openat(parent, name, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
 }
 
@@ -65,39 +65,39 @@ fn delete_entry(parent: BorrowedFd<'_>, name: &CStr, budget: &mut usize, depth: 
     match unlinkat(parent, name, AtFlags::empty()) {
         Ok(()) => *budget = budget.saturating_sub(1),
         Err(Errno::NOENT) => {}
-        Err(Errno::ISDIR | Errno::PERM) => return delete_folder(parent, name, budget, depth),
+        Err(Errno::ISDIR | Errno::PERM) => return delete_dir(parent, name, budget, depth),
         Err(errno) => return Err(errno.into()),
     }
     Ok(Progress::Done)
 }
 
-fn delete_folder(parent: BorrowedFd<'_>, name: &CStr, budget: &mut usize, depth: usize) -> Result<Progress, Failure> {
+fn delete_dir(parent: BorrowedFd<'_>, name: &CStr, budget: &mut usize, depth: usize) -> Result<Progress, Failure> {
     if depth > DEPTH_MAX {
         return Err(Failure::TooDeep);
     }
-    let folder = open_folder(parent, name)?;
+    let dir = open_dir(parent, name)?;
     loop {
         if *budget == 0 {
             return Ok(Progress::MoreLeft);
         }
         // Read the names before deleting any: `readdir` may skip entries if the directory changes meanwhile.
-        let names = some_names(&folder, *budget)?;
+        let names = some_names(&dir, *budget)?;
         if names.is_empty() {
             unlinkat(parent, name, AtFlags::REMOVEDIR)?;
             *budget -= 1;
             return Ok(Progress::Done);
         }
         for name in names {
-            if delete_entry(folder.as_fd(), &name, budget, depth + 1)? == Progress::MoreLeft {
+            if delete_entry(dir.as_fd(), &name, budget, depth + 1)? == Progress::MoreLeft {
                 return Ok(Progress::MoreLeft);
             }
         }
     }
 }
 
-fn some_names(folder: &OwnedFd, most: usize) -> Result<Vec<CString>, Errno> {
+fn some_names(dir: &OwnedFd, most: usize) -> Result<Vec<CString>, Errno> {
     let mut names = Vec::new();
-    for entry in Dir::read_from(folder)? {
+    for entry in Dir::read_from(dir)? {
         let entry = entry?;
         let name = entry.file_name();
         if name == c"." || name == c".." {
@@ -117,25 +117,25 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn goes_on_where_the_last_turn_stopped() {
+    fn a_deletion_continues_where_the_last_batch_stopped() {
         let pool = tempfile::tempdir().unwrap();
-        let folder = pool.path().join("gone");
+        let dir = pool.path().join("gone");
         for group in 0..5 {
-            let group = folder.join("data").join(group.to_string());
+            let group = dir.join("data").join(group.to_string());
             fs::create_dir_all(&group).unwrap();
             for file in 0..7 {
                 fs::write(group.join(file.to_string()), "x").unwrap();
             }
         }
-        fs::write(folder.join("volume.json"), "{}").unwrap();
+        fs::write(dir.join("volume.json"), "{}").unwrap();
         let mut turns = 1;
         while delete_some(pool.path(), "gone", "data", 4).unwrap() == Progress::MoreLeft {
             turns += 1;
-            assert!(folder.join("volume.json").exists() || !folder.join("data").exists(), "the tags go last");
+            assert!(dir.join("volume.json").exists() || !dir.join("data").exists(), "the tags go last");
             assert!(turns < 100, "no progress");
         }
         assert!(turns > 5, "a turn is bounded, this took {turns}");
-        assert!(!folder.exists());
+        assert!(!dir.exists());
         assert_eq!(delete_some(pool.path(), "gone", "data", 4).unwrap(), Progress::Done);
     }
 

@@ -46,8 +46,8 @@ struct TagsFile {
 }
 
 /// Writes and syncs `volume.json` in the directory of an unfinished volume.
-pub fn write_tags(folder: &Path, new: &NewVolume, created: WallTime) -> Result<(), VolumeError> {
-    let path = folder.join(TAGS);
+pub fn write_tags(dir: &Path, new: &NewVolume, created: WallTime) -> Result<(), VolumeError> {
+    let path = dir.join(TAGS);
     let tags = TagsFile {
         version: VERSION,
         volume: new.id,
@@ -69,8 +69,8 @@ pub fn write_json(path: &Path, what: &impl Serialize) -> Result<(), VolumeError>
 }
 
 /// Reads the volume `id` from its directory, and checks that its data directory exists.
-pub fn read_volume(folder: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
-    let volume = read_tags(folder, id)?;
+pub fn read_volume(dir: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
+    let volume = read_tags(dir, id)?;
     match fs::symlink_metadata(&volume.path) {
         Ok(found) if found.is_dir() => Ok(volume),
         Ok(_) => Err(Unreadable(format!("{DATA} is not a folder"))),
@@ -79,8 +79,8 @@ pub fn read_volume(folder: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
 }
 
 /// Reads a volume's `volume.json`, without checking that its data directory exists.
-pub fn read_tags(folder: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
-    let text = fs::read(folder.join(TAGS)).map_err(|error| Unreadable(format!("{TAGS}: {error}")))?;
+pub fn read_tags(dir: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
+    let text = fs::read(dir.join(TAGS)).map_err(|error| Unreadable(format!("{TAGS}: {error}")))?;
     let file: TagsFile = serde_json::from_slice(&text).map_err(|error| Unreadable(format!("{TAGS}: {error}")))?;
     if file.version != VERSION {
         return Err(Unreadable(format!("{TAGS} has version {}, expected {VERSION}", file.version)));
@@ -94,14 +94,14 @@ pub fn read_tags(folder: &Path, id: VolumeId) -> Result<Volume, Unreadable> {
         size: file.size_bytes,
         owner: file.owner,
         created: file.created_unix_ms,
-        path: folder.join(DATA),
+        path: dir.join(DATA),
         wal: None,
     })
 }
 
 /// Makes renames and new entries in a directory durable.
-pub fn sync_folder(folder: &Path) -> Result<(), VolumeError> {
-    File::open(folder).and_then(|file| file.sync_all()).map_err(VolumeError::io("sync", folder))
+pub fn sync_dir(dir: &Path) -> Result<(), VolumeError> {
+    File::open(dir).and_then(|file| file.sync_all()).map_err(VolumeError::io("sync", dir))
 }
 
 #[cfg(test)]

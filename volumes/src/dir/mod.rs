@@ -20,7 +20,7 @@ pub use config::{DirConfig, FREE_MIN_DEFAULT};
 pub use pool::PoolError;
 
 use crate::driver::{
-    BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, Removal, Removed, Support, Usage, VolumeDriver,
+    BackedUp, Capability, Creation, Extension, Inventory, KeyStatus, Removal, Removed, Support, Usage, VolumeDriver,
     VolumeError,
 };
 use crate::snapshot::{Forking, NewSnapshot, Snapshot, Snapshotted};
@@ -156,7 +156,7 @@ impl VolumeDriver for DirDriver {
         self.on_pool(move |pool| pool.finish_fork(id)).await
     }
 
-    async fn relieve(&self) -> Result<Option<String>, VolumeError> {
+    async fn extend_pool(&self) -> Result<Option<String>, VolumeError> {
         Ok(None)
     }
 
@@ -164,8 +164,8 @@ impl VolumeDriver for DirDriver {
         Ok(BackedUp::NothingToKeep)
     }
 
-    async fn tend_keys(&self, _headers: &Path) -> Result<KeysSeen, VolumeError> {
-        Ok(KeysSeen::default())
+    async fn maintain_keys(&self, _headers: &Path) -> Result<KeyStatus, VolumeError> {
+        Ok(KeyStatus::default())
     }
 
     async fn usage(&self) -> Result<Usage, VolumeError> {

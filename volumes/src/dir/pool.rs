@@ -3,7 +3,7 @@
 
 use super::DirConfig;
 use super::delete::{self, Progress};
-use super::layout::{self, DATA, Unreadable, sync_folder, trash_name, unfinished_name, volume_name};
+use super::layout::{self, DATA, Unreadable, sync_dir, trash_name, unfinished_name, volume_name};
 use crate::directory_access;
 use crate::driver::{Creation, Inventory, Stray, StrayKind, Usage, VolumeError};
 use crate::volume::{NewVolume, Owner, Refusal, Volume, VolumeTags};
@@ -118,7 +118,7 @@ impl Pool {
         let created = WallTime::now();
         self.begin(new, created)?;
         let path = self.path.join(volume_name(new.id));
-        self.give_name(&self.path.join(unfinished_name(new.id)), &path)?;
+        self.rename_to_final(&self.path.join(unfinished_name(new.id)), &path)?;
         Ok(Creation::Made(Volume {
             id: new.id,
             tags: new.tags,
@@ -134,19 +134,19 @@ impl Pool {
     pub(super) fn begin(&self, new: &NewVolume, created: WallTime) -> Result<PathBuf, VolumeError> {
         let unfinished = unfinished_name(new.id);
         self.delete_whole(&unfinished)?;
-        let folder = self.path.join(&unfinished);
-        let data = make_place(&folder, new.owner)?;
-        layout::write_tags(&folder, new, created)?;
+        let dir = self.path.join(&unfinished);
+        let data = create_with_data_dir(&dir, new.owner)?;
+        layout::write_tags(&dir, new, created)?;
         Ok(data)
     }
 
-    pub(super) fn give_name(&self, unfinished: &Path, path: &Path) -> Result<(), VolumeError> {
+    pub(super) fn rename_to_final(&self, unfinished: &Path, path: &Path) -> Result<(), VolumeError> {
         fs::set_permissions(unfinished, Permissions::from_mode(0o755))
             .map_err(VolumeError::io("set the mode of", unfinished))?;
-        sync_folder(&unfinished.join(DATA))?;
-        sync_folder(unfinished)?;
+        sync_dir(&unfinished.join(DATA))?;
+        sync_dir(unfinished)?;
         fs::rename(unfinished, path).map_err(VolumeError::io("rename to its final name", unfinished))?;
-        sync_folder(&self.path) // Only now may anyone rely on it.
+        sync_dir(&self.path) // Only now may anyone rely on it.
     }
 
     pub(super) fn shares_blocks(&self) -> bool {
@@ -165,15 +165,15 @@ impl Pool {
 
     /// Returns `None` if the volume's directory does not exist, and an error if it exists but cannot be read as a volume.
     pub fn find(&self, id: VolumeId) -> Result<Option<Volume>, VolumeError> {
-        let folder = self.path.join(volume_name(id));
-        match fs::symlink_metadata(&folder) {
+        let dir = self.path.join(volume_name(id));
+        match fs::symlink_metadata(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(VolumeError::io("look at", folder)(source)),
+            Err(source) => return Err(VolumeError::io("look at", dir)(source)),
             Ok(_) => {}
         }
-        match layout::read_volume(&folder, id) {
+        match layout::read_volume(&dir, id) {
             Ok(volume) => Ok(Some(volume)),
-            Err(Unreadable(why)) => Err(VolumeError::Unreadable { path: folder, why }),
+            Err(Unreadable(why)) => Err(VolumeError::Unreadable { path: dir, why }),
         }
     }
 
@@ -215,20 +215,20 @@ impl Pool {
             let to = (1..).map(|number| self.path.join(trash_name(id, number))).find(|path| !path.exists());
             let to = to.expect("numbers do not run out before disks do");
             fs::rename(&from, to).map_err(VolumeError::io("set aside", &from))?;
-            sync_folder(&self.path)?; // Before the first byte is deleted: a half-deleted volume must never be listed.
+            sync_dir(&self.path)?; // Before the first byte is deleted: a half-deleted volume must never be listed.
         }
         let mut trash = Vec::new();
         for (name, entry) in self.entries()? {
             if entry != Entry::Trash(id) {
                 continue;
             }
-            let folder = self.path.join(&name);
-            match layout::read_tags(&folder, id) {
+            let dir = self.path.join(&name);
+            match layout::read_tags(&dir, id) {
                 Ok(volume) if volume.tags == *tags => {}
                 Ok(volume) => return Ok(Taken::Refused(Refusal::other_tags(id, volume.tags, *tags))),
                 // The tags file is deleted last. If the data is gone too, a deletion was interrupted at its very end.
-                Err(_) if !folder.join(DATA).exists() => {}
-                Err(Unreadable(why)) => return Err(VolumeError::Unreadable { path: folder, why }),
+                Err(_) if !dir.join(DATA).exists() => {}
+                Err(Unreadable(why)) => return Err(VolumeError::Unreadable { path: dir, why }),
             }
             trash.push(name);
         }
@@ -334,18 +334,18 @@ fn probe_writing(pool: &Path) -> io::Result<bool> {
     Ok(shared.is_ok())
 }
 
-fn make_folder(path: &Path, mode: u32) -> Result<(), VolumeError> {
+fn create_dir(path: &Path, mode: u32) -> Result<(), VolumeError> {
     fs::create_dir(path).map_err(VolumeError::io("make", path))?;
     // Set the mode after the creation, so that the umask cannot change it.
     fs::set_permissions(path, Permissions::from_mode(mode)).map_err(VolumeError::io("set the mode of", path))
 }
 
 /// Creates a volume's or snapshot's directory with an empty data directory that belongs to `owner`. Returns the data directory.
-pub(super) fn make_place(folder: &Path, owner: Owner) -> Result<PathBuf, VolumeError> {
+pub(super) fn create_with_data_dir(dir: &Path, owner: Owner) -> Result<PathBuf, VolumeError> {
     // Other users get no access until the volume is complete, because root copies files into it.
-    make_folder(folder, 0o700)?;
-    let data = folder.join(DATA);
-    make_folder(&data, 0o700)?;
+    create_dir(dir, 0o700)?;
+    let data = dir.join(DATA);
+    create_dir(&data, 0o700)?;
     chown(&data, Some(owner.uid), Some(owner.gid))
         .map_err(VolumeError::io("make the Postgres user the owner of the directory", &data))?;
     Ok(data)

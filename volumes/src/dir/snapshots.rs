@@ -17,7 +17,7 @@ use std::path::Path;
 const TAGS: &str = "snapshot.json";
 const VERSION: u32 = 1;
 /// The name prefix of a complete snapshot. The names of unfinished and removed snapshots begin with a dot.
-const WHOLE: &str = "snap-";
+const COMPLETE: &str = "snap-";
 const UNFINISHED: &str = ".new-snap-";
 const TRASH: &str = ".trash-snap-";
 
@@ -53,7 +53,7 @@ impl Pool {
             };
         }
         let Some(volume) = self.find(new.of)? else { return Ok(Snapshotted::NotThere) };
-        let all = self.whole_snapshots()?;
+        let all = self.complete_snapshots()?;
         if all.iter().filter(|snapshot| snapshot.of == new.of).count() >= SNAPSHOTS_MAX {
             let whose = format!("volume {}", new.of);
             return Ok(Snapshotted::Refused(Refusal::TooManySnapshots { whose, limit: SNAPSHOTS_MAX }));
@@ -73,8 +73,8 @@ impl Pool {
         }
         let name = format!("{UNFINISHED}{}", new.id);
         self.delete_whole(&name)?;
-        let folder = self.path().join(name);
-        let into = super::pool::make_place(&folder, volume.owner)?;
+        let dir = self.path().join(name);
+        let into = super::pool::create_with_data_dir(&dir, volume.owner)?;
         let tags = TagsFile {
             version: VERSION,
             snapshot: new.id,
@@ -85,7 +85,7 @@ impl Pool {
             expires_unix_ms: new.expires,
             size_bytes: Bytes(0),
         };
-        layout::write_json(&folder.join(TAGS), &tags)?;
+        layout::write_json(&dir.join(TAGS), &tags)?;
         Ok(Snapshotted::ToFill(ToFill { from: volume.path, into }))
     }
 
@@ -96,29 +96,29 @@ impl Pool {
         if let Some(found) = self.find_snapshot(id)? {
             return Ok(found);
         }
-        let folder = self.path().join(format!("{UNFINISHED}{id}"));
-        let unreadable = |Unreadable(why)| VolumeError::Unreadable { path: folder.clone(), why };
-        let mut tags = read_file(&folder, id).map_err(unreadable)?;
+        let dir = self.path().join(format!("{UNFINISHED}{id}"));
+        let unreadable = |Unreadable(why)| VolumeError::Unreadable { path: dir.clone(), why };
+        let mut tags = read_file(&dir, id).map_err(unreadable)?;
         tags.created_unix_ms = WallTime::now();
-        tags.size_bytes = Bytes(stored(&folder.join(DATA)).map_err(VolumeError::io("measure", &folder))?);
-        layout::write_json(&folder.join(TAGS), &tags)?;
-        layout::sync_folder(&folder)?;
-        let whole = self.path().join(format!("{WHOLE}{id}"));
-        fs::rename(&folder, &whole).map_err(VolumeError::io("rename to its final name", &folder))?;
-        layout::sync_folder(self.path())?;
-        Ok(told(tags))
+        tags.size_bytes = Bytes(stored(&dir.join(DATA)).map_err(VolumeError::io("measure", &dir))?);
+        layout::write_json(&dir.join(TAGS), &tags)?;
+        layout::sync_dir(&dir)?;
+        let whole = self.path().join(format!("{COMPLETE}{id}"));
+        fs::rename(&dir, &whole).map_err(VolumeError::io("rename to its final name", &dir))?;
+        layout::sync_dir(self.path())?;
+        Ok(to_snapshot(tags))
     }
 
     pub fn snapshots(&self) -> Result<Vec<Snapshot>, VolumeError> {
         let _names = self.lock_names();
-        self.whole_snapshots()
+        self.complete_snapshots()
     }
 
     /// Lists the complete snapshots, oldest first. Unreadable snapshots are skipped and not touched.
-    fn whole_snapshots(&self) -> Result<Vec<Snapshot>, VolumeError> {
+    fn complete_snapshots(&self) -> Result<Vec<Snapshot>, VolumeError> {
         let read = |name: &String| {
-            let id = id_of(name, WHOLE)?;
-            read_file(&self.path().join(name), id).ok().map(told)
+            let id = id_of(name, COMPLETE)?;
+            read_file(&self.path().join(name), id).ok().map(to_snapshot)
         };
         let mut all: Vec<Snapshot> = self.names()?.iter().filter_map(read).collect();
         all.sort_by_key(|snapshot| (snapshot.created, snapshot.id));
@@ -126,14 +126,14 @@ impl Pool {
     }
 
     fn find_snapshot(&self, id: SnapshotId) -> Result<Option<Snapshot>, VolumeError> {
-        let folder = self.path().join(format!("{WHOLE}{id}"));
-        match folder.try_exists() {
+        let dir = self.path().join(format!("{COMPLETE}{id}"));
+        match dir.try_exists() {
             Ok(false) => Ok(None),
             Ok(true) => {
-                let unreadable = |Unreadable(why)| VolumeError::Unreadable { path: folder.clone(), why };
-                read_file(&folder, id).map(told).map(Some).map_err(unreadable)
+                let unreadable = |Unreadable(why)| VolumeError::Unreadable { path: dir.clone(), why };
+                read_file(&dir, id).map(to_snapshot).map(Some).map_err(unreadable)
             }
-            Err(source) => Err(VolumeError::io("look at", folder)(source)),
+            Err(source) => Err(VolumeError::io("look at", dir)(source)),
         }
     }
 
@@ -142,10 +142,10 @@ impl Pool {
         let _names = self.lock_names();
         let there = self.find_snapshot(id)?.is_some();
         if there {
-            let (from, to) = (self.path().join(format!("{WHOLE}{id}")), self.path().join(format!("{TRASH}{id}")));
+            let (from, to) = (self.path().join(format!("{COMPLETE}{id}")), self.path().join(format!("{TRASH}{id}")));
             self.delete_whole(&format!("{TRASH}{id}"))?;
             fs::rename(&from, to).map_err(VolumeError::io("set aside", &from))?;
-            layout::sync_folder(self.path())?;
+            layout::sync_dir(self.path())?;
         }
         let names = [format!("{TRASH}{id}"), format!("{UNFINISHED}{id}")];
         let left = names.into_iter().filter(|name| self.path().join(name).exists()).collect();
@@ -174,7 +174,7 @@ impl Pool {
         if let Some(refusal) = self.refuses(new)? {
             return Ok(Forking::Refused(refusal));
         }
-        let from = self.path().join(format!("{WHOLE}{from}")).join(DATA);
+        let from = self.path().join(format!("{COMPLETE}{from}")).join(DATA);
         Ok(Forking::ToFill(ToFill { from, into: self.begin(new, WallTime::now())? }))
     }
 
@@ -183,17 +183,17 @@ impl Pool {
         if let Some(volume) = self.find(id)? {
             return Ok(volume);
         }
-        let folder = self.path().join(unfinished_name(id));
-        let read = layout::read_volume(&folder, id);
-        let volume = read.map_err(|Unreadable(why)| VolumeError::Unreadable { path: folder.clone(), why })?;
+        let dir = self.path().join(unfinished_name(id));
+        let read = layout::read_volume(&dir, id);
+        let volume = read.map_err(|Unreadable(why)| VolumeError::Unreadable { path: dir.clone(), why })?;
         let path = self.path().join(volume_name(id));
-        self.give_name(&folder, &path)?;
+        self.rename_to_final(&dir, &path)?;
         Ok(Volume { path: path.join(DATA), ..volume })
     }
 }
 
-fn read_file(folder: &Path, id: SnapshotId) -> Result<TagsFile, Unreadable> {
-    let text = fs::read(folder.join(TAGS)).map_err(|error| Unreadable(format!("{TAGS}: {error}")))?;
+fn read_file(dir: &Path, id: SnapshotId) -> Result<TagsFile, Unreadable> {
+    let text = fs::read(dir.join(TAGS)).map_err(|error| Unreadable(format!("{TAGS}: {error}")))?;
     let file: TagsFile = serde_json::from_slice(&text).map_err(|error| Unreadable(format!("{TAGS}: {error}")))?;
     if file.version != VERSION {
         return Err(Unreadable(format!("{TAGS} has version {}, expected {VERSION}", file.version)));
@@ -204,7 +204,7 @@ fn read_file(folder: &Path, id: SnapshotId) -> Result<TagsFile, Unreadable> {
     Ok(file)
 }
 
-fn told(file: TagsFile) -> Snapshot {
+fn to_snapshot(file: TagsFile) -> Snapshot {
     let TagsFile { snapshot, volume, tags, why, created_unix_ms, expires_unix_ms, size_bytes, .. } = file;
     Snapshot {
         id: snapshot,
@@ -218,10 +218,10 @@ fn told(file: TagsFile) -> Snapshot {
 }
 
 /// Returns the disk usage of a directory tree, including blocks shared by reflinks. Also syncs every directory in the tree.
-fn stored(folder: &Path) -> io::Result<u64> {
-    let (mut bytes, mut open) = (0, vec![folder.to_path_buf()]);
-    while let Some(folder) = open.pop() {
-        for entry in pgstead_nofollow::read_dir(&folder)? {
+fn stored(dir: &Path) -> io::Result<u64> {
+    let (mut bytes, mut open) = (0, vec![dir.to_path_buf()]);
+    while let Some(dir) = open.pop() {
+        for entry in pgstead_nofollow::read_dir(&dir)? {
             let entry = entry?;
             let metadata = entry.metadata()?;
             if metadata.is_dir() {
@@ -230,7 +230,7 @@ fn stored(folder: &Path) -> io::Result<u64> {
                 bytes += metadata.blocks() * 512;
             }
         }
-        pgstead_nofollow::open_dir(&folder)?.sync_all()?;
+        pgstead_nofollow::open_dir(&dir)?.sync_all()?;
     }
     Ok(bytes)
 }

@@ -14,8 +14,8 @@ fn name() -> LvName {
 
 /// Returns the size of the ballast, given all logical volumes of the volume group.
 pub(super) fn size_among(all: &[LogicalVolume]) -> Bytes {
-    let ours = all.iter().find(|held| held.name.as_str() == NAME && tags::is_ballast(held));
-    ours.map_or(Bytes(0), |held| held.size)
+    let ours = all.iter().find(|lv| lv.name.as_str() == NAME && tags::is_ballast(lv));
+    ours.map_or(Bytes(0), |lv| lv.size)
 }
 
 /// Creates the ballast volume from the volume group's free space. Existing ballast is never enlarged.
@@ -23,10 +23,10 @@ pub(crate) async fn reserve(config: &LvmConfig, asked: Bytes) -> Result<Bytes, B
     let lvm = Lvm::find().await?;
     let group = volume_group::find(&lvm, &config.group).await?;
     let all = lvm.volumes(&config.group).await?;
-    if let Some(held) = held(&all, &config.group)? {
-        return match held.size >= asked {
-            true => Ok(held.size),
-            false => Err(BallastError::Smaller { has: held.size, asked }),
+    if let Some(lv) = find_ballast(&all, &config.group)? {
+        return match lv.size >= asked {
+            true => Ok(lv.size),
+            false => Err(BallastError::Smaller { has: lv.size, asked }),
         };
     }
     if asked > group.free {
@@ -45,17 +45,17 @@ pub(super) async fn make(lvm: &Lvm, group: &GroupName, size: Bytes) -> Result<()
 pub(crate) async fn release(config: &LvmConfig) -> Result<Bytes, BallastError> {
     let lvm = Lvm::find().await?;
     let all = lvm.volumes(&config.group).await?;
-    let Some(held) = held(&all, &config.group)? else { return Ok(Bytes(0)) };
-    lvm.remove(&held.path()).await?;
-    Ok(held.size)
+    let Some(lv) = find_ballast(&all, &config.group)? else { return Ok(Bytes(0)) };
+    lvm.remove(&lv.path()).await?;
+    Ok(lv.size)
 }
 
 /// Finds the ballast volume. A volume with the ballast's name but without its tag is an error, and is never touched.
-fn held<'a>(all: &'a [LogicalVolume], group: &GroupName) -> Result<Option<&'a LogicalVolume>, BallastError> {
-    match all.iter().find(|held| held.name.as_str() == NAME) {
-        Some(held) if !tags::is_ballast(held) => {
+fn find_ballast<'a>(all: &'a [LogicalVolume], group: &GroupName) -> Result<Option<&'a LogicalVolume>, BallastError> {
+    match all.iter().find(|lv| lv.name.as_str() == NAME) {
+        Some(lv) if !tags::is_ballast(lv) => {
             Err(BallastError::NotOurs { place: format!("the logical volume {group}/{NAME}") })
         }
-        held => Ok(held),
+        lv => Ok(lv),
     }
 }

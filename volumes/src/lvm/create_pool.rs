@@ -2,7 +2,7 @@
 //! Repeating an interrupted creation continues it.
 
 use super::disk_checks;
-use super::disk_checks::{DEVICE_MIN, DeviceSeen, DiskError};
+use super::disk_checks::{DEVICE_MIN, DeviceInfo, DiskError};
 use pgstead_lvm::{GroupName, Kind, LvName, LvPath, Lvm, LvmError, NewThinPool, ProgramError, Run, Tag, WhenFull};
 use pgstead_types::Bytes;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ const METADATA_MIN: Bytes = Bytes(16 << 20);
 /// 15.875 GiB, the most metadata that LVM uses (`DEFAULT_THIN_POOL_MAX_METADATA_SIZE_V1_KB`). LVM refuses a pool that would need more.
 pub(super) const METADATA_MAX: Bytes = Bytes(16_256 << 20);
 /// Metadata bytes per chunk: about 64 for the mapping, and as many again for snapshots and for growth.
-const METADATA_OF_CHUNK: u64 = 128;
+const METADATA_BYTES_PER_CHUNK: u64 = 128;
 /// The share of the volume group for the thin pool's data. The rest is for extending the pool, and for the spare metadata that a repair
 /// needs.
 const DATA_PERCENT: u64 = 90;
@@ -43,8 +43,8 @@ pub struct PoolRequest {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PoolPlan {
     pub request: PoolRequest,
-    pub devices: Vec<DeviceSeen>,
-    pub state: PoolBegun,
+    pub devices: Vec<DeviceInfo>,
+    pub state: PoolProgress,
     pub data: Bytes,
     pub metadata: Bytes,
     pub chunk: Bytes,
@@ -53,7 +53,7 @@ pub struct PoolPlan {
 
 /// How much of a pool an earlier attempt has already created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PoolBegun {
+pub enum PoolProgress {
     Nothing,
     /// The volume group exists, but the thin pool does not.
     Group,
@@ -152,14 +152,14 @@ pub async fn plan_pool(mut request: PoolRequest) -> Result<PoolPlan, MakePoolErr
             return Err(MakePoolError::TooSmall { path: path.clone(), size });
         }
         seen.push(match state {
-            PoolBegun::Nothing => disk_checks::observe_unused(path, request.wipe).await?,
-            _ => DeviceSeen { path: path.clone(), size, holds: Vec::new(), number: disk_checks::number(path)? },
+            PoolProgress::Nothing => disk_checks::observe_unused(path, request.wipe).await?,
+            _ => DeviceInfo { path: path.clone(), size, holds: Vec::new(), number: disk_checks::number(path)? },
         });
     }
     let total = seen.iter().fold(0u64, |sum, device| sum.saturating_add(device.size.0));
     let Sizes { data, metadata, chunk } = sizes(Bytes(total));
-    let by_itself = Bytes(total / 100 * BALLAST_PERCENT).min(BALLAST_MAX);
-    let ballast = request.ballast.unwrap_or(by_itself);
+    let ballast_default = Bytes(total / 100 * BALLAST_PERCENT).min(BALLAST_MAX);
+    let ballast = request.ballast.unwrap_or(ballast_default);
     // The space left for ballast: the total minus the data, the metadata, the spare metadata, and LVM's overhead on each device.
     let left = total.saturating_sub(data.0 + 2 * metadata.0).saturating_sub((seen.len() as u64 + 1) * (8 << 20));
     if ballast.0 > left {
@@ -171,7 +171,7 @@ pub async fn plan_pool(mut request: PoolRequest) -> Result<PoolPlan, MakePoolErr
 /// Creates the planned pool. A failed creation is rolled back, unless an earlier attempt had begun the pool.
 pub async fn make_pool(plan: &PoolPlan) -> Result<(), MakePoolError> {
     let (request, lvm) = (&plan.request, Lvm::find().await?);
-    if plan.state != PoolBegun::Nothing {
+    if plan.state != PoolProgress::Nothing {
         return fill(&lvm, plan).await.map_err(|why| MakePoolError::NotWhole(Box::new(why)));
     }
     // Check all devices again before changing any, because they may have changed while the operator was asked to confirm.
@@ -181,15 +181,15 @@ pub async fn make_pool(plan: &PoolPlan) -> Result<(), MakePoolError> {
         }
     }
     for device in plan.devices.iter().filter(|device| !device.holds.is_empty()) {
-        Run::new("wipefs").args(["--all", "--quiet"]).arg(device.path.to_string_lossy()).lasting().output().await?;
+        Run::new("wipefs").args(["--all", "--quiet"]).arg(device.path.to_string_lossy()).never_kill().output().await?;
     }
     if let Err(why) = lvm.create_group(&request.group, &request.devices, &tags(request)).await {
         // Do not remove a volume group with this name: `vgcreate` failed, so this attempt did not create it.
-        return Err(take_back(&lvm, request, why.into(), false).await);
+        return Err(roll_back(&lvm, request, why.into(), false).await);
     }
     match fill(&lvm, plan).await {
         Ok(()) => Ok(()),
-        Err(why) => Err(take_back(&lvm, request, why, true).await),
+        Err(why) => Err(roll_back(&lvm, request, why, true).await),
     }
 }
 
@@ -199,7 +199,7 @@ async fn fill(lvm: &Lvm, plan: &PoolPlan) -> Result<(), MakePoolError> {
     let path = LvPath { group: request.group.clone(), name: request.pool.clone() };
     let all = lvm.volumes(&request.group).await?;
     // Create the ballast first, because an existing thin pool marks the creation as complete.
-    if plan.state != PoolBegun::Whole && plan.ballast > Bytes(0) && super::ballast::size_among(&all) == Bytes(0) {
+    if plan.state != PoolProgress::Whole && plan.ballast > Bytes(0) && super::ballast::size_among(&all) == Bytes(0) {
         super::ballast::make(lvm, &request.group, plan.ballast).await?;
     }
     match all.into_iter().find(|volume| volume.name == request.pool).map(|volume| volume.kind) {
@@ -214,7 +214,7 @@ async fn fill(lvm: &Lvm, plan: &PoolPlan) -> Result<(), MakePoolError> {
 }
 
 /// Removes what this failed attempt has created, and returns the error to report. The disks were empty before, so no data is lost.
-async fn take_back(lvm: &Lvm, request: &PoolRequest, why: MakePoolError, has_group: bool) -> MakePoolError {
+async fn roll_back(lvm: &Lvm, request: &PoolRequest, why: MakePoolError, has_group: bool) -> MakePoolError {
     let why = Box::new(why);
     if let MakePoolError::Lvm(LvmError::Program(ProgramError::TooSlow { .. })) = &*why {
         // The LVM command is still running, so nothing can be rolled back.
@@ -232,8 +232,8 @@ async fn take_back(lvm: &Lvm, request: &PoolRequest, why: MakePoolError, has_gro
     }
 }
 
-async fn begun(lvm: &Lvm, request: &PoolRequest) -> Result<PoolBegun, MakePoolError> {
-    let Some(group) = lvm.group(&request.group).await? else { return Ok(PoolBegun::Nothing) };
+async fn begun(lvm: &Lvm, request: &PoolRequest) -> Result<PoolProgress, MakePoolError> {
+    let Some(group) = lvm.group(&request.group).await? else { return Ok(PoolProgress::Nothing) };
     if !tags(request).is_subset(&group.tags) {
         return Err(MakePoolError::GroupTaken { group: request.group.clone() });
     }
@@ -248,7 +248,7 @@ async fn begun(lvm: &Lvm, request: &PoolRequest) -> Result<PoolBegun, MakePoolEr
     }
     let path = LvPath { group: request.group.clone(), name: request.pool.clone() };
     let whole = lvm.volume(&path).await?.is_some_and(|volume| matches!(volume.kind, Kind::ThinPool { .. }));
-    Ok(if whole { PoolBegun::Whole } else { PoolBegun::Group })
+    Ok(if whole { PoolProgress::Whole } else { PoolProgress::Group })
 }
 
 /// The sizes of a new thin pool.
@@ -263,7 +263,7 @@ struct Sizes {
 /// Calculates the sizes of a thin pool for a volume group of the given size.
 fn sizes(group: Bytes) -> Sizes {
     const EXTENT: u64 = 4 << 20;
-    let needed = |chunk: Bytes| Bytes((group.0 / chunk.0).saturating_mul(METADATA_OF_CHUNK));
+    let needed = |chunk: Bytes| Bytes((group.0 / chunk.0).saturating_mul(METADATA_BYTES_PER_CHUNK));
     let mut chunk = CHUNK_MIN;
     while needed(chunk) > METADATA_MAX {
         chunk.0 *= 2;

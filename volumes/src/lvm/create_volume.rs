@@ -1,11 +1,11 @@
 //! Creates a thin volume and its file system under a temporary name, and renames the volume when it is complete.
 
 use super::filesystem::FileSystemKind;
-use super::part_id::PartOf;
-use super::parts::Found;
-use super::tags::{Layout, Log};
+use super::part_id::PartId;
+use super::parts::FoundVolume;
+use super::tags::{Layout, WalLocation};
 use super::tasks::blocking;
-use super::{ADMISSION_LIMIT, Inner, Pool, filesystem, make_folder, parts, tags, unusable};
+use super::{ADMISSION_LIMIT, Inner, Pool, create_dir, filesystem, parts, tags, unusable};
 use crate::directory_access;
 use crate::driver::{Creation, VolumeError};
 use crate::keys::Key;
@@ -19,45 +19,45 @@ use std::path::Path;
 
 impl Inner {
     pub async fn create(&self, new: &NewVolume) -> Result<Creation, VolumeError> {
-        let turn = self.turn(new.id);
-        let _turn = turn.lock().await;
-        let held = self.lvm.volumes(&self.config.group).await?;
-        if let Some(found) = self.find(&held, new.id)? {
+        let volume_lock = self.volume_lock(new.id);
+        let _guard = volume_lock.lock().await;
+        let all_lvs = self.lvm.volumes(&self.config.group).await?;
+        if let Some(found) = self.find(&all_lvs, new.id)? {
             if found.volume.tags != new.tags {
                 return Ok(Creation::Refused(Refusal::other_tags(new.id, found.volume.tags, new.tags)));
             }
-            self.ensure_reachable(&found).await?;
+            self.ensure_all_mounted(&found).await?;
             return Ok(Creation::AlreadyThere(found.volume));
         }
-        let pool = self.pool_among(&held).await?;
+        let pool = self.pool_among(&all_lvs).await?;
         if let Some(refusal) = self.refuses(new, &pool).await? {
             return Ok(Creation::Refused(refusal));
         }
-        self.clear_left(&held, new.id).await?;
+        self.delete_unfinished(&all_lvs, new.id).await?;
         let key = self.key_for_new(new.id).await?;
         let layout = Layout { file_system: self.config.file_system, key: key.as_ref().map(|key| key.number) };
-        let wal = new.wal_size.map(|size| (tags::free_wal_name(&held, new.id), size));
-        let log = Log::apart(wal.as_ref().map(|(name, _)| name.clone()));
+        let wal = new.wal_size.map(|size| (tags::free_wal_name(&all_lvs, new.id), size));
+        let wal_location = WalLocation::separate(wal.as_ref().map(|(name, _)| name.clone()));
         // Create the data volume first. Its tags name the WAL volume, so an interrupted creation leaves no unreferenced WAL volume.
-        let data = (Part::Data, tags::unfinished_name(new.id), self.size_of(new, &pool), log);
-        let pieces = [Some(data), wal.map(|(name, size)| (Part::Wal, name, size, Log::Itself))];
-        for (part, name, size, log) in pieces.into_iter().flatten() {
+        let data = (Part::Data, tags::unfinished_name(new.id), self.size_of(new, &pool), wal_location);
+        let pieces = [Some(data), wal.map(|(name, size)| (Part::Wal, name, size, WalLocation::IsWalVolume))];
+        for (part, name, size, wal_location) in pieces.into_iter().flatten() {
             let thin = NewThinVolume {
                 pool: self.path(self.config.pool.clone()),
                 name: name.clone(),
                 size: layout.with_overhead(size),
-                tags: tags::written(new, WallTime::now(), layout, &log),
+                tags: tags::for_volume(new, WallTime::now(), layout, &wal_location),
             };
             self.lvm.create_thin_volume(&thin).await?;
-            self.make_file_system(PartOf { volume: new.id, part }, name, new, key.as_ref()).await?;
+            self.make_file_system(PartId { volume: new.id, part }, name, new, key.as_ref()).await?;
         }
-        let found = self.give_name(new.id).await?;
-        self.ensure_reachable(&found).await?;
+        let found = self.rename_to_final(new.id).await?;
+        self.ensure_all_mounted(&found).await?;
         Ok(Creation::Made(found.volume))
     }
 
     /// Deletes the unfinished logical volumes that an interrupted creation of this volume has left.
-    pub(super) async fn clear_left(&self, all: &[LogicalVolume], id: VolumeId) -> Result<(), VolumeError> {
+    pub(super) async fn delete_unfinished(&self, all: &[LogicalVolume], id: VolumeId) -> Result<(), VolumeError> {
         let name = tags::unfinished_name(id);
         let Some(left) = all.iter().find(|volume| volume.name == name) else { return Ok(()) };
         if tags::entry(left) != Some(Entry::Unfinished(id)) {
@@ -69,7 +69,7 @@ impl Inner {
 
     async fn make_file_system(
         &self,
-        of: PartOf,
+        of: PartId,
         name: LvName,
         new: &NewVolume,
         key: Option<&Key>,
@@ -82,19 +82,19 @@ impl Inner {
         let kind = self.config.file_system;
         filesystem::make(kind, &device).await?;
         // Use a temporary mount point. The rename changes the device's name, and some hosts then unmount the device.
-        let (place, owner) = (self.scratch(of), new.owner);
-        let holds_another = of.part == Part::Data && new.wal_size.is_some();
-        let within = holds_another.then_some(parts::WAL);
-        blocking(move || prepare(kind, &device, &place, parts::folder_name(of.part), within, owner)).await
+        let (target, owner) = (self.scratch(of), new.owner);
+        let has_wal_mount = of.part == Part::Data && new.wal_size.is_some();
+        let within = has_wal_mount.then_some(parts::WAL);
+        blocking(move || prepare(kind, &device, &target, parts::dir_name(of.part), within, owner)).await
     }
 
     /// Renames an unfinished volume to its final name. This is the commit point of the creation.
-    pub(super) async fn give_name(&self, id: VolumeId) -> Result<Found, VolumeError> {
+    pub(super) async fn rename_to_final(&self, id: VolumeId) -> Result<FoundVolume, VolumeError> {
         self.lvm.rename(&self.path(tags::unfinished_name(id)), &tags::volume_name(id)).await?;
-        self.made_now(id).await
+        self.find_created(id).await
     }
 
-    pub(super) async fn made_now(&self, id: VolumeId) -> Result<Found, VolumeError> {
+    pub(super) async fn find_created(&self, id: VolumeId) -> Result<FoundVolume, VolumeError> {
         let found = self.find(&self.lvm.volumes(&self.config.group).await?, id)?;
         found.ok_or_else(|| unusable(id, "LVM does not list it though it was made just now"))
     }
@@ -137,29 +137,29 @@ impl Inner {
 fn prepare(
     kind: FileSystemKind,
     device: &Path,
-    place: &Path,
-    folder: &str,
+    target: &Path,
+    dir: &str,
     within: Option<&str>,
     owner: Owner,
 ) -> Result<(), VolumeError> {
-    make_folder(place)?;
-    filesystem::mount_at(kind, device, place)?;
-    let within = within.map_or(Ok(()), |within| make_folder(&place.join(within)));
-    let made = within.and_then(|()| make_data(&place.join(folder), owner));
-    filesystem::unmount_from(place)?;
-    filesystem::remove_folder(place)?;
+    create_dir(target)?;
+    filesystem::mount_at(kind, device, target)?;
+    let within = within.map_or(Ok(()), |within| create_dir(&target.join(within)));
+    let made = within.and_then(|()| make_data(&target.join(dir), owner));
+    filesystem::unmount_from(target)?;
+    filesystem::remove_mount_point(target)?;
     made
 }
 
 fn make_data(data: &Path, owner: Owner) -> Result<(), VolumeError> {
-    make_folder(data)?;
+    create_dir(data)?;
     // Set the mode after the creation, so that the umask cannot change it.
     fs::set_permissions(data, Permissions::from_mode(0o700)).map_err(VolumeError::io("set the mode of", data))?;
     chown(data, Some(owner.uid), Some(owner.gid))
         .map_err(VolumeError::io("make the Postgres user the owner of the directory", data))?;
     let above = data.parent().unwrap_or(data);
-    for folder in [data, above] {
-        File::open(folder).and_then(|file| file.sync_all()).map_err(VolumeError::io("sync", folder))?;
+    for dir in [data, above] {
+        File::open(dir).and_then(|file| file.sync_all()).map_err(VolumeError::io("sync", dir))?;
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ pub enum DiskError {
 
 /// The signatures that may be wiped, as libblkid names them (`wipefs --output TYPE`): local single-disk file systems, swap and partition
 /// tables. Any other signature, such as one from a later libblkid, is assumed to span several disks or hosts.
-const OF_ONE_DISK: [&str; 43] = [
+const WIPEABLE_SIGNATURES: [&str; 43] = [
     "ext2",
     "ext3",
     "ext4",
@@ -85,13 +85,13 @@ const OF_ONE_DISK: [&str; 43] = [
 ];
 
 /// Signatures that the `wipefs` of Debian 12 does not know, each with its offset and magic bytes.
-const NOT_KNOWN_TO_ALL: [(&str, u64, &[u8]); 2] = [
+const EXTRA_SIGNATURES: [(&str, u64, &[u8]); 2] = [
     ("bcachefs", 4096 + 24, b"\xc6\x85\x73\xf6\x66\xce\x90\xa9\xd9\x6a\x60\xcf\x80\x3d\xf7\xef"),
     ("scoutfs", 65_536 + 4, b"\x8b\x42\x3c\x10"),
 ];
 
 /// Checks that a disk is unused, and returns its size and signatures. A disk that is not empty is refused unless `wipe` is set.
-pub async fn observe_unused(path: &Path, wipe: bool) -> Result<DeviceSeen, DiskError> {
+pub async fn observe_unused(path: &Path, wipe: bool) -> Result<DeviceInfo, DiskError> {
     let size = size(path)?;
     let parts = partitions(path);
     if !parts.is_empty() {
@@ -110,13 +110,13 @@ pub async fn observe_unused(path: &Path, wipe: bool) -> Result<DeviceSeen, DiskE
     let said = run.arg(path.to_string_lossy()).output().await?.stdout;
     let unreadable = |source| DiskError::Unreadable { path: path.into(), source };
     let holds = contents(&said, &File::open(path).map_err(unreadable)?, size).map_err(unreadable)?;
-    if let Some(what) = holds.iter().find(|what| is_part_of_more(what)) {
+    if let Some(what) = holds.iter().find(|what| may_be_shared(what)) {
         return Err(DiskError::PartOfMore { path: path.into(), what: what.clone() });
     }
     if !holds.is_empty() && !wipe {
         return Err(DiskError::Holds { path: path.into(), holds });
     }
-    Ok(DeviceSeen { path: path.into(), size, holds, number: number(path)? })
+    Ok(DeviceInfo { path: path.into(), size, holds, number: number(path)? })
 }
 
 pub fn size(path: &Path) -> Result<Bytes, DiskError> {
@@ -143,8 +143,8 @@ fn partitions(path: &Path) -> Vec<String> {
 
 const UNKNOWN: &str = "data of an unknown kind";
 
-fn is_part_of_more(signature: &str) -> bool {
-    signature != UNKNOWN && !OF_ONE_DISK.contains(&signature)
+fn may_be_shared(signature: &str) -> bool {
+    signature != UNKNOWN && !WIPEABLE_SIGNATURES.contains(&signature)
 }
 
 /// Lists the contents of a disk. `signatures` is the output of `wipefs`, with one signature per line.
@@ -152,8 +152,10 @@ fn contents(signatures: &str, disk: &File, size: Bytes) -> io::Result<Vec<String
     let mut holds: Vec<String> =
         signatures.lines().map(str::trim).filter(|line| !line.is_empty()).map(String::from).collect();
     holds.dedup();
-    for (name, at, magic) in NOT_KNOWN_TO_ALL {
-        if !holds.iter().any(|held| held.starts_with(name)) && read_some(disk, at, magic.len() as u64)? == magic {
+    for (name, at, magic) in EXTRA_SIGNATURES {
+        if !holds.iter().any(|signature_found| signature_found.starts_with(name))
+            && read_some(disk, at, magic.len() as u64)? == magic
+        {
             holds.push(name.to_string());
         }
     }
@@ -165,9 +167,9 @@ fn contents(signatures: &str, disk: &File, size: Bytes) -> io::Result<Vec<String
 
 /// Returns whether the first or last MiB of a disk has a non-zero byte. This detects most data that has no known signature.
 fn has_bytes(disk: &File, size: Bytes) -> io::Result<bool> {
-    const LOOK: u64 = 1 << 20;
-    for from in [0, size.0.saturating_sub(LOOK)] {
-        if read_some(disk, from, LOOK)?.iter().any(|byte| *byte != 0) {
+    const SCAN_BYTES: u64 = 1 << 20;
+    for from in [0, size.0.saturating_sub(SCAN_BYTES)] {
+        if read_some(disk, from, SCAN_BYTES)?.iter().any(|byte| *byte != 0) {
             return Ok(true);
         }
     }
@@ -185,7 +187,7 @@ pub(super) const DEVICE_MIN: Bytes = Bytes(1 << 30);
 
 /// A block device as it was when the pool was planned.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DeviceSeen {
+pub struct DeviceInfo {
     pub path: PathBuf,
     pub size: Bytes,
     /// The signatures on the device, such as `ext4` or `gpt`. The list is empty for an empty device.
@@ -200,7 +202,7 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     #[test]
-    fn what_other_disks_or_hosts_may_need_is_never_wiped() {
+    fn a_disk_that_other_disks_or_hosts_may_need_is_never_wiped() {
         let many_disks =
             ["LVM2_member", "linux_raid_member", "zfs_member", "btrfs", "bcachefs", "vdo", "stratis", "apfs"];
         let many_hosts =
@@ -208,15 +210,15 @@ mod tests {
         // The external journal of another disk's file system, encrypted or verified devices, and an unknown signature.
         let others = ["jbd", "xfs_external_log", "crypto_LUKS", "BitLocker", "DM_verity_hash", "a later one"];
         for signature in many_disks.into_iter().chain(many_hosts).chain(others) {
-            assert!(is_part_of_more(signature), "{signature}");
+            assert!(may_be_shared(signature), "{signature}");
         }
         for signature in ["ext4", "xfs", "swap", "gpt", "PMBR", "dos", "vfat", UNKNOWN] {
-            assert!(!is_part_of_more(signature), "{signature}");
+            assert!(!may_be_shared(signature), "{signature}");
         }
     }
 
     #[test]
-    fn a_disk_holds_what_its_signatures_say_and_what_wipefs_may_not_know() {
+    fn the_contents_include_signatures_that_wipefs_does_not_know() {
         let disk = tempfile::tempfile().unwrap();
         let size = Bytes(4 << 20);
         disk.set_len(size.0).unwrap();
@@ -225,7 +227,7 @@ mod tests {
         assert_eq!(of("gpt\ngpt\nPMBR\n"), ["gpt", "PMBR"]);
         disk.write_at(b"x", size.0 - 1).unwrap();
         assert_eq!(of("\n"), [UNKNOWN]);
-        let (name, at, magic) = NOT_KNOWN_TO_ALL[0];
+        let (name, at, magic) = EXTRA_SIGNATURES[0];
         disk.write_at(magic, at).unwrap();
         assert_eq!(of(""), [name]);
         assert_eq!(of("bcachefs\n"), [name], "once where it is known");

@@ -1,13 +1,13 @@
 //! Opens and closes encrypted volumes. The mounted device is a dm-crypt mapping on the logical volume, named after the volume's id.
 //! The driver asks the kernel whether a mapping exists and on which device, so it reuses a mapping that a dead daemon left open.
 
-use super::part_id::PartOf;
-use super::parts::Piece;
+use super::part_id::PartId;
+use super::parts::VolumePart;
 use super::tags::Layout;
 use super::tasks::blocking;
 use super::{Inner, LvmPoolError, filesystem, luks, tags, unusable};
 use crate::driver::VolumeError;
-use crate::keys::{Key, KeyFolder};
+use crate::keys::{Key, KeyDirectory};
 use pgstead_lvm::program;
 use pgstead_types::{Bytes, VolumeId};
 use std::fs::File;
@@ -45,8 +45,7 @@ impl Inner {
             return Ok(());
         }
         let all = self.lvm.volumes(&self.config.group).await?;
-        if all.iter().any(|held| !matches!(tags::read_encrypted(held), Ok(None | Some((_, Layout { key: None, .. })))))
-        {
+        if all.iter().any(|lv| !matches!(tags::read_encrypted(lv), Ok(None | Some((_, Layout { key: None, .. }))))) {
             tracing::error!(folder = %self.config.keys.display(), "the pool has encrypted volumes, but their keys are missing; put the keys back");
             return Ok(());
         }
@@ -55,8 +54,8 @@ impl Inner {
         Ok(())
     }
 
-    pub fn keys(&self) -> KeyFolder {
-        KeyFolder::new(&self.config.keys)
+    pub fn keys(&self) -> KeyDirectory {
+        KeyDirectory::new(&self.config.keys)
     }
 
     /// Returns the newest key for a new volume, or `None` if the pool does not encrypt new volumes.
@@ -66,12 +65,10 @@ impl Inner {
         }
         let newest = self.all_keys().await?.into_iter().next();
         let none = || {
-            let folder = self.config.keys.display();
+            let dir = self.config.keys.display();
             unusable(
                 id,
-                format!(
-                    "its pool encrypts new volumes, and there is no key in {folder}; put the pool's keys back there"
-                ),
+                format!("its pool encrypts new volumes, and there is no key in {dir}; put the pool's keys back there"),
             )
         };
         newest.ok_or_else(none).map(Some)
@@ -83,7 +80,7 @@ impl Inner {
     }
 
     /// Formats an unfinished volume with LUKS, opens it, and returns the device of the mapping.
-    pub async fn make_encrypted(&self, made: &Path, id: PartOf, key: &Key) -> Result<PathBuf, VolumeError> {
+    pub async fn make_encrypted(&self, made: &Path, id: PartId, key: &Key) -> Result<PathBuf, VolumeError> {
         luks::format(made, key).await?;
         let name = luks::name(id);
         // An earlier volume with the same id may have left its dm-crypt mapping open.
@@ -96,11 +93,11 @@ impl Inner {
     }
 
     /// Returns the device to mount for an active volume. Opens the dm-crypt mapping if the volume is encrypted and not open yet.
-    pub async fn attach(&self, piece: &Piece) -> Result<Attached, VolumeError> {
-        let Piece { held, of: id, layout } = piece;
+    pub async fn attach(&self, piece: &VolumePart) -> Result<Attached, VolumeError> {
+        let VolumePart { lv, of: id, layout } = piece;
         let id = *id;
-        let number = held.device_number.ok_or_else(|| unusable(id, "it was activated but has no device"))?;
-        let device = held.path().device();
+        let number = lv.device_number.ok_or_else(|| unusable(id, "it was activated but has no device"))?;
+        let device = lv.path().device();
         let Some(number_of_key) = layout.key else { return Ok(Attached { device, number }) };
         let name = luks::name(id);
         match luks::find(name.clone()).await? {
@@ -122,10 +119,10 @@ impl Inner {
         Err(self.no_key(id, number_of_key))
     }
 
-    pub fn no_key(&self, id: impl Into<PartOf>, number: u32) -> VolumeError {
-        let (folder, file) = (self.config.keys.display(), self.keys().file(number));
+    pub fn no_key(&self, id: impl Into<PartId>, number: u32) -> VolumeError {
+        let (dir, file) = (self.config.keys.display(), self.keys().file(number));
         let why = format!(
-            "it is encrypted, and no key in {folder} opens it; expected {} to hold its key; put that file back, \
+            "it is encrypted, and no key in {dir} opens it; expected {} to hold its key; put that file back, \
              readable only by root (mode 0600). The volume was not changed",
             file.display()
         );
@@ -139,7 +136,7 @@ impl Inner {
         Ok(keys)
     }
 
-    pub async fn close_mapping(&self, id: PartOf) -> Result<(), VolumeError> {
+    pub async fn close_mapping(&self, id: PartId) -> Result<(), VolumeError> {
         let name = luks::name(id);
         match luks::find(name.clone()).await? {
             Some(_) => luks::close(&name).await,
@@ -148,10 +145,10 @@ impl Inner {
     }
 
     /// Resizes the dm-crypt mapping to fill its logical volume, after the volume was extended.
-    pub async fn fill_volume(&self, piece: &Piece, attached: &Path) -> Result<(), VolumeError> {
-        let (held, id, layout) = (&piece.held, piece.of, piece.layout);
+    pub async fn fill_volume(&self, piece: &VolumePart, attached: &Path) -> Result<(), VolumeError> {
+        let (lv, id, layout) = (&piece.lv, piece.of, piece.layout);
         let Some(number) = layout.key else { return Ok(()) };
-        let (below, above) = (held.path().device(), attached.to_path_buf());
+        let (below, above) = (lv.path().device(), attached.to_path_buf());
         let fills = blocking(move || {
             let (below, above) = (filesystem::device_size(&below)?, filesystem::device_size(&above)?);
             Ok(layout.with_overhead(above) >= below)
@@ -169,22 +166,22 @@ impl Inner {
     }
 
     /// Syncs an encrypted volume's file system. LVM flushes a file system before a snapshot, but does not see one on a dm-crypt mapping.
-    pub async fn sync_mounted(&self, piece: &Piece) -> Result<(), VolumeError> {
+    pub async fn sync_mounted(&self, piece: &VolumePart) -> Result<(), VolumeError> {
         if piece.layout.key.is_none() {
             return Ok(());
         }
-        let place = self.mount_point(piece.of);
+        let target = self.mount_point(piece.of);
         blocking(move || {
-            if !filesystem::mounts()?.iter().any(|mounted| mounted.at == place) {
+            if !filesystem::mounts()?.iter().any(|mounted| mounted.at == target) {
                 return Ok(());
             }
-            let folder = File::open(&place).map_err(VolumeError::io("open", &place))?;
-            rustix::fs::syncfs(folder).map_err(|errno| VolumeError::io("sync", &place)(errno.into()))
+            let dir = File::open(&target).map_err(VolumeError::io("open", &target))?;
+            rustix::fs::syncfs(dir).map_err(|errno| VolumeError::io("sync", &target)(errno.into()))
         })
         .await
     }
 }
 
-fn not_listed(id: PartOf) -> VolumeError {
+fn not_listed(id: PartId) -> VolumeError {
     unusable(id, "it was opened with its key, but the kernel does not list it")
 }

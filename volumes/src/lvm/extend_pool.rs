@@ -19,22 +19,23 @@ struct Step {
 }
 
 impl Pool {
-    pub(super) fn wants_room(&self) -> bool {
+    pub(super) fn needs_extension(&self) -> bool {
         // A pool that needs a repair cannot use more space, and repeated extensions would use up the volume group.
-        let well = matches!(self.health, Health::Fine | Health::OutOfData);
-        well && (self.data_used >= GROW_FROM || self.metadata_used >= GROW_FROM)
+        let is_healthy = matches!(self.health, Health::Fine | Health::OutOfData);
+        is_healthy && (self.data_used >= GROW_FROM || self.metadata_used >= GROW_FROM)
     }
 }
 
 impl Inner {
     /// Extends the thin pool from its volume group if it is filling up. Returns a description of the change.
-    pub async fn relieve(&self) -> Result<Option<String>, VolumeError> {
+    pub async fn extend_pool(&self) -> Result<Option<String>, VolumeError> {
         let pool = self.pool().await?;
-        if !pool.wants_room() {
+        if !pool.needs_extension() {
             return Ok(None);
         }
         let Some(group) = self.lvm.group(&self.config.group).await? else { return Ok(None) };
-        let has = Has { data: pool.size, metadata: pool.metadata_size, free: group.free, extent: group.extent };
+        let has =
+            CurrentSizes { data: pool.size, metadata: pool.metadata_size, free: group.free, extent: group.extent };
         let step = step(&has, pool.data_used >= GROW_FROM, pool.metadata_used >= GROW_FROM);
         let (path, mut done) = (self.path(self.config.pool.clone()), Vec::new());
         // Extend the metadata first. Full metadata needs a repair, but full data only stops writes.
@@ -66,14 +67,14 @@ impl Inner {
 }
 
 /// The current sizes of a thin pool, and the free space and extent size of its volume group.
-struct Has {
+struct CurrentSizes {
     data: Bytes,
     metadata: Bytes,
     free: Bytes,
     extent: Bytes,
 }
 
-fn step(has: &Has, data_is_full: bool, metadata_is_full: bool) -> Step {
+fn step(has: &CurrentSizes, data_is_full: bool, metadata_is_full: bool) -> Step {
     let whole = |bytes: u64| bytes / has.extent.0 * has.extent.0;
     let more = |bytes: u64| whole(bytes / 100 * STEP_PERCENT).max(has.extent.0);
     let mut free = has.free.0;
@@ -103,8 +104,13 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn has(free: u64) -> Has {
-        Has { data: Bytes(2048 * MIB), metadata: Bytes(16 * MIB), free: Bytes(free * MIB), extent: Bytes(4 * MIB) }
+    fn has(free: u64) -> CurrentSizes {
+        CurrentSizes {
+            data: Bytes(2048 * MIB),
+            metadata: Bytes(16 * MIB),
+            free: Bytes(free * MIB),
+            extent: Bytes(4 * MIB),
+        }
     }
 
     #[test]
@@ -124,7 +130,7 @@ mod tests {
         let tight = step(&has(8), true, true);
         assert_eq!((tight.metadata, tight.data), (Some(Bytes(20 * MIB)), None));
         assert_eq!(step(&has(4), false, true).metadata, None);
-        let largest = Has { metadata: METADATA_MAX, ..has(6000) };
+        let largest = CurrentSizes { metadata: METADATA_MAX, ..has(6000) };
         assert_eq!(step(&largest, false, true).metadata, None);
     }
 }

@@ -110,8 +110,12 @@ pub async fn check(kind: FileSystemKind, device: &Path, check: Check) -> Result<
 async fn check_ext4(device: &Path, check: Check) -> Result<(), VolumeError> {
     // The exit code of e2fsck(8) is a bit mask. 1 and 2: errors were corrected. 4: errors remain. 8 and above: the check failed to run.
     let whole = (check == Check::Whole).then_some("-f");
-    let run =
-        Run::new("e2fsck").arg("-p").args(whole).arg(device.to_string_lossy()).answers(1..8).deadline(CHECK_DEADLINE);
+    let run = Run::new("e2fsck")
+        .arg("-p")
+        .args(whole)
+        .arg(device.to_string_lossy())
+        .allow_exit_codes(1..8)
+        .deadline(CHECK_DEADLINE);
     let failed = |source| VolumeError::FileSystem { doing: "check the file system on", path: device.into(), source };
     let output = run.output().await.map_err(failed)?;
     if output.code & 4 == 0 {
@@ -124,7 +128,8 @@ async fn check_ext4(device: &Path, check: Check) -> Result<(), VolumeError> {
 /// Checks an xfs file system without repairing it, because the repairs of `xfs_repair` are guesses.
 async fn check_xfs(device: &Path) -> Result<(), VolumeError> {
     // With -n, xfs_repair(8) changes nothing, and exits with 1 if it finds damage.
-    let run = Run::new("xfs_repair").arg("-n").arg(device.to_string_lossy()).answers([1]).deadline(CHECK_DEADLINE);
+    let run =
+        Run::new("xfs_repair").arg("-n").arg(device.to_string_lossy()).allow_exit_codes([1]).deadline(CHECK_DEADLINE);
     let failed = |source| VolumeError::FileSystem { doing: "check the file system on", path: device.into(), source };
     let output = run.output().await.map_err(failed)?;
     if output.code == 0 {
@@ -142,13 +147,13 @@ fn found_by_xfs(said: &str) -> String {
 }
 
 /// Grows a mounted file system to fill its device. Changes nothing if it already fills the device.
-pub async fn grow(kind: FileSystemKind, device: &Path, place: &Path) -> Result<(), VolumeError> {
+pub async fn grow(kind: FileSystemKind, device: &Path, target: &Path) -> Result<(), VolumeError> {
     let run = match kind {
         FileSystemKind::Ext4 => Run::new("resize2fs").arg(device.to_string_lossy()),
-        FileSystemKind::Xfs => Run::new("xfs_growfs").arg(place.to_string_lossy()),
+        FileSystemKind::Xfs => Run::new("xfs_growfs").arg(target.to_string_lossy()),
     };
     let failed = |source| VolumeError::FileSystem { doing: "enlarge the file system on", path: device.into(), source };
-    run.lasting().deadline(MAKE_DEADLINE).output().await.map(drop).map_err(failed)
+    run.never_kill().deadline(MAKE_DEADLINE).output().await.map(drop).map_err(failed)
 }
 
 /// Returns the size of a block device.
@@ -251,12 +256,12 @@ fn unescape(text: &str) -> String {
 
 /// Returns whether a mounted file system has shut down after an error. The mount table does not always show it as read-only then.
 /// The test removes an extended attribute that does not exist. That changes nothing, but a file system that has shut down refuses it.
-pub fn has_stopped(place: &Path) -> Result<bool, VolumeError> {
+pub fn has_stopped(target: &Path) -> Result<bool, VolumeError> {
     use rustix::io::Errno;
-    match rustix::fs::removexattr(place, "trusted.pgstead-none") {
+    match rustix::fs::removexattr(target, "trusted.pgstead-none") {
         Ok(()) | Err(Errno::NODATA) => Ok(false),
         Err(Errno::IO | Errno::ROFS) => Ok(true),
-        Err(errno) => Err(VolumeError::io("look at", place)(errno.into())),
+        Err(errno) => Err(VolumeError::io("look at", target)(errno.into())),
     }
 }
 
@@ -284,7 +289,7 @@ pub fn missing_programs(kind: FileSystemKind) -> Vec<&'static str> {
 }
 
 /// Removes an unused mount point. A directory that contains files is kept, because the files are not pgstead's.
-pub fn remove_folder(path: &Path) -> Result<(), VolumeError> {
+pub fn remove_mount_point(path: &Path) -> Result<(), VolumeError> {
     match fs::remove_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
             tracing::warn!(path = %path.display(), "there are files where a volume was mounted; they are kept");
@@ -313,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_check_what_it_found_is_kept_and_its_steps_are_not() {
+    fn the_findings_of_xfs_repair_are_kept_without_its_progress() {
         let said = "Phase 1 - find and verify superblock...\n        - scan filesystem freespace\nbad magic number\n\
             bad on-disk superblock 1 - bad magic number\nNo modify flag set, skipping phase 5\n";
         assert_eq!(found_by_xfs(said), "bad magic number; bad on-disk superblock 1 - bad magic number");
@@ -340,9 +345,9 @@ mod tests {
     }
 
     #[test]
-    fn what_fills_its_device_is_told_from_what_does_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("device");
+    fn a_file_system_smaller_than_its_device_is_detected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("device");
         let mut xfs = vec![0; SUPERBLOCK_END];
         xfs[..16].copy_from_slice(&[&b"XFSB"[..], &4096_u32.to_be_bytes(), &2_u64.to_be_bytes()].concat());
         fs::write(&path, &xfs).unwrap();

@@ -1,11 +1,11 @@
 //! Rotates the LUKS keys of volumes, snapshots and trash. The newest key is added and tested before older keys are removed.
 //! The tag with the key's number changes after the LUKS header, so an interrupted rotation is repeated.
 
-use super::part_id::PartOf;
+use super::part_id::PartId;
 use super::tags::Layout;
-use super::tasks::whole;
+use super::tasks::uncancellable;
 use super::{Inner, LvmDriver, luks, part_id, tags, unusable};
-use crate::driver::{KeysSeen, VolumeError};
+use crate::driver::{KeyStatus, VolumeError};
 use crate::keys::Key;
 use crate::volume::Part;
 use crate::volume_names::Entry;
@@ -21,7 +21,7 @@ const SLOTS_MAX: usize = 32;
 struct Encrypted {
     name: LvName,
     /// The volume part that this logical volume holds, or of which it is a snapshot.
-    of: PartOf,
+    of: PartId,
     key: u32,
     role: Role,
 }
@@ -37,11 +37,11 @@ enum Role {
 
 impl LvmDriver {
     /// Rotates at most one logical volume to the newest key. A volume whose rotation fails does not block the other volumes.
-    pub(super) async fn tend_keys(&self, headers: &Path) -> Result<KeysSeen, VolumeError> {
+    pub(super) async fn maintain_keys(&self, headers: &Path) -> Result<KeyStatus, VolumeError> {
         let keys = self.inner.all_keys().await?;
         let (all, unread) = self.inner.encrypted().await?;
         let locked = self.inner.locked(&all, &keys).await?;
-        let mut seen = KeysSeen { encrypted: all.len(), locked, ..KeysSeen::default() };
+        let mut seen = KeyStatus { encrypted: all.len(), locked, ..KeyStatus::default() };
         let Some(newest) = keys.first() else { return Ok(seen) };
         seen.newest = Some(newest.number);
         for one in &all {
@@ -53,7 +53,7 @@ impl LvmDriver {
                 continue;
             }
             let (inner, keys, name, of) = (Arc::clone(&self.inner), keys.clone(), one.name.clone(), one.of);
-            match whole(async move { inner.give_key(&name, of, &keys).await }).await {
+            match uncancellable(async move { inner.rotate_key(&name, of, &keys).await }).await {
                 Ok(()) => seen.changed = true,
                 Err(error) => {
                     seen.pending += 1;
@@ -68,7 +68,7 @@ impl LvmDriver {
             let in_use = all.iter().filter(|one| one.role == Role::InUse);
             let volumes = in_use.map(|one| (one.of, one.name.clone(), one.key)).collect();
             let (inner, headers) = (Arc::clone(&self.inner), headers.to_path_buf());
-            seen.headers_fail = whole(async move { inner.save_headers(&headers, volumes).await }).await.err();
+            seen.headers_fail = uncancellable(async move { inner.save_headers(&headers, volumes).await }).await.err();
         }
         Ok(seen)
     }
@@ -78,8 +78,8 @@ impl Inner {
     /// Lists the encrypted logical volumes. Also counts pgstead's volumes with unreadable tags, which may need any of the keys.
     async fn encrypted(&self) -> Result<(Vec<Encrypted>, usize), VolumeError> {
         let (mut all, mut unread) = (Vec::new(), 0);
-        let held = self.lvm.volumes(&self.config.group).await?;
-        for one in &held {
+        let all_lvs = self.lvm.volumes(&self.config.group).await?;
+        for one in &all_lvs {
             let id = match tags::read_encrypted(one) {
                 Ok(None) => continue,
                 Ok(Some((id, _))) => id,
@@ -93,11 +93,11 @@ impl Inner {
                 Some(_) => Role::Idle,
                 None => Role::Snapshot,
             };
-            let wal = part_id::companion(&held, one).map(|wal| (Part::Wal, wal));
+            let wal = part_id::wal_volume_of(&all_lvs, one).map(|wal| (Part::Wal, wal));
             for (part, piece) in [(Part::Data, one)].into_iter().chain(wal) {
                 match tags::read(piece, id, Path::new("")) {
                     Ok((_, Layout { key: Some(key), .. })) => {
-                        let (name, of, role) = (piece.name.clone(), PartOf { volume: id, part }, role(piece));
+                        let (name, of, role) = (piece.name.clone(), PartId { volume: id, part }, role(piece));
                         all.push(Encrypted { name, of, key, role });
                     }
                     Ok(_) => {}
@@ -117,7 +117,7 @@ impl Inner {
             if luks::find(luks::name(one.of)).await?.is_some() {
                 continue;
             }
-            match self.one_that_opens(&device, keys).await {
+            match self.key_that_unlocks(&device, keys).await {
                 Ok(Some(_)) => {}
                 Ok(None) => locked.push(self.no_key(one.of, one.key)),
                 // The LUKS header is damaged. Report that, and continue with the other volumes.
@@ -127,9 +127,9 @@ impl Inner {
         Ok(locked)
     }
 
-    async fn give_key(&self, name: &LvName, of: PartOf, keys: &[Key]) -> Result<(), VolumeError> {
-        let turn = self.turn(of.volume);
-        let _turn = turn.lock().await;
+    async fn rotate_key(&self, name: &LvName, of: PartId, keys: &[Key]) -> Result<(), VolumeError> {
+        let volume_lock = self.volume_lock(of.volume);
+        let _guard = volume_lock.lock().await;
         let path = self.path(name.clone());
         // Read the volume again under its lock, because it may have been replaced or removed meanwhile.
         let Some(Encrypted { key: had, role, .. }) =
@@ -137,18 +137,18 @@ impl Inner {
         else {
             return Ok(());
         };
-        let Some(held) = self.lvm.volume(&path).await? else { return Ok(()) };
+        let Some(lv) = self.lvm.volume(&path).await? else { return Ok(()) };
         let newest = &keys[0];
         if had == newest.number {
             return Ok(());
         }
-        if held.read_only {
+        if lv.read_only {
             self.lvm.set_writable(&path, true).await?;
         }
-        if !held.active {
+        if !lv.active {
             self.lvm.activate(&path).await?;
         }
-        let changed = self.change_key(&held, of, had, keys).await;
+        let changed = self.change_key(&lv, of, had, keys).await;
         // Restore the activation and permission before the tag marks the rotation as done.
         if role != Role::InUse {
             self.lvm.deactivate(&path).await?;
@@ -164,13 +164,13 @@ impl Inner {
     }
 
     /// Adds the newest key to a LUKS header and removes the older keys. No key is removed before the newest key has unlocked the header.
-    async fn change_key(&self, held: &LogicalVolume, id: PartOf, had: u32, keys: &[Key]) -> Result<(), VolumeError> {
-        let device = held.path().device();
+    async fn change_key(&self, lv: &LogicalVolume, id: PartId, had: u32, keys: &[Key]) -> Result<(), VolumeError> {
+        let device = lv.path().device();
         let [newest, older @ ..] = keys else { return Ok(()) };
         let slot = match luks::slot_of(&device, newest).await? {
             Some(slot) => slot,
             None => {
-                let with = self.one_that_opens(&device, older).await?.ok_or_else(|| self.no_key(id, had))?;
+                let with = self.key_that_unlocks(&device, older).await?.ok_or_else(|| self.no_key(id, had))?;
                 luks::add_key(&device, with, newest).await?;
                 let slot = luks::slot_of(&device, newest).await?;
                 slot.ok_or_else(|| {
@@ -190,7 +190,7 @@ impl Inner {
         Ok(())
     }
 
-    async fn one_that_opens<'a>(&self, device: &Path, keys: &'a [Key]) -> Result<Option<&'a Key>, VolumeError> {
+    async fn key_that_unlocks<'a>(&self, device: &Path, keys: &'a [Key]) -> Result<Option<&'a Key>, VolumeError> {
         for key in keys {
             if luks::slot_of(device, key).await?.is_some() {
                 return Ok(Some(key));

@@ -55,8 +55,8 @@ pub fn make_loop_file(path: &Path, size: Bytes) -> Result<bool, LoopFileError> {
     if !path.is_absolute() {
         return Err(LoopFileError::NotAbsolute { path: path.into() });
     }
-    let folder = path.parent().unwrap_or(Path::new("/"));
-    let found = rustix::fs::statvfs(folder).map_err(|error| failed(error.into()))?;
+    let dir = path.parent().unwrap_or(Path::new("/"));
+    let found = rustix::fs::statvfs(dir).map_err(|error| failed(error.into()))?;
     let free = Bytes(found.f_bavail.saturating_mul(found.f_frsize));
     let file = match OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(false),
@@ -100,7 +100,7 @@ pub async fn attach_loop_file(path: &Path) -> Result<PathBuf, LoopFileError> {
             return Err(LoopFileError::Several { path, devices });
         }
     }
-    let said = losetup().args(["--find", "--show"]).arg(&*text).lasting().output().await?;
+    let said = losetup().args(["--find", "--show"]).arg(&*text).never_kill().output().await?;
     let device = PathBuf::from(said.stdout.trim());
     tracing::info!(file = %path.display(), device = %device.display(), "a file is attached as a loop device");
     Ok(device)
@@ -116,8 +116,8 @@ mod tests {
 
     #[test]
     fn a_file_is_made_whole_or_not_at_all_and_never_written_over() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("disk");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("disk");
         let huge = make_loop_file(&path, Bytes(1 << 60));
         assert!(matches!(huge, Err(LoopFileError::NoRoom { .. })), "{huge:?}");
         assert!(!path.exists());

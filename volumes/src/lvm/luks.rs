@@ -1,6 +1,6 @@
 //! Runs `cryptsetup` to format, open and resize LUKS2 volumes and to change their keys. Keys are passed as paths of key files.
 
-use super::part_id::PartOf;
+use super::part_id::PartId;
 use super::tasks::blocking;
 use crate::driver::VolumeError;
 use crate::keys::Key;
@@ -29,7 +29,7 @@ pub const PROGRAM: &str = "cryptsetup";
 fn cryptsetup(command: &str) -> Result<Run, VolumeError> {
     let missing = LvmError::NoTool { name: PROGRAM, package: "cryptsetup-bin" };
     let program = program::find(PROGRAM).ok_or(missing)?;
-    Ok(Run::new(program).arg(command).lasting().deadline(DEADLINE))
+    Ok(Run::new(program).arg(command).never_kill().deadline(DEADLINE))
 }
 
 fn failed(doing: &'static str, device: &Path) -> impl FnOnce(pgstead_lvm::ProgramError) -> VolumeError {
@@ -64,7 +64,7 @@ pub async fn open(device: &Path, key: &Key, name: &str) -> Result<bool, VolumeEr
         .args(["--type", "luks2", "--allow-discards"])
         .args(key_file(key))
         .args([device_arg(device), name.to_string()])
-        .answers([WRONG_KEY]);
+        .allow_exit_codes([WRONG_KEY]);
     run.output().await.map(|output| output.code == 0).map_err(failed("open the encrypted volume on", device))
 }
 
@@ -76,7 +76,7 @@ pub async fn close(name: &str) -> Result<(), VolumeError> {
 
 /// Resizes an open dm-crypt mapping to fill its device. Returns `false` if the key is wrong.
 pub async fn resize(name: &str, key: &Key) -> Result<bool, VolumeError> {
-    let run = cryptsetup("resize")?.args(key_file(key)).arg(name).answers([WRONG_KEY]);
+    let run = cryptsetup("resize")?.args(key_file(key)).arg(name).allow_exit_codes([WRONG_KEY]);
     run.output().await.map(|output| output.code == 0).map_err(failed("enlarge the encrypted volume at", &device(name)))
 }
 
@@ -86,7 +86,7 @@ pub async fn slot_of(device: &Path, key: &Key) -> Result<Option<u32>, VolumeErro
         .args(["--test-passphrase", "--verbose", "--type", "luks2"])
         .args(key_file(key))
         .arg(device_arg(device))
-        .answers([WRONG_KEY]);
+        .allow_exit_codes([WRONG_KEY]);
     let output = run.output().await.map_err(failed("try a key on", device))?;
     if output.code == WRONG_KEY {
         return Ok(None);
@@ -138,7 +138,7 @@ pub struct Mapping {
     pub below: BTreeSet<(u32, u32)>,
 }
 
-pub fn name(of: PartOf) -> String {
+pub fn name(of: PartId) -> String {
     format!("pgstead-{of}")
 }
 

@@ -5,7 +5,7 @@
 //! <directory>/<volume id>-wal-<key number>.luks    the same for a separate WAL volume
 //! ```
 
-use super::part_id::PartOf;
+use super::part_id::PartId;
 use super::tasks::blocking;
 use super::{Inner, luks};
 use crate::driver::VolumeError;
@@ -21,23 +21,23 @@ const GONE_MAX: usize = 64;
 
 impl Inner {
     /// Backs up the LUKS headers of the active volumes. Each volume comes with the number of its current key.
-    pub async fn save_headers(&self, folder: &Path, volumes: Vec<(PartOf, LvName, u32)>) -> Result<(), VolumeError> {
+    pub async fn save_headers(&self, dir: &Path, volumes: Vec<(PartId, LvName, u32)>) -> Result<(), VolumeError> {
         if volumes.is_empty() {
             return Ok(());
         }
-        let made = folder.to_path_buf();
+        let made = dir.to_path_buf();
         blocking(move || {
             DirBuilder::new().recursive(true).mode(0o700).create(&made).map_err(VolumeError::io("make", &made))
         })
         .await?;
         let (mut saved, mut failed) = (Vec::new(), None);
         for (of, name, key) in &volumes {
-            let to = folder.join(file_name(*of, *key));
+            let to = dir.join(file_name(*of, *key));
             if to.exists() {
                 saved.push((*of, *key));
                 continue;
             }
-            let (new, device) = (folder.join(NEW), self.path(name.clone()).device());
+            let (new, device) = (dir.join(NEW), self.path(name.clone()).device());
             remove(&new)?;
             // One damaged header must not stop the backup of the other headers. The damaged volume keeps its earlier backup.
             match luks::save_header(&device, &new).await {
@@ -48,13 +48,13 @@ impl Inner {
                 Err(error) => failed = failed.or(Some(error)),
             }
         }
-        let folder = folder.to_path_buf();
-        blocking(move || prune(&folder, &saved)).await?;
+        let dir = dir.to_path_buf();
+        blocking(move || prune(&dir, &saved)).await?;
         failed.map_or(Ok(()), Err)
     }
 }
 
-fn file_name(id: PartOf, key: u32) -> String {
+fn file_name(id: PartId, key: u32) -> String {
     format!("{id}-{key:06}.luks")
 }
 
@@ -74,10 +74,10 @@ fn put(new: &Path, to: &Path) -> Result<(), VolumeError> {
 }
 
 /// Deletes header backups from before a key rotation, which the retired key would still unlock. Also limits the backups of removed volumes.
-fn prune(folder: &Path, volumes: &[(PartOf, u32)]) -> Result<(), VolumeError> {
+fn prune(dir: &Path, volumes: &[(PartId, u32)]) -> Result<(), VolumeError> {
     let mut gone = Vec::new();
-    for entry in fs::read_dir(folder).map_err(VolumeError::io("list", folder))? {
-        let path = entry.map_err(VolumeError::io("list", folder))?.path();
+    for entry in fs::read_dir(dir).map_err(VolumeError::io("list", dir))? {
+        let path = entry.map_err(VolumeError::io("list", dir))?.path();
         let Some((id, key)) = read_name(&path) else { continue };
         match volumes.iter().find(|(there, _)| *there == id) {
             Some((_, now)) if *now != key => remove(&path)?,
@@ -92,7 +92,7 @@ fn prune(folder: &Path, volumes: &[(PartOf, u32)]) -> Result<(), VolumeError> {
     Ok(())
 }
 
-fn read_name(path: &Path) -> Option<(PartOf, u32)> {
+fn read_name(path: &Path) -> Option<(PartId, u32)> {
     let (id, key) = path.file_name()?.to_str()?.strip_suffix(".luks")?.rsplit_once('-')?;
     Some((id.parse().ok()?, key.parse().ok()?))
 }
@@ -103,14 +103,14 @@ mod tests {
     use crate::volume::Part;
     use pgstead_types::VolumeId;
 
-    fn of(id: u128) -> PartOf {
+    fn of(id: u128) -> PartId {
         VolumeId::from_u128(id).into()
     }
 
     #[test]
     fn a_header_is_kept_until_its_volume_has_another_key() {
         let home = tempfile::tempdir().unwrap();
-        let (id, gone) = (of(7), PartOf { part: Part::Wal, ..of(8) });
+        let (id, gone) = (of(7), PartId { part: Part::Wal, ..of(8) });
         for name in [file_name(id, 1), file_name(id, 2), file_name(gone, 1), "notes".to_string()] {
             fs::write(home.path().join(name), "x").unwrap();
         }
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_has_its_place_with_the_mode_of_a_secret() {
+    fn a_header_backup_gets_its_name_and_mode_0600() {
         let home = tempfile::tempdir().unwrap();
         let (new, to) = (home.path().join(NEW), home.path().join(file_name(of(7), 1)));
         fs::write(&new, "x").unwrap();

@@ -6,7 +6,7 @@ mod directory;
 use super::Inner;
 use super::tasks::blocking;
 use crate::driver::{BackedUp, VolumeError};
-use directory::Kept;
+use directory::BackupDirectory;
 use pgstead_types::Bytes;
 use pgstead_types::storage::PoolState;
 use std::path::Path;
@@ -20,14 +20,14 @@ impl Inner {
         let not_now = |why: String| VolumeError::NotBackedUp { pool: self.pool_path(), why };
         let all = self.lvm.volumes(&self.config.group).await?;
         // Skip an empty thin pool. LVM reactivates the pool for its first thin volume, which fails while a dump reads the metadata.
-        if !all.iter().any(|held| held.is_in_pool(&self.config.pool)) {
+        if !all.iter().any(|lv| lv.is_in_pool(&self.config.pool)) {
             return Ok(BackedUp::NothingToKeep);
         }
-        let kept = Kept::new(to);
+        let backups = BackupDirectory::new(to);
         let pool = self.path(self.config.pool.clone());
         // Release a leftover metadata snapshot first: while it is held, the thin pool frees no deleted blocks.
         if self.lvm.holds_metadata(&pool).await? {
-            if !kept.was_cut_short() {
+            if !backups.was_interrupted() {
                 return Err(not_now(format!(
                     "another program holds the pool's metadata; when it has finished, run: dmsetup message {} 0 \
                      release_metadata_snap",
@@ -43,36 +43,36 @@ impl Inner {
                 return Err(not_now(why));
             }
         }
-        let begun = kept.clone();
+        let begun = backups.clone();
         // Create the `.new` directory before taking the metadata snapshot. After a crash, only `.new` shows that the snapshot is pgstead's.
         let most = blocking(move || begun.begin()).await?.map_err(not_now)?;
-        let written = self.write(&kept, most).await;
+        let written = self.write(&backups, most).await;
         // Keep `.new` if the metadata snapshot is still held, so that the next attempt releases the snapshot.
-        if written.is_err() && self.lvm.holds_metadata(&pool).await.is_ok_and(|held| !held) {
-            let begun = kept.clone();
+        if written.is_err() && self.lvm.holds_metadata(&pool).await.is_ok_and(|is_held| !is_held) {
+            let begun = backups.clone();
             blocking(move || begun.discard()).await?;
         }
         written?;
-        blocking(move || kept.finish()).await
+        blocking(move || backups.finish()).await
     }
 
-    async fn write(&self, kept: &Kept, most: Bytes) -> Result<(), VolumeError> {
-        self.lvm.back_up_group(&self.config.group, &kept.group()).await?;
+    async fn write(&self, backups: &BackupDirectory, most: Bytes) -> Result<(), VolumeError> {
+        self.lvm.back_up_group(&self.config.group, &backups.group()).await?;
         let pool = self.path(self.config.pool.clone());
         self.lvm.hold_metadata(&pool).await?;
-        let dumped = self.lvm.dump_metadata(&pool, &kept.mappings(), most, DUMP_DEADLINE).await;
+        let dumped = self.lvm.dump_metadata(&pool, &backups.mappings(), most, DUMP_DEADLINE).await;
         let released = self.lvm.release_metadata(&pool).await;
-        if dumped.is_err() && kept.mappings_size() >= most {
+        if dumped.is_err() && backups.mappings_size() >= most {
             let why = format!(
                 "its metadata dump is larger than {most}, the most that it may use in {}",
-                kept.folder().display()
+                backups.dir().display()
             );
             return Err(VolumeError::NotBackedUp { pool: self.pool_path(), why });
         }
         dumped?;
         released?;
         let blocks = self.pool().await?.blocks;
-        let kept = kept.clone();
-        blocking(move || kept.note_blocks(blocks)).await
+        let backups = backups.clone();
+        blocking(move || backups.write_block_count(blocks)).await
     }
 }

@@ -35,23 +35,23 @@ mod tasks;
 mod xfs_recovery;
 
 pub use config::{LvmConfig, LvmPoolError};
-pub use create_pool::{MakePoolError, PoolBegun, PoolPlan, PoolRequest, make_pool, plan_pool};
-pub use disk_checks::DeviceSeen;
+pub use create_pool::{MakePoolError, PoolPlan, PoolProgress, PoolRequest, make_pool, plan_pool};
+pub use disk_checks::DeviceInfo;
 pub use disk_checks::DiskError;
 pub use filesystem::FileSystemKind;
 pub use loop_file::{LoopFileError, attach_loop_file, make_loop_file, plan_loop_file};
 
 use crate::directory_access;
 use crate::driver::{
-    BackedUp, Capability, Creation, Extension, Inventory, KeysSeen, Look, Removal, Removed, Stray, StrayKind, Support,
-    Usage, VolumeDriver, VolumeError,
+    BackedUp, Capability, Creation, Extension, Inventory, KeyStatus, PoolReport, Removal, Removed, Stray, StrayKind,
+    Support, Usage, VolumeDriver, VolumeError,
 };
 use crate::snapshot::{Forking, NewSnapshot, Snapshot, Snapshotted};
 use crate::volume::{NewVolume, Part, Refusal, Volume, VolumeTags};
 use crate::volume_group;
 use crate::volume_names::Entry;
 use async_trait::async_trait;
-use part_id::PartOf;
+use part_id::PartId;
 use pgstead_lvm::{Health, Kind, LogicalVolume, LvName, LvPath, Lvm, Percent};
 use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};
@@ -62,7 +62,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
 use std::time::Duration;
 use tags::Unreadable;
-use tasks::whole;
+use tasks::uncancellable;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
@@ -72,14 +72,14 @@ const ADMISSION_LIMIT: Percent = Percent::whole(80);
 const FULL_LIMIT: Percent = Percent::whole(95);
 const BRIM_LIMIT: Percent = Percent::whole(98);
 /// The share of a thin pool that a copy of a volume must leave free, so that the copy stops well before the pool counts as full.
-const COPY_LEAVES: Percent = Percent::whole(10);
+const COPY_HEADROOM: Percent = Percent::whole(10);
 /// The space that a volume's Postgres may still write after it stops accepting writes, mostly WAL up to a checkpoint (`max_wal_size`).
 /// A pool is `Full` below this reserve per volume, capped at a tenth of the pool, and `Brimming` below a quarter of the reserve.
 const RESERVE: Bytes = Bytes(1 << 30);
 const RESERVE_MAX: Percent = Percent::whole(10);
 const DATA: &str = "data";
 /// How long `open` waits for another operation on the same volume. Most operations take one or two seconds.
-const TURN_PATIENCE: Duration = Duration::from_secs(10);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The driver of one LVM thin pool. It holds the lock on its mount directory until it is dropped.
 #[derive(Clone, Debug)]
@@ -97,7 +97,7 @@ struct Inner {
     /// volume.
     changes: SyncMutex<BTreeMap<VolumeId, Arc<Mutex<()>>>>,
     /// Health probes of file systems that have not returned yet.
-    asked: SyncMutex<BTreeMap<PartOf, JoinHandle<Result<bool, VolumeError>>>>,
+    asked: SyncMutex<BTreeMap<PartId, JoinHandle<Result<bool, VolumeError>>>>,
 }
 
 impl LvmDriver {
@@ -151,7 +151,7 @@ async fn claim(lvm: &Lvm, config: &LvmConfig) -> Result<(), LvmPoolError> {
         lvm.tag_group(&config.group, &tags::of_node(node)).await?;
         group = look().await?;
     }
-    let others: Vec<&str> = tags::nodes(&group.tags).filter(|held| **held != *node.to_string()).collect();
+    let others: Vec<&str> = tags::nodes(&group.tags).filter(|owner| **owner != *node.to_string()).collect();
     match others.first() {
         None => Ok(()),
         Some(first) => Err(LvmPoolError::OfAnotherNode {
@@ -197,12 +197,12 @@ impl VolumeDriver for LvmDriver {
 
     async fn create(&self, new: NewVolume) -> Result<Creation, VolumeError> {
         let inner = Arc::clone(&self.inner);
-        whole(async move { inner.create(&new).await }).await
+        uncancellable(async move { inner.create(&new).await }).await
     }
 
     async fn open(&self, id: VolumeId) -> Result<Option<Volume>, VolumeError> {
         let inner = Arc::clone(&self.inner);
-        whole(async move { inner.open(id).await }).await
+        uncancellable(async move { inner.open(id).await }).await
     }
 
     async fn list(&self) -> Result<Inventory, VolumeError> {
@@ -211,27 +211,27 @@ impl VolumeDriver for LvmDriver {
 
     async fn remove(&self, id: VolumeId, tags: &VolumeTags, how: Removal) -> Result<Removed, VolumeError> {
         let (inner, tags) = (Arc::clone(&self.inner), *tags);
-        whole(async move { inner.remove(id, &tags, how).await }).await
+        uncancellable(async move { inner.remove(id, &tags, how).await }).await
     }
 
     async fn extend(&self, id: VolumeId, part: Part, to: Bytes) -> Result<Extension, VolumeError> {
         let inner = Arc::clone(&self.inner);
-        whole(async move { inner.extend(id, part, to).await }).await
+        uncancellable(async move { inner.extend(id, part, to).await }).await
     }
 
     async fn snapshot(&self, new: NewSnapshot) -> Result<Snapshotted, VolumeError> {
         let inner = Arc::clone(&self.inner);
-        whole(async move { inner.snapshot(&new).await }).await
+        uncancellable(async move { inner.snapshot(&new).await }).await
     }
 
     async fn finish_snapshot(&self, id: SnapshotId) -> Result<Snapshot, VolumeError> {
         let inner = Arc::clone(&self.inner);
-        whole(async move { inner.finish_snapshot(id).await }).await
+        uncancellable(async move { inner.finish_snapshot(id).await }).await
     }
 
     async fn fork(&self, new: NewVolume, from: SnapshotId) -> Result<Forking, VolumeError> {
         let inner = Arc::clone(&self.inner);
-        whole(async move { inner.fork(&new, from).await }).await
+        uncancellable(async move { inner.fork(&new, from).await }).await
     }
 
     async fn finish_fork(&self, id: VolumeId) -> Result<Volume, VolumeError> {
@@ -244,21 +244,21 @@ impl VolumeDriver for LvmDriver {
 
     async fn remove_snapshot(&self, id: SnapshotId) -> Result<bool, VolumeError> {
         let inner = Arc::clone(&self.inner);
-        whole(async move { inner.remove_snapshot(id).await }).await
+        uncancellable(async move { inner.remove_snapshot(id).await }).await
     }
 
-    async fn relieve(&self) -> Result<Option<String>, VolumeError> {
+    async fn extend_pool(&self) -> Result<Option<String>, VolumeError> {
         let inner = Arc::clone(&self.inner);
-        whole(async move { inner.relieve().await }).await
+        uncancellable(async move { inner.extend_pool().await }).await
     }
 
     async fn back_up(&self, to: &Path) -> Result<BackedUp, VolumeError> {
         let (inner, to) = (Arc::clone(&self.inner), to.to_path_buf());
-        whole(async move { inner.back_up(&to).await }).await
+        uncancellable(async move { inner.back_up(&to).await }).await
     }
 
-    async fn tend_keys(&self, headers: &Path) -> Result<KeysSeen, VolumeError> {
-        LvmDriver::tend_keys(self, headers).await
+    async fn maintain_keys(&self, headers: &Path) -> Result<KeyStatus, VolumeError> {
+        LvmDriver::maintain_keys(self, headers).await
     }
 
     async fn usage(&self) -> Result<Usage, VolumeError> {
@@ -266,14 +266,14 @@ impl VolumeDriver for LvmDriver {
         Ok(self.inner.pool_among(&all).await?.usage(ballast::size_among(&all)))
     }
 
-    async fn look(&self) -> Result<Look, VolumeError> {
+    async fn report(&self) -> Result<PoolReport, VolumeError> {
         let all = self.inner.lvm.volumes(&self.inner.config.group).await?;
         let pool = self.inner.pool_among(&all).await?;
-        Ok(Look {
+        Ok(PoolReport {
             usage: pool.usage(ballast::size_among(&all)),
             inventory: self.inner.inventory_among(&all),
             snapshots: self.inner.snapshots_among(&all),
-            wants_room: pool.wants_room(),
+            needs_extension: pool.needs_extension(),
         })
     }
 }
@@ -339,7 +339,7 @@ impl Pool {
     }
 
     fn usage(&self, ballast: Bytes) -> Usage {
-        let kept = COPY_LEAVES.of(self.size).max(self.reserve);
+        let kept = COPY_HEADROOM.of(self.size).max(self.reserve);
         Usage {
             total: self.size,
             used: self.data_used.of(self.size),
@@ -354,14 +354,14 @@ impl Pool {
 
 impl Inner {
     async fn open(&self, id: VolumeId) -> Result<Option<Volume>, VolumeError> {
-        let turn = self.turn(id);
+        let volume_lock = self.volume_lock(id);
         let why = "another operation on it has not finished: its file system is being checked, or its device hangs; is it \
              suspended (`dmsetup info`)?";
         // Wait with a timeout: callers retry, and waiting calls must not pile up behind a hung device.
-        let waiting = tokio::time::timeout(TURN_PATIENCE, turn.lock()).await;
-        let _turn = waiting.map_err(|_| unusable(id, why))?;
+        let waiting = tokio::time::timeout(LOCK_TIMEOUT, volume_lock.lock()).await;
+        let _guard = waiting.map_err(|_| unusable(id, why))?;
         let Some(found) = self.find(&self.lvm.volumes(&self.config.group).await?, id)? else { return Ok(None) };
-        self.ensure_reachable(&found).await?;
+        self.ensure_all_mounted(&found).await?;
         Ok(Some(found.volume))
     }
 
@@ -371,10 +371,10 @@ impl Inner {
 
     fn inventory_among(&self, all: &[LogicalVolume]) -> Inventory {
         let mut inventory = Inventory::default();
-        for held in all {
-            let Some(entry) = tags::entry(held) else { continue };
+        for lv in all {
+            let Some(entry) = tags::entry(lv) else { continue };
             let (id, kind) = match entry {
-                Entry::Volume(id) => match self.found(all, held, id) {
+                Entry::Volume(id) => match self.found(all, lv, id) {
                     Ok(found) => {
                         inventory.volumes.push(found.volume);
                         continue;
@@ -383,16 +383,16 @@ impl Inner {
                 },
                 Entry::Unfinished(id) => (id, StrayKind::Unfinished),
                 Entry::Trash(id) => {
-                    let tags = tags::read(held, id, Path::new("")).ok().map(|(volume, _)| volume.tags);
+                    let tags = tags::read(lv, id, Path::new("")).ok().map(|(volume, _)| volume.tags);
                     (id, StrayKind::SetAside { tags })
                 }
             };
-            inventory.strays.push(Stray { id, path: held.path().device(), kind });
+            inventory.strays.push(Stray { id, path: lv.path().device(), kind });
         }
-        let logs = part_id::left_over(all).into_iter();
-        inventory.strays.extend(logs.map(|(held, id, tags)| Stray {
+        let wal_volumes = part_id::unreferenced_wal_volumes(all).into_iter();
+        inventory.strays.extend(wal_volumes.map(|(lv, id, tags)| Stray {
             id,
-            path: held.path().device(),
+            path: lv.path().device(),
             kind: StrayKind::SetAside { tags },
         }));
         inventory.volumes.sort_by_key(|volume| volume.id);
@@ -401,30 +401,32 @@ impl Inner {
     }
 
     async fn remove(&self, id: VolumeId, tags: &VolumeTags, how: Removal) -> Result<Removed, VolumeError> {
-        let turn = self.turn(id);
-        let _turn = turn.lock().await;
-        let mut held = self.lvm.volumes(&self.config.group).await?;
+        let volume_lock = self.volume_lock(id);
+        let _guard = volume_lock.lock().await;
+        let mut all_lvs = self.lvm.volumes(&self.config.group).await?;
         let name = tags::volume_name(id);
-        if let Some(unfinished) = held.iter().find(|volume| tags::entry(volume) == Some(Entry::Unfinished(id))) {
-            self.delete(&held, unfinished).await?;
+        if let Some(unfinished) = all_lvs.iter().find(|volume| tags::entry(volume) == Some(Entry::Unfinished(id))) {
+            self.delete(&all_lvs, unfinished).await?;
         }
-        if let Some(whole) = held.iter().find(|volume| volume.name == name) {
+        if let Some(whole) = all_lvs.iter().find(|volume| volume.name == name) {
             let found = self.tags_of(whole, id)?;
             if found != *tags {
                 return Ok(Removed::Refused(Refusal::other_tags(id, found, *tags)));
             }
-            let all: Vec<_> = part_id::companion(&held, whole).into_iter().chain([whole]).collect();
+            let all: Vec<_> = part_id::wal_volume_of(&all_lvs, whole).into_iter().chain([whole]).collect();
             self.ensure_unmounted(id, &all).await?;
-            let taken = |name: &LvName| held.iter().any(|volume| volume.name == *name);
+            let taken = |name: &LvName| all_lvs.iter().any(|volume| volume.name == *name);
             let to = (1..).map(|number| tags::trash_name(id, number)).find(|name| !taken(name));
             let to = to.expect("numbers do not run out before pools do");
             self.lvm.rename(&whole.path(), &to).await?;
-            held = self.lvm.volumes(&self.config.group).await?;
+            all_lvs = self.lvm.volumes(&self.config.group).await?;
         }
-        let mut trash: Vec<_> = held.iter().filter(|volume| tags::entry(volume) == Some(Entry::Trash(id))).collect();
-        trash.extend(part_id::left_over(&held).into_iter().filter(|(_, of, _)| *of == id).map(|(log, ..)| log));
-        for held in &trash {
-            let found = self.tags_of(held, id)?;
+        let mut trash: Vec<_> = all_lvs.iter().filter(|volume| tags::entry(volume) == Some(Entry::Trash(id))).collect();
+        trash.extend(
+            part_id::unreferenced_wal_volumes(&all_lvs).into_iter().filter(|(_, of, _)| *of == id).map(|(lv, ..)| lv),
+        );
+        for lv in &trash {
+            let found = self.tags_of(lv, id)?;
             if found != *tags {
                 return Ok(Removed::Refused(Refusal::other_tags(id, found, *tags)));
             }
@@ -435,7 +437,7 @@ impl Inner {
             Removal::Hard => {
                 self.remove_snapshots_of(id).await?;
                 for one in trash {
-                    self.delete(&held, one).await?;
+                    self.delete(&all_lvs, one).await?;
                 }
                 Ok(Removed::Deleted)
             }
@@ -450,32 +452,32 @@ impl Inner {
     async fn pool_among(&self, all: &[LogicalVolume]) -> Result<Pool, VolumeError> {
         let path = self.path(self.config.pool.clone());
         let unreadable = |why: &str| VolumeError::Unreadable { path: self.pool_path(), why: why.to_string() };
-        let volumes = all.iter().filter(|held| matches!(tags::entry(held), Some(Entry::Volume(_)))).count();
-        let held = all.iter().find(|held| held.name == self.config.pool).cloned();
-        let mut held = held.ok_or_else(|| unreadable("it is not there"))?;
+        let volumes = all.iter().filter(|lv| matches!(tags::entry(lv), Some(Entry::Volume(_)))).count();
+        let lv = all.iter().find(|lv| lv.name == self.config.pool).cloned();
+        let mut lv = lv.ok_or_else(|| unreadable("it is not there"))?;
         // LVM reports usage and health only for an active thin pool. A pool is inactive until one of its volumes is activated.
-        if matches!(held.kind, Kind::ThinPool { data_used: None, .. } | Kind::ThinPool { metadata_used: None, .. }) {
+        if matches!(lv.kind, Kind::ThinPool { data_used: None, .. } | Kind::ThinPool { metadata_used: None, .. }) {
             self.lvm.activate(&path).await?;
-            held = self.lvm.volume(&path).await?.ok_or_else(|| unreadable("it is not there"))?;
+            lv = self.lvm.volume(&path).await?.ok_or_else(|| unreadable("it is not there"))?;
         }
-        let Kind::ThinPool { data_used, metadata_used, metadata_size, chunk, .. } = held.kind else {
+        let Kind::ThinPool { data_used, metadata_used, metadata_size, chunk, .. } = lv.kind else {
             return Err(unreadable("it is not a thin pool"));
         };
         let (data_used, metadata_used) =
             data_used.zip(metadata_used).ok_or_else(|| unreadable("its usage cannot be read"))?;
         let reserve = RESERVE.0.saturating_mul(u64::try_from(volumes).unwrap_or(u64::MAX));
-        let reserve = Bytes(reserve.min(RESERVE_MAX.of(held.size).0));
-        let blocks = held.size.0 / chunk.0.max(1);
-        Ok(Pool { size: held.size, data_used, metadata_used, metadata_size, health: held.health, blocks, reserve })
+        let reserve = Bytes(reserve.min(RESERVE_MAX.of(lv.size).0));
+        let blocks = lv.size.0 / chunk.0.max(1);
+        Ok(Pool { size: lv.size, data_used, metadata_used, metadata_size, health: lv.health, blocks, reserve })
     }
 
     async fn clear_unfinished(&self) -> Result<(), VolumeError> {
         let all = self.lvm.volumes(&self.config.group).await?;
-        for held in &all {
-            let is_unfinished = matches!(tags::entry(held), Some(Entry::Unfinished(_)));
-            if is_unfinished || tags::is_unfinished_snapshot(held) {
-                tracing::info!(volume = %held.name, group = %self.config.group, "removed the remains of an unfinished operation");
-                self.delete(&all, held).await?;
+        for lv in &all {
+            let is_unfinished = matches!(tags::entry(lv), Some(Entry::Unfinished(_)));
+            if is_unfinished || tags::is_unfinished_snapshot(lv) {
+                tracing::info!(volume = %lv.name, group = %self.config.group, "removed the remains of an unfinished operation");
+                self.delete(&all, lv).await?;
             }
         }
         Ok(())
@@ -483,9 +485,9 @@ impl Inner {
 
     /// Deletes an unfinished volume, trash or a snapshot. None of them is in use, but an unfinished volume may still be mounted.
     /// The WAL volume is deleted before the data volume whose tags name it, so that no unreferenced WAL volume remains.
-    async fn delete(&self, all: &[LogicalVolume], held: &LogicalVolume) -> Result<(), VolumeError> {
-        let pieces: Vec<_> = part_id::companion(all, held).into_iter().chain([held]).collect();
-        if let Some(Entry::Unfinished(id)) = tags::entry(held) {
+    async fn delete(&self, all: &[LogicalVolume], lv: &LogicalVolume) -> Result<(), VolumeError> {
+        let pieces: Vec<_> = part_id::wal_volume_of(all, lv).into_iter().chain([lv]).collect();
+        if let Some(Entry::Unfinished(id)) = tags::entry(lv) {
             self.ensure_unmounted(id, &pieces).await?;
         }
         for piece in pieces {
@@ -494,17 +496,17 @@ impl Inner {
         Ok(())
     }
 
-    fn turn(&self, id: VolumeId) -> Arc<Mutex<()>> {
+    fn volume_lock(&self, id: VolumeId) -> Arc<Mutex<()>> {
         // The mutex guards only a map of locks, so a panic in another thread cannot leave the map inconsistent.
         let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(changes.entry(id).or_default())
     }
 
     /// Reads the owner's tags from a logical volume, even if its WAL volume is missing.
-    fn tags_of(&self, held: &LogicalVolume, id: VolumeId) -> Result<VolumeTags, VolumeError> {
-        let read = tags::read(held, id, Path::new(""));
+    fn tags_of(&self, lv: &LogicalVolume, id: VolumeId) -> Result<VolumeTags, VolumeError> {
+        let read = tags::read(lv, id, Path::new(""));
         read.map(|(volume, _)| volume.tags)
-            .map_err(|Unreadable(why)| VolumeError::Unreadable { path: held.path().device(), why })
+            .map_err(|Unreadable(why)| VolumeError::Unreadable { path: lv.path().device(), why })
     }
 
     fn size_of(&self, new: &NewVolume, pool: &Pool) -> Bytes {
@@ -518,8 +520,8 @@ impl Inner {
     }
 }
 
-fn unusable(of: impl Into<PartOf>, why: impl Into<String>) -> VolumeError {
-    let (PartOf { volume, part }, why) = (of.into(), why.into());
+fn unusable(of: impl Into<PartId>, why: impl Into<String>) -> VolumeError {
+    let (PartId { volume, part }, why) = (of.into(), why.into());
     let why = match part {
         Part::Data => why,
         Part::Wal => format!("its WAL volume: {why}"),
@@ -527,7 +529,7 @@ fn unusable(of: impl Into<PartOf>, why: impl Into<String>) -> VolumeError {
     VolumeError::Unusable { id: volume, why }
 }
 
-fn make_folder(path: &Path) -> Result<(), VolumeError> {
+fn create_dir(path: &Path) -> Result<(), VolumeError> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o755).create(path).map_err(VolumeError::io("make", path))
 }

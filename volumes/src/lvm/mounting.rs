@@ -3,10 +3,10 @@
 
 use super::encryption::Attached;
 use super::filesystem::{Check, FileSystemKind};
-use super::part_id::PartOf;
-use super::parts::Piece;
+use super::part_id::PartId;
+use super::parts::VolumePart;
 use super::tasks::blocking;
-use super::{Inner, filesystem, luks, make_folder, unusable};
+use super::{Inner, create_dir, filesystem, luks, unusable};
 use crate::driver::VolumeError;
 use crate::volume::Part;
 use pgstead_lvm::{Health, LogicalVolume};
@@ -16,29 +16,29 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 /// How long to wait for a device to be closed before mounting it. udev briefly opens a device after a writer closes it.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_RETRY: Duration = Duration::from_millis(50);
 /// How long to wait for a file system's health probe. A healthy file system answers within this time even under heavy writes.
-const PROBE_PATIENCE: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Inner {
     /// Activates, unlocks, checks and mounts one part of a volume as needed. Returns the mounted device.
-    pub async fn ensure_mounted(&self, piece: &Piece) -> Result<PathBuf, VolumeError> {
-        let (of, path) = (piece.of, piece.held.path());
-        match &piece.held.health {
+    pub async fn ensure_mounted(&self, piece: &VolumePart) -> Result<PathBuf, VolumeError> {
+        let (of, path) = (piece.of, piece.lv.path());
+        match &piece.lv.health {
             Health::Fine | Health::OutOfData => {}
-            unwell => return Err(unusable(of, unwell.to_string())),
+            unhealthy => return Err(unusable(of, unhealthy.to_string())),
         }
         let mut piece = piece.clone();
-        if piece.held.device_number.is_none() {
+        if piece.lv.device_number.is_none() {
             self.lvm.activate(&path).await?;
             let active = self.lvm.volume(&path).await?;
-            piece.held = active.ok_or_else(|| unusable(of, "it disappeared while it was being activated"))?;
+            piece.lv = active.ok_or_else(|| unusable(of, "it disappeared while it was being activated"))?;
         }
         let attached = self.attach(&piece).await?;
         let (Attached { device, number }, kind) = (&attached, piece.layout.file_system);
-        let place = self.mount_point(of);
-        let mounted = match is_mounted(device, *number, &place)? {
+        let target = self.mount_point(of);
+        let mounted = match is_mounted(device, *number, &target)? {
             Some(MountedAs::Writable) if self.has_stopped(of).await? => Some(MountedAs::Stopped),
             // A daemon died during the xfs check and left the volume mounted. No Postgres uses it yet, so unmount it and check again.
             Some(MountedAs::Writable) if kind == FileSystemKind::Xfs && self.is_unchecked(of) => {
@@ -47,7 +47,7 @@ impl Inner {
             }
             found => found,
         };
-        let gave_up = matches!(mounted, Some(MountedAs::Stopped));
+        let was_shut_down = matches!(mounted, Some(MountedAs::Stopped));
         match mounted {
             Some(MountedAs::Writable) => {
                 self.ensure_grown(&piece, device).await;
@@ -70,33 +70,33 @@ impl Inner {
         self.await_closed(&piece, device).await?;
         match kind {
             FileSystemKind::Ext4 => filesystem::check(kind, device, Check::IfDirty).await?,
-            FileSystemKind::Xfs => self.ensure_replayed(of, device, gave_up).await?,
+            FileSystemKind::Xfs => self.ensure_replayed(of, device, was_shut_down).await?,
         }
-        if let Err(error) = mount(kind, device, &place).await {
+        if let Err(error) = mount(kind, device, &target).await {
             // The mount may have failed because the file system is damaged although it is marked clean.
             filesystem::check(kind, device, Check::Whole).await?;
             tracing::warn!(volume = %of, %error, "a volume could not be mounted at first; trying again");
-            mount(kind, device, &place).await?;
+            mount(kind, device, &target).await?;
         }
-        tracing::info!(volume = %of, at = %place.display(), "mounted a volume");
+        tracing::info!(volume = %of, at = %target.display(), "mounted a volume");
         self.ensure_grown(&piece, device).await;
         Ok(attached.device)
     }
 
     /// Probes whether a mounted file system has shut down. A probe that times out counts as healthy, because xfs blocks in a full pool and
     /// continues when there is space. No second probe starts while one is blocked, because each blocks a thread.
-    async fn has_stopped(&self, id: PartOf) -> Result<bool, VolumeError> {
+    async fn has_stopped(&self, id: PartId) -> Result<bool, VolumeError> {
         let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         if let Some(asked) = asked.filter(|asked| !asked.is_finished()) {
             self.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(id, asked);
             return Ok(false);
         }
-        let place = self.mount_point(id);
-        let mut asked = tokio::task::spawn_blocking(move || filesystem::has_stopped(&place));
-        match tokio::time::timeout(PROBE_PATIENCE, &mut asked).await {
+        let target = self.mount_point(id);
+        let mut asked = tokio::task::spawn_blocking(move || filesystem::has_stopped(&target));
+        match tokio::time::timeout(PROBE_TIMEOUT, &mut asked).await {
             Ok(answer) => answer.map_err(VolumeError::Stopped)?,
             Err(_) => {
-                tracing::warn!(volume = %id, waited = ?PROBE_PATIENCE, "a file system does not answer; its device may be suspended (`dmsetup info`) or hung");
+                tracing::warn!(volume = %id, waited = ?PROBE_TIMEOUT, "a file system does not answer; its device may be suspended (`dmsetup info`) or hung");
                 self.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(id, asked);
                 Ok(false)
             }
@@ -105,14 +105,14 @@ impl Inner {
 
     /// Waits until no other program has the unmounted device open. Scanners of new devices, such as udev, close it soon.
     /// A mount in another mount namespace keeps it open, and then the call fails.
-    async fn await_closed(&self, piece: &Piece, device: &Path) -> Result<(), VolumeError> {
-        let Piece { held, of, layout } = piece;
+    async fn await_closed(&self, piece: &VolumePart, device: &Path) -> Result<(), VolumeError> {
+        let VolumePart { lv, of, layout } = piece;
         let begun = Tick::now();
         // A dm-crypt mapping always keeps its logical volume open, so test for an exclusive holder of the mapping instead.
         let is_claimed = || luks::is_claimed(device);
-        let mut open = if layout.key.is_some() { is_claimed()? } else { held.open };
+        let mut open = if layout.key.is_some() { is_claimed()? } else { lv.open };
         while open {
-            if Tick::now().since(begun) > CLOSE_PATIENCE {
+            if Tick::now().since(begun) > CLOSE_TIMEOUT {
                 let why = "its device is in use, but it is not mounted anywhere that this process can see; expected \
                      nothing else to use it";
                 return Err(unusable(*of, why));
@@ -120,69 +120,69 @@ impl Inner {
             tokio::time::sleep(CLOSE_RETRY).await;
             open = match layout.key {
                 Some(_) => is_claimed()?,
-                None => self.lvm.volume(&held.path()).await?.is_some_and(|held| held.open),
+                None => self.lvm.volume(&lv.path()).await?.is_some_and(|lv| lv.open),
             };
         }
         Ok(())
     }
 
     /// Unmounts one part of a volume. The WAL volume is mounted inside the data volume, so it is unmounted first.
-    async fn unmount(&self, of: PartOf) -> Result<(), VolumeError> {
-        let (wal, place) = (PartOf { part: Part::Wal, ..of }, self.mount_point(of));
+    async fn unmount(&self, of: PartId) -> Result<(), VolumeError> {
+        let (wal, target) = (PartId { part: Part::Wal, ..of }, self.mount_point(of));
         let within = (of.part == Part::Data).then(|| self.mount_point(wal));
         blocking(move || {
             // Use the kernel's mount table, because a file system that has shut down cannot look up the inner mount point.
             let mounts = filesystem::mounts()?;
-            let places = within.into_iter().chain([place]);
-            let mut mounted = places.filter(|place| mounts.iter().any(|mounted| mounted.at == *place));
-            mounted.try_for_each(|place| filesystem::unmount_from(&place).map(drop))
+            let targets = within.into_iter().chain([target]);
+            let mut mounted = targets.filter(|target| mounts.iter().any(|mounted| mounted.at == *target));
+            mounted.try_for_each(|target| filesystem::unmount_from(&target).map(drop))
         })
         .await
     }
 
     /// Unmounts a volume and its WAL volume, closes their dm-crypt mappings, and deactivates their logical volumes.
-    pub async fn ensure_unmounted(&self, id: VolumeId, held: &[&LogicalVolume]) -> Result<(), VolumeError> {
+    pub async fn ensure_unmounted(&self, id: VolumeId, lvs: &[&LogicalVolume]) -> Result<(), VolumeError> {
         for part in [Part::Wal, Part::Data] {
-            let of = PartOf { volume: id, part };
+            let of = PartId { volume: id, part };
             self.unmount(of).await?;
-            let (scratch, place) = (self.scratch(of), self.mount_point(of));
+            let (scratch, target) = (self.scratch(of), self.mount_point(of));
             blocking(move || {
                 filesystem::unmount_from(&scratch)?;
-                filesystem::remove_folder(&scratch)?;
+                filesystem::remove_mount_point(&scratch)?;
                 // Keep the WAL mount point. It is inside the data volume, which may be too full to create it again.
-                if part == Part::Data { filesystem::remove_folder(&place) } else { Ok(()) }
+                if part == Part::Data { filesystem::remove_mount_point(&target) } else { Ok(()) }
             })
             .await?;
             self.close_mapping(of).await?;
             self.forget_unchecked(of)?;
         }
-        for held in held.iter().filter(|held| held.active) {
-            self.lvm.deactivate(&held.path()).await?;
+        for lv in lvs.iter().filter(|lv| lv.active) {
+            self.lvm.deactivate(&lv.path()).await?;
         }
         Ok(())
     }
 }
 
-pub(super) async fn mount(kind: FileSystemKind, device: &Path, place: &Path) -> Result<(), VolumeError> {
-    let (device, place) = (device.to_path_buf(), place.to_path_buf());
+pub(super) async fn mount(kind: FileSystemKind, device: &Path, target: &Path) -> Result<(), VolumeError> {
+    let (device, target) = (device.to_path_buf(), target.to_path_buf());
     blocking(move || {
-        make_folder(&place)?;
-        filesystem::mount_at(kind, &device, &place)
+        create_dir(&target)?;
+        filesystem::mount_at(kind, &device, &target)
     })
     .await
 }
 
 /// Returns how the device is mounted at `target`, if at all. Fails if it is mounted elsewhere, or if another device is mounted at `target`.
-fn is_mounted(device: &Path, number: (u32, u32), place: &Path) -> Result<Option<MountedAs>, VolumeError> {
+fn is_mounted(device: &Path, number: (u32, u32), target: &Path) -> Result<Option<MountedAs>, VolumeError> {
     let mounts = filesystem::mounts()?;
-    let here = mounts.iter().rev().find(|mounted| mounted.at == place);
+    let here = mounts.iter().rev().find(|mounted| mounted.at == target);
     match here {
         Some(mounted) if mounted.device_number == number => {
             return Ok(Some(if mounted.read_only { MountedAs::Stopped } else { MountedAs::Writable }));
         }
         Some(mounted) => {
             return Err(VolumeError::OtherMounted {
-                path: place.into(),
+                path: target.into(),
                 device: device.into(),
                 found: mounted.source.clone(),
             });
@@ -191,7 +191,7 @@ fn is_mounted(device: &Path, number: (u32, u32), place: &Path) -> Result<Option<
     }
     match mounts.into_iter().find(|mounted| mounted.device_number == number) {
         Some(mounted) => {
-            Err(VolumeError::MountedElsewhere { device: device.into(), at: mounted.at, path: place.into() })
+            Err(VolumeError::MountedElsewhere { device: device.into(), at: mounted.at, path: target.into() })
         }
         None => Ok(None),
     }

@@ -13,24 +13,24 @@ const OF_WAL: &str = "-wal";
 
 /// Identifies one file system of a volume. Outside LVM, such as in dm-crypt names, it is written `<volume id>` or `<volume id>-wal`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct PartOf {
+pub struct PartId {
     pub volume: VolumeId,
     pub part: Part,
 }
 
-impl From<VolumeId> for PartOf {
+impl From<VolumeId> for PartId {
     fn from(volume: VolumeId) -> Self {
         Self { volume, part: Part::Data }
     }
 }
 
-impl fmt::Display for PartOf {
+impl fmt::Display for PartId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.volume, if self.part == Part::Wal { OF_WAL } else { "" })
     }
 }
 
-impl FromStr for PartOf {
+impl FromStr for PartId {
     type Err = ();
     fn from_str(text: &str) -> Result<Self, ()> {
         let (id, part) = match text.strip_suffix(OF_WAL) {
@@ -42,18 +42,18 @@ impl FromStr for PartOf {
 }
 
 /// Returns the separate WAL volume of a volume, of trash or of a snapshot, if it has one that exists.
-pub(super) fn companion<'a>(all: &'a [LogicalVolume], held: &LogicalVolume) -> Option<&'a LogicalVolume> {
-    let name = tags::wal_of(held).ok().flatten()?;
+pub(super) fn wal_volume_of<'a>(all: &'a [LogicalVolume], lv: &LogicalVolume) -> Option<&'a LogicalVolume> {
+    let name = tags::wal_of(lv).ok().flatten()?;
     all.iter().find(|other| other.name == name && tags::is_wal(other))
 }
 
 /// Lists WAL volumes that no data volume names, with their owners. They arise only if a data volume was removed outside pgstead.
-pub(super) fn left_over(all: &[LogicalVolume]) -> Vec<(&LogicalVolume, VolumeId, Option<VolumeTags>)> {
-    let named: BTreeSet<_> = all.iter().filter_map(|held| tags::wal_of(held).ok().flatten()).collect();
-    let alone = all.iter().filter(|held| tags::is_wal(held) && !named.contains(&held.name));
-    let whose = |held| {
-        let id = tags::volume_of(held)?;
-        Some((held, id, tags::read(held, id, &PathBuf::new()).ok().map(|(volume, _)| volume.tags)))
+pub(super) fn unreferenced_wal_volumes(all: &[LogicalVolume]) -> Vec<(&LogicalVolume, VolumeId, Option<VolumeTags>)> {
+    let named: BTreeSet<_> = all.iter().filter_map(|lv| tags::wal_of(lv).ok().flatten()).collect();
+    let alone = all.iter().filter(|lv| tags::is_wal(lv) && !named.contains(&lv.name));
+    let whose = |lv| {
+        let id = tags::volume_of(lv)?;
+        Some((lv, id, tags::read(lv, id, &PathBuf::new()).ok().map(|(volume, _)| volume.tags)))
     };
     alone.filter_map(whose).collect()
 }

@@ -12,53 +12,53 @@ use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, SnapshotId, VolumeId, WallTime};
 use std::collections::BTreeSet;
 use std::path::Path;
-use tags::{Log, Unreadable};
+use tags::{Unreadable, WalLocation};
 
 impl Inner {
     pub async fn snapshot(&self, new: &NewSnapshot) -> Result<Snapshotted, VolumeError> {
-        let turn = self.turn(new.of);
-        let _turn = turn.lock().await;
-        let held = self.lvm.volumes(&self.config.group).await?;
+        let volume_lock = self.volume_lock(new.of);
+        let _guard = volume_lock.lock().await;
+        let all_lvs = self.lvm.volumes(&self.config.group).await?;
         let name = tags::snapshot_name(new.id);
-        if let Some(there) = held.iter().find(|volume| volume.name == name) {
+        if let Some(there) = all_lvs.iter().find(|volume| volume.name == name) {
             let found = self.read_snapshot(there, new.id)?;
             return match found.of == new.of {
                 true => Ok(Snapshotted::AlreadyThere(found)),
                 false => Err(unusable(new.of, format!("snapshot {} is a snapshot of volume {}", new.id, found.of))),
             };
         }
-        let Some(found) = self.find(&held, new.of)? else { return Ok(Snapshotted::NotThere) };
+        let Some(found) = self.find(&all_lvs, new.of)? else { return Ok(Snapshotted::NotThere) };
         let unfinished = tags::unfinished_snapshot_name(new.id);
-        if let Some(left) = held.iter().find(|held| held.name == unfinished && tags::is_unfinished_snapshot(held)) {
-            self.delete(&held, left).await?;
+        if let Some(left) = all_lvs.iter().find(|lv| lv.name == unfinished && tags::is_unfinished_snapshot(lv)) {
+            self.delete(&all_lvs, left).await?;
         }
-        let all: Vec<_> = held.iter().filter_map(tags::snapshot_entry).collect();
+        let all: Vec<_> = all_lvs.iter().filter_map(tags::snapshot_entry).collect();
         if all.iter().filter(|(_, of)| *of == Some(new.of)).count() >= SNAPSHOTS_MAX {
             let whose = format!("volume {}", new.of);
             return Ok(Snapshotted::Refused(Refusal::TooManySnapshots { whose, limit: SNAPSHOTS_MAX }));
         }
         // Snapshots of WAL volumes count too, because the limit protects the space for LVM's metadata.
-        let is_apart = |held: &&LogicalVolume| tags::snapshot_entry(held).is_some() && tags::wal_of(held) != Ok(None);
-        if all.len() + held.iter().filter(is_apart).count() >= SNAPSHOTS_OF_POOL_MAX {
+        let has_wal_volume = |lv: &&LogicalVolume| tags::snapshot_entry(lv).is_some() && tags::wal_of(lv) != Ok(None);
+        if all.len() + all_lvs.iter().filter(has_wal_volume).count() >= SNAPSHOTS_OF_POOL_MAX {
             let whose = format!("the pool {}", self.pool_path().display());
             return Ok(Snapshotted::Refused(Refusal::TooManySnapshots { whose, limit: SNAPSHOTS_OF_POOL_MAX }));
         }
-        let pool = self.pool_among(&held).await?;
+        let pool = self.pool_among(&all_lvs).await?;
         if let Some(refusal) = self.refuses_snapshot(&pool) {
             return Ok(Snapshotted::Refused(refusal));
         }
         let (created, wal_name) = (WallTime::now(), tags::snapshot_wal_name(new.id));
-        let is_apart = found.wal.is_some();
-        let (name, log) = match is_apart {
-            true => (unfinished, Log::Apart(wal_name.clone())),
-            false => (name, Log::Within),
+        let has_wal_volume = found.wal.is_some();
+        let (name, wal_location) = match has_wal_volume {
+            true => (unfinished, WalLocation::Separate(wal_name.clone())),
+            false => (name, WalLocation::WithData),
         };
-        let wal = found.wal.as_ref().map(|piece| (piece, wal_name, Log::Itself));
+        let wal = found.wal.as_ref().map(|piece| (piece, wal_name, WalLocation::IsWalVolume));
         // Snapshot the data first. The WAL that the data needs was written earlier, so the later WAL snapshot has it.
-        for (piece, name, log) in [(&found.data, name.clone(), log)].into_iter().chain(wal) {
+        for (piece, name, wal_location) in [(&found.data, name.clone(), wal_location)].into_iter().chain(wal) {
             self.sync_mounted(piece).await?;
-            let tags = tags::written_snapshot(new, &found.volume, created, piece.layout, &log);
-            if let Err(error) = self.copy(&piece.held, name, tags, SnapshotUse::Kept).await {
+            let tags = tags::for_snapshot(new, &found.volume, created, piece.layout, &wal_location);
+            if let Err(error) = self.copy(&piece.lv, name, tags, SnapshotUse::Kept).await {
                 // Remove the partial snapshot now, or it would use space until the daemon's next start.
                 if let Err(error) = self.remove_snapshot(new.id).await {
                     tracing::warn!(snapshot = %new.id, %error, "cannot remove the remains of a failed snapshot");
@@ -70,7 +70,7 @@ impl Inner {
         let made =
             made.ok_or_else(|| unusable(new.of, "LVM does not list the snapshot though it was made just now"))?;
         let made = self.read_snapshot(&made, new.id)?;
-        Ok(if is_apart { Snapshotted::ToCheck(made) } else { Snapshotted::Made(made) })
+        Ok(if has_wal_volume { Snapshotted::ToCheck(made) } else { Snapshotted::Made(made) })
     }
 
     async fn copy(
@@ -86,7 +86,7 @@ impl Inner {
     /// Gives a snapshot its final name after the caller has checked its WAL. A snapshot without a WAL volume has that name already.
     pub async fn finish_snapshot(&self, id: SnapshotId) -> Result<Snapshot, VolumeError> {
         let (path, unfinished) = (self.path(tags::snapshot_name(id)), self.path(tags::unfinished_snapshot_name(id)));
-        if self.lvm.volume(&unfinished).await?.is_some_and(|held| tags::is_unfinished_snapshot(&held)) {
+        if self.lvm.volume(&unfinished).await?.is_some_and(|lv| tags::is_unfinished_snapshot(&lv)) {
             self.lvm.rename(&unfinished, &path.name).await?;
         }
         let missing = || VolumeError::Unreadable { path: path.device(), why: "there is no such snapshot".to_string() };
@@ -96,18 +96,18 @@ impl Inner {
     /// Creates a fork as a writable snapshot of the snapshot. One atomic `lvcreate` gives it its name and tags.
     /// A fork with a WAL volume gets its final name only when both logical volumes exist.
     pub async fn fork(&self, new: &NewVolume, from: SnapshotId) -> Result<Forking, VolumeError> {
-        let turn = self.turn(new.id);
-        let _turn = turn.lock().await;
-        let held = self.lvm.volumes(&self.config.group).await?;
-        if let Some(there) = self.find(&held, new.id)? {
+        let volume_lock = self.volume_lock(new.id);
+        let _guard = volume_lock.lock().await;
+        let all_lvs = self.lvm.volumes(&self.config.group).await?;
+        if let Some(there) = self.find(&all_lvs, new.id)? {
             if there.volume.tags != new.tags {
                 return Ok(Forking::Refused(Refusal::other_tags(new.id, there.volume.tags, new.tags)));
             }
-            self.ensure_reachable(&there).await?;
+            self.ensure_all_mounted(&there).await?;
             return Ok(Forking::AlreadyThere(there.volume));
         }
         let origin = tags::snapshot_name(from);
-        let Some(origin) = held.iter().find(|volume| volume.name == origin) else { return Ok(Forking::NoSnapshot) };
+        let Some(origin) = all_lvs.iter().find(|volume| volume.name == origin) else { return Ok(Forking::NoSnapshot) };
         let (of, owner, layout) = tags::read_snapshot_layout(origin, from)
             .map_err(|Unreadable(why)| VolumeError::Unreadable { path: origin.path().device(), why })?;
         if owner != new.owner {
@@ -119,7 +119,7 @@ impl Inner {
             return Err(unusable(new.id, why));
         }
         let wal = tags::wal_of(origin).map_err(|Unreadable(why)| unusable(new.id, why))?;
-        let wal = match (wal, part_id::companion(&held, origin)) {
+        let wal = match (wal, part_id::wal_volume_of(&all_lvs, origin)) {
             (None, _) => None,
             (Some(_), Some(wal)) => Some(wal),
             (Some(name), None) => {
@@ -130,31 +130,31 @@ impl Inner {
                 return Err(unusable(new.id, why));
             }
         };
-        let pool = self.pool_among(&held).await?;
+        let pool = self.pool_among(&all_lvs).await?;
         let size = Bytes(origin.size.0.saturating_sub(layout.overhead().0));
         let like = NewVolume { size: Some(size), wal_size: None, ..new.clone() };
         if let Some(refusal) = self.refuses(&like, &pool).await? {
             return Ok(Forking::Refused(refusal));
         }
-        let written = |layout, log: Log| tags::written(new, WallTime::now(), layout, &log);
+        let written = |layout, wal_location: WalLocation| tags::for_volume(new, WallTime::now(), layout, &wal_location);
         let made = match wal {
             None => {
-                let (name, tags) = (tags::volume_name(new.id), written(layout, Log::Within));
+                let (name, tags) = (tags::volume_name(new.id), written(layout, WalLocation::WithData));
                 self.copy(origin, name, tags, SnapshotUse::Written).await?;
-                self.made_now(new.id).await?
+                self.find_created(new.id).await?
             }
             Some(wal) => {
-                self.clear_left(&held, new.id).await?;
+                self.delete_unfinished(&all_lvs, new.id).await?;
                 let (_, wal_layout) =
                     tags::read(wal, of, Path::new("")).map_err(|Unreadable(why)| unusable(new.id, why))?;
-                let (name, wal_name) = (tags::unfinished_name(new.id), tags::free_wal_name(&held, new.id));
-                let tags = written(layout, Log::Apart(wal_name.clone()));
+                let (name, wal_name) = (tags::unfinished_name(new.id), tags::free_wal_name(&all_lvs, new.id));
+                let tags = written(layout, WalLocation::Separate(wal_name.clone()));
                 self.copy(origin, name, tags, SnapshotUse::Written).await?;
-                self.copy(wal, wal_name, written(wal_layout, Log::Itself), SnapshotUse::Written).await?;
-                self.give_name(new.id).await?
+                self.copy(wal, wal_name, written(wal_layout, WalLocation::IsWalVolume), SnapshotUse::Written).await?;
+                self.rename_to_final(new.id).await?
             }
         };
-        self.ensure_reachable(&made).await?;
+        self.ensure_all_mounted(&made).await?;
         Ok(Forking::Made(made.volume))
     }
 
@@ -174,9 +174,9 @@ impl Inner {
         Ok(self.snapshots_among(&self.lvm.volumes(&self.config.group).await?))
     }
 
-    pub fn snapshots_among(&self, held: &[LogicalVolume]) -> Vec<Snapshot> {
-        let read = |held| tags::snapshot_entry(held).and_then(|(id, _)| self.read_snapshot(held, id).ok());
-        let mut all: Vec<Snapshot> = held.iter().filter_map(read).collect();
+    pub fn snapshots_among(&self, all_lvs: &[LogicalVolume]) -> Vec<Snapshot> {
+        let read = |lv| tags::snapshot_entry(lv).and_then(|(id, _)| self.read_snapshot(lv, id).ok());
+        let mut all: Vec<Snapshot> = all_lvs.iter().filter_map(read).collect();
         all.sort_by_key(|snapshot| (snapshot.created, snapshot.id));
         all
     }
@@ -185,27 +185,27 @@ impl Inner {
     pub async fn remove_snapshot(&self, id: SnapshotId) -> Result<bool, VolumeError> {
         let all = self.lvm.volumes(&self.config.group).await?;
         let names = [tags::snapshot_name(id), tags::unfinished_snapshot_name(id)];
-        let Some(held) = all.iter().find(|held| names.contains(&held.name)) else { return Ok(false) };
+        let Some(lv) = all.iter().find(|lv| names.contains(&lv.name)) else { return Ok(false) };
         // Read the tags only as a check: a logical volume with this name but without pgstead's tags must not be removed.
-        self.read_snapshot(held, id)?;
-        let pieces = part_id::companion(&all, held).into_iter().chain([held]);
+        self.read_snapshot(lv, id)?;
+        let pieces = part_id::wal_volume_of(&all, lv).into_iter().chain([lv]);
         let devices: BTreeSet<_> = pieces.filter_map(|piece| piece.device_number).collect();
         let in_use =
             blocking(move || Ok(filesystem::mounts()?.into_iter().any(|mount| devices.contains(&mount.device_number))));
         if in_use.await? {
-            let path = held.path().device();
+            let path = lv.path().device();
             return Err(VolumeError::Unreadable {
                 path,
                 why: "it is mounted, but not by a process of ours".to_string(),
             });
         }
         // Rename the snapshot as unfinished first, so that an interrupted removal leaves no listed snapshot without its WAL.
-        let mut held = held.clone();
-        if part_id::companion(&all, &held).is_some() && held.name != names[1] {
-            self.lvm.rename(&held.path(), &names[1]).await?;
-            held.name = names[1].clone();
+        let mut lv = lv.clone();
+        if part_id::wal_volume_of(&all, &lv).is_some() && lv.name != names[1] {
+            self.lvm.rename(&lv.path(), &names[1]).await?;
+            lv.name = names[1].clone();
         }
-        self.delete(&all, &held).await?;
+        self.delete(&all, &lv).await?;
         Ok(true)
     }
 
@@ -219,8 +219,7 @@ impl Inner {
         Ok(())
     }
 
-    fn read_snapshot(&self, held: &pgstead_lvm::LogicalVolume, id: SnapshotId) -> Result<Snapshot, VolumeError> {
-        tags::read_snapshot(held, id)
-            .map_err(|Unreadable(why)| VolumeError::Unreadable { path: held.path().device(), why })
+    fn read_snapshot(&self, lv: &pgstead_lvm::LogicalVolume, id: SnapshotId) -> Result<Snapshot, VolumeError> {
+        tags::read_snapshot(lv, id).map_err(|Unreadable(why)| VolumeError::Unreadable { path: lv.path().device(), why })
     }
 }

@@ -28,8 +28,8 @@ const BALLAST: &str = "pgstead.ballast";
 pub fn of_ballast() -> BTreeSet<Tag> {
     [OURS, BALLAST].map(|text| text.parse().expect("it is a tag that LVM takes")).into()
 }
-pub fn is_ballast(held: &LogicalVolume) -> bool {
-    held.tags.iter().any(|tag| tag.as_str() == BALLAST)
+pub fn is_ballast(lv: &LogicalVolume) -> bool {
+    lv.tags.iter().any(|tag| tag.as_str() == BALLAST)
 }
 
 /// The prefix of the volume group's tag that names the owning node.
@@ -80,7 +80,7 @@ pub fn trash_name(id: VolumeId, number: u32) -> LvName {
 pub fn free_wal_name(all: &[LogicalVolume], id: VolumeId) -> LvName {
     let numbered = (2..).map(|number| name(format!("wal-{id}-{number}")));
     let mut names = std::iter::once(name(format!("wal-{id}"))).chain(numbered);
-    let free = names.find(|name| !all.iter().any(|held| held.name == *name));
+    let free = names.find(|name| !all.iter().any(|lv| lv.name == *name));
     free.expect("numbers do not run out before pools do")
 }
 /// Returns the name for the snapshot of a WAL volume.
@@ -89,16 +89,16 @@ pub fn snapshot_wal_name(id: SnapshotId) -> LvName {
 }
 
 /// Returns the name of the separate WAL volume that the tags of a volume or snapshot refer to, if any.
-pub fn wal_of(held: &LogicalVolume) -> Result<Option<LvName>, Unreadable> {
+pub fn wal_of(lv: &LogicalVolume) -> Result<Option<LvName>, Unreadable> {
     let says = |tag: &Tag| tag.as_str().strip_prefix("pgstead.").is_some_and(|rest| rest.starts_with("wal="));
-    held.tags.iter().any(says).then(|| parsed(held, WAL)).transpose()
+    lv.tags.iter().any(says).then(|| parsed(lv, WAL)).transpose()
 }
-pub fn is_wal(held: &LogicalVolume) -> bool {
-    held.tags.iter().any(|tag| tag.as_str() == IS_WAL)
+pub fn is_wal(lv: &LogicalVolume) -> bool {
+    lv.tags.iter().any(|tag| tag.as_str() == IS_WAL)
 }
 /// Returns the id of the volume that this logical volume holds, or is a WAL volume or a snapshot of.
-pub fn volume_of(held: &LogicalVolume) -> Option<VolumeId> {
-    parsed(held, "volume").ok()
+pub fn volume_of(lv: &LogicalVolume) -> Option<VolumeId> {
+    parsed(lv, "volume").ok()
 }
 
 const SNAPSHOT: &str = "snap-";
@@ -111,21 +111,27 @@ pub fn snapshot_name(id: SnapshotId) -> LvName {
 pub fn unfinished_snapshot_name(id: SnapshotId) -> LvName {
     name(format!("{UNFINISHED_SNAPSHOT}{id}"))
 }
-pub fn is_unfinished_snapshot(held: &LogicalVolume) -> bool {
-    held.name.as_str().starts_with(UNFINISHED_SNAPSHOT) && held.tags.iter().any(|tag| tag.as_str() == OURS)
+pub fn is_unfinished_snapshot(lv: &LogicalVolume) -> bool {
+    lv.name.as_str().starts_with(UNFINISHED_SNAPSHOT) && lv.tags.iter().any(|tag| tag.as_str() == OURS)
 }
 
 /// Recognises a finished snapshot of pgstead's. Returns its id, and its origin's id if that tag is readable.
-pub fn snapshot_entry(held: &LogicalVolume) -> Option<(SnapshotId, Option<VolumeId>)> {
-    let rest = held.name.as_str().strip_prefix(SNAPSHOT)?;
+pub fn snapshot_entry(lv: &LogicalVolume) -> Option<(SnapshotId, Option<VolumeId>)> {
+    let rest = lv.name.as_str().strip_prefix(SNAPSHOT)?;
     let id = rest.parse::<SnapshotId>().ok().filter(|id| id.to_string() == rest)?;
-    held.tags.iter().any(|tag| tag.as_str() == OURS).then(|| (id, parsed(held, "volume").ok()))
+    lv.tags.iter().any(|tag| tag.as_str() == OURS).then(|| (id, parsed(lv, "volume").ok()))
 }
 
 /// Returns the tags for a new snapshot.
-pub fn written_snapshot(new: &NewSnapshot, of: &Volume, created: WallTime, layout: Layout, log: &Log) -> BTreeSet<Tag> {
+pub fn for_snapshot(
+    new: &NewSnapshot,
+    of: &Volume,
+    created: WallTime,
+    layout: Layout,
+    wal: &WalLocation,
+) -> BTreeSet<Tag> {
     let like = NewVolume { id: of.id, tags: of.tags, size: of.size, wal_size: None, owner: of.owner };
-    let mut tags = written(&like, created, layout, log);
+    let mut tags = for_volume(&like, created, layout, wal);
     let texts = [
         Some(format!("pgstead.snapshot={}", new.id)),
         Some(format!("pgstead.why={}", new.why)),
@@ -138,59 +144,59 @@ pub fn written_snapshot(new: &NewSnapshot, of: &Volume, created: WallTime, layou
 }
 
 /// Reads the tags of a snapshot, whose name the caller has parsed as `id`.
-pub fn read_snapshot(held: &LogicalVolume, id: SnapshotId) -> Result<Snapshot, Unreadable> {
-    let of: VolumeId = parsed(held, "volume")?;
-    let named: SnapshotId = parsed(held, "snapshot")?;
+pub fn read_snapshot(lv: &LogicalVolume, id: SnapshotId) -> Result<Snapshot, Unreadable> {
+    let of: VolumeId = parsed(lv, "volume")?;
+    let named: SnapshotId = parsed(lv, "snapshot")?;
     if named != id {
         return Err(Unreadable(format!("its tags belong to snapshot {named}")));
     }
-    let (volume, _) = read(held, of, Path::new(""))?;
-    let expires = match value(held, "expires_unix_ms") {
-        Err(_) if !held.tags.iter().any(|tag| tag.as_str().starts_with("pgstead.expires")) => None,
-        _ => Some(WallTime(parsed(held, "expires_unix_ms")?)),
+    let (volume, _) = read(lv, of, Path::new(""))?;
+    let expires = match value(lv, "expires_unix_ms") {
+        Err(_) if !lv.tags.iter().any(|tag| tag.as_str().starts_with("pgstead.expires")) => None,
+        _ => Some(WallTime(parsed(lv, "expires_unix_ms")?)),
     };
     Ok(Snapshot {
         id,
         of,
         tags: volume.tags,
-        why: parsed(held, "why")?,
+        why: parsed(lv, "why")?,
         created: volume.created,
         expires,
-        size: volume.size.unwrap_or(held.size),
+        size: volume.size.unwrap_or(lv.size),
     })
 }
 
 /// Reads a snapshot's origin, the owner of its files, and its file system and encryption.
-pub fn read_snapshot_layout(held: &LogicalVolume, id: SnapshotId) -> Result<(VolumeId, Owner, Layout), Unreadable> {
-    let snapshot = read_snapshot(held, id)?;
-    read(held, snapshot.of, Path::new("")).map(|(volume, layout)| (snapshot.of, volume.owner, layout))
+pub fn read_snapshot_layout(lv: &LogicalVolume, id: SnapshotId) -> Result<(VolumeId, Owner, Layout), Unreadable> {
+    let snapshot = read_snapshot(lv, id)?;
+    read(lv, snapshot.of, Path::new("")).map(|(volume, layout)| (snapshot.of, volume.owner, layout))
 }
 
 /// Where a logical volume's WAL is stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Log {
+pub enum WalLocation {
     /// The WAL is in the same file system as the data.
-    Within,
+    WithData,
     /// The WAL is in the named logical volume.
-    Apart(LvName),
+    Separate(LvName),
     /// This logical volume is itself a WAL volume.
-    Itself,
+    IsWalVolume,
 }
 
-impl Log {
-    pub fn apart(name: Option<LvName>) -> Self {
-        name.map_or(Self::Within, Self::Apart)
+impl WalLocation {
+    pub fn separate(name: Option<LvName>) -> Self {
+        name.map_or(Self::WithData, Self::Separate)
     }
 }
 
 /// Returns the tags for a new volume.
-pub fn written(new: &NewVolume, created: WallTime, layout: Layout, log: &Log) -> BTreeSet<Tag> {
+pub fn for_volume(new: &NewVolume, created: WallTime, layout: Layout, wal: &WalLocation) -> BTreeSet<Tag> {
     let VolumeTags { deployment, cluster, member } = new.tags;
     let Owner { uid, gid } = new.owner;
-    let (format, of_log) = match log {
-        Log::Within => (FORMAT, None),
-        Log::Apart(name) => (FORMAT_WITH_WAL, Some(format!("pgstead.{WAL}={name}"))),
-        Log::Itself => (FORMAT_WITH_WAL, Some(IS_WAL.to_string())),
+    let (format, wal_tag) = match wal {
+        WalLocation::WithData => (FORMAT, None),
+        WalLocation::Separate(name) => (FORMAT_WITH_WAL, Some(format!("pgstead.{WAL}={name}"))),
+        WalLocation::IsWalVolume => (FORMAT_WITH_WAL, Some(IS_WAL.to_string())),
     };
     let texts = [
         OURS.to_string(),
@@ -203,7 +209,7 @@ pub fn written(new: &NewVolume, created: WallTime, layout: Layout, log: &Log) ->
         format!("pgstead.created_unix_ms={}", created.0),
         format!("pgstead.fs={}", layout.file_system.as_str()),
     ];
-    let tags = texts.into_iter().chain(of_log);
+    let tags = texts.into_iter().chain(wal_tag);
     let tags = tags.map(|text| text.parse().expect("ids, names and numbers make tags that LVM takes"));
     tags.chain(layout.key.map(key_tag)).collect()
 }
@@ -213,13 +219,13 @@ pub fn key_tag(number: u32) -> Tag {
 }
 
 /// Reads the layout of a volume, trash or snapshot for key rotation, with the id of the volume to lock. Returns `None` for anything else.
-pub fn read_encrypted(held: &LogicalVolume) -> Result<Option<(VolumeId, Layout)>, Unreadable> {
-    let id = match (entry(held), snapshot_entry(held)) {
+pub fn read_encrypted(lv: &LogicalVolume) -> Result<Option<(VolumeId, Layout)>, Unreadable> {
+    let id = match (entry(lv), snapshot_entry(lv)) {
         (Some(Entry::Unfinished(_)), _) | (None, None) => return Ok(None),
         (Some(Entry::Volume(id) | Entry::Trash(id)), _) => id,
         (None, Some((_, of))) => of.ok_or_else(|| Unreadable("tag pgstead.volume cannot be read".to_string()))?,
     };
-    read(held, id, Path::new("")).map(|(_, layout)| Some((id, layout)))
+    read(lv, id, Path::new("")).map(|(_, layout)| Some((id, layout)))
 }
 
 /// Why the tags of a logical volume do not describe the volume that its name promises.
@@ -227,33 +233,33 @@ pub fn read_encrypted(held: &LogicalVolume) -> Result<Option<(VolumeId, Layout)>
 pub struct Unreadable(pub String);
 
 /// Reads the tags of a volume, whose name the caller has parsed as `id`. `path` is the volume's directory when it is mounted.
-pub fn read(held: &LogicalVolume, id: VolumeId, path: &Path) -> Result<(Volume, Layout), Unreadable> {
-    let format = value(held, "format")?;
+pub fn read(lv: &LogicalVolume, id: VolumeId, path: &Path) -> Result<(Volume, Layout), Unreadable> {
+    let format = value(lv, "format")?;
     if format != FORMAT && format != FORMAT_WITH_WAL {
         return Err(Unreadable(format!("its tags have format {format}, expected {FORMAT} or {FORMAT_WITH_WAL}")));
     }
-    let of: VolumeId = parsed(held, "volume")?;
+    let of: VolumeId = parsed(lv, "volume")?;
     if of != id {
         return Err(Unreadable(format!("its tags are those of volume {of}")));
     }
-    let owner = value(held, "owner")?;
+    let owner = value(lv, "owner")?;
     let owner = owner
         .split_once(':')
         .and_then(|(uid, gid)| Some(Owner { uid: uid.parse().ok()?, gid: gid.parse().ok()? }))
         .ok_or_else(|| Unreadable(format!("tag pgstead.owner is {owner:?}, expected uid:gid")))?;
-    let encrypted = held.tags.iter().any(|tag| tag.as_str().starts_with(&format!("pgstead.{KEY}")));
-    let key = encrypted.then(|| parsed(held, KEY)).transpose()?;
-    let layout = Layout { file_system: parsed(held, "fs")?, key };
+    let encrypted = lv.tags.iter().any(|tag| tag.as_str().starts_with(&format!("pgstead.{KEY}")));
+    let key = encrypted.then(|| parsed(lv, KEY)).transpose()?;
+    let layout = Layout { file_system: parsed(lv, "fs")?, key };
     let volume = Volume {
         id,
         tags: VolumeTags {
-            deployment: parsed(held, "deployment")?,
-            cluster: parsed(held, "cluster")?,
-            member: parsed(held, "member")?,
+            deployment: parsed(lv, "deployment")?,
+            cluster: parsed(lv, "cluster")?,
+            member: parsed(lv, "member")?,
         },
-        size: Some(Bytes(held.size.0.saturating_sub(layout.overhead().0))),
+        size: Some(Bytes(lv.size.0.saturating_sub(layout.overhead().0))),
         owner,
-        created: WallTime(parsed(held, "created_unix_ms")?),
+        created: WallTime(parsed(lv, "created_unix_ms")?),
         path: path.to_path_buf(),
         // The caller fills in the WAL volume, because finding it needs the list of all logical volumes.
         wal: None,
@@ -261,9 +267,9 @@ pub fn read(held: &LogicalVolume, id: VolumeId, path: &Path) -> Result<(Volume, 
     Ok((volume, layout))
 }
 
-fn value<'a>(held: &'a LogicalVolume, key: &str) -> Result<&'a str, Unreadable> {
+fn value<'a>(lv: &'a LogicalVolume, key: &str) -> Result<&'a str, Unreadable> {
     let of = |tag: &'a Tag| tag.as_str().strip_prefix("pgstead.")?.strip_prefix(key)?.strip_prefix('=');
-    let mut found = held.tags.iter().filter_map(of);
+    let mut found = lv.tags.iter().filter_map(of);
     match (found.next(), found.next()) {
         (Some(value), None) => Ok(value),
         (None, _) => Err(Unreadable(format!("tag pgstead.{key} is missing"))),
@@ -271,8 +277,8 @@ fn value<'a>(held: &'a LogicalVolume, key: &str) -> Result<&'a str, Unreadable> 
     }
 }
 
-fn parsed<T: FromStr>(held: &LogicalVolume, key: &str) -> Result<T, Unreadable> {
-    let text = value(held, key)?;
+fn parsed<T: FromStr>(lv: &LogicalVolume, key: &str) -> Result<T, Unreadable> {
+    let text = value(lv, key)?;
     text.parse().map_err(|_| Unreadable(format!("tag pgstead.{key} is {text:?}, which cannot be read")))
 }
 
@@ -296,7 +302,7 @@ mod tests {
         }
     }
 
-    fn held(name: LvName, tags: BTreeSet<Tag>) -> LogicalVolume {
+    fn lv(name: LvName, tags: BTreeSet<Tag>) -> LogicalVolume {
         LogicalVolume {
             group: "g".parse().unwrap(),
             name,
@@ -314,12 +320,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn a_volume_is_read_back_from_its_tags() {
         let layout = Layout { file_system: FileSystemKind::Xfs, key: None };
-        let tags = written(&new(), WallTime(1_795_000_000_123), layout, &Log::Within);
-        let held = held(volume_name(new().id), tags);
-        assert_eq!(entry(&held), Some(Entry::Volume(new().id)));
-        let (volume, found) = read(&held, new().id, Path::new("/m")).unwrap();
+        let tags = for_volume(&new(), WallTime(1_795_000_000_123), layout, &WalLocation::WithData);
+        let lv = lv(volume_name(new().id), tags);
+        assert_eq!(entry(&lv), Some(Entry::Volume(new().id)));
+        let (volume, found) = read(&lv, new().id, Path::new("/m")).unwrap();
         assert_eq!(
             (volume.id, volume.tags, volume.owner, volume.size),
             (new().id, new().tags, new().owner, new().size)
@@ -328,48 +334,49 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encrypted_says_by_which_key_and_holds_less_than_its_device() {
+    fn an_encrypted_volume_names_its_key_and_is_smaller_than_its_device() {
         let layout = Layout { file_system: FileSystemKind::Ext4, key: Some(3) };
-        let mut held = held(volume_name(new().id), written(&new(), WallTime(1), layout, &Log::Within));
-        held.size = layout.with_overhead(Bytes(1 << 30));
-        let (volume, found) = read(&held, new().id, Path::new("/m")).unwrap();
+        let mut lv = lv(volume_name(new().id), for_volume(&new(), WallTime(1), layout, &WalLocation::WithData));
+        lv.size = layout.with_overhead(Bytes(1 << 30));
+        let (volume, found) = read(&lv, new().id, Path::new("/m")).unwrap();
         assert_eq!((volume.size, found), (new().size, layout));
-        assert_eq!(read_encrypted(&held), Ok(Some((new().id, layout))));
-        held.name = trash_name(new().id, 1);
-        assert_eq!(read_encrypted(&held), Ok(Some((new().id, layout))));
-        held.name = unfinished_name(new().id);
-        assert_eq!(read_encrypted(&held), Ok(None));
-        held.name = volume_name(new().id);
-        held.tags.remove(&key_tag(3));
-        held.tags.insert("pgstead.luks_key=x".parse().unwrap());
-        assert!(read(&held, new().id, Path::new("/m")).unwrap_err().0.contains("luks_key"));
-        assert!(read_encrypted(&held).is_err());
+        assert_eq!(read_encrypted(&lv), Ok(Some((new().id, layout))));
+        lv.name = trash_name(new().id, 1);
+        assert_eq!(read_encrypted(&lv), Ok(Some((new().id, layout))));
+        lv.name = unfinished_name(new().id);
+        assert_eq!(read_encrypted(&lv), Ok(None));
+        lv.name = volume_name(new().id);
+        lv.tags.remove(&key_tag(3));
+        lv.tags.insert("pgstead.luks_key=x".parse().unwrap());
+        assert!(read(&lv, new().id, Path::new("/m")).unwrap_err().0.contains("luks_key"));
+        assert!(read_encrypted(&lv).is_err());
     }
 
     #[test]
-    fn a_volume_names_its_log_and_the_log_is_no_volume() {
+    fn a_volume_names_its_wal_volume_which_is_not_listed_itself() {
         let layout = Layout { file_system: FileSystemKind::Ext4, key: None };
         let name = free_wal_name(&[], new().id);
-        let data = held(volume_name(new().id), written(&new(), WallTime(1), layout, &Log::Apart(name.clone())));
-        let log = held(name.clone(), written(&new(), WallTime(1), layout, &Log::Itself));
+        let data =
+            lv(volume_name(new().id), for_volume(&new(), WallTime(1), layout, &WalLocation::Separate(name.clone())));
+        let wal = lv(name.clone(), for_volume(&new(), WallTime(1), layout, &WalLocation::IsWalVolume));
         assert_eq!((wal_of(&data), is_wal(&data)), (Ok(Some(name.clone())), false));
-        assert_eq!((wal_of(&log), is_wal(&log), volume_of(&log)), (Ok(None), true, Some(new().id)));
-        assert_eq!((entry(&log), snapshot_entry(&log), read_encrypted(&log)), (None, None, Ok(None)));
+        assert_eq!((wal_of(&wal), is_wal(&wal), volume_of(&wal)), (Ok(None), true, Some(new().id)));
+        assert_eq!((entry(&wal), snapshot_entry(&wal), read_encrypted(&wal)), (None, None, Ok(None)));
         // A WAL volume in the trash still has the first name, so the next name gets a number.
-        assert_eq!(free_wal_name(&[log], new().id).as_str(), format!("{name}-2"));
-        let within = held(volume_name(new().id), written(&new(), WallTime(1), layout, &Log::Within));
+        assert_eq!(free_wal_name(&[wal], new().id).as_str(), format!("{name}-2"));
+        let within = lv(volume_name(new().id), for_volume(&new(), WallTime(1), layout, &WalLocation::WithData));
         assert_eq!(wal_of(&within), Ok(None));
     }
 
     #[test]
-    fn tags_that_do_not_fit_say_which() {
+    fn an_error_names_the_invalid_tag() {
         let layout = Layout { file_system: FileSystemKind::Ext4, key: None };
-        let whole = written(&new(), WallTime(1), layout, &Log::Within);
+        let whole = for_volume(&new(), WallTime(1), layout, &WalLocation::WithData);
         let with = |without: &str, more: &str| {
             let mut tags: BTreeSet<Tag> =
                 whole.iter().filter(|tag| !tag.as_str().starts_with(without)).cloned().collect();
             tags.extend(more.parse::<Tag>());
-            read(&held(volume_name(new().id), tags), new().id, Path::new("/m")).unwrap_err().0
+            read(&lv(volume_name(new().id), tags), new().id, Path::new("/m")).unwrap_err().0
         };
         assert!(with("pgstead.member", "").contains("pgstead.member is missing"));
         assert!(with("pgstead.member", "pgstead.member=x").contains("cannot be read"));
@@ -386,9 +393,9 @@ mod tests {
         assert_eq!(NAMES.parse(trash_name(id, 12).as_str()), Some(Entry::Trash(id)));
         assert_eq!(NAMES.parse("root"), None);
         assert_eq!(NAMES.parse(&format!("vol-{}", id.to_string().to_uppercase())), None, "a second spelling");
-        assert_eq!(entry(&held(unfinished_name(id), BTreeSet::new())), None);
-        assert_eq!(entry(&held(trash_name(id, 1), BTreeSet::new())), None);
-        let bare = held(volume_name(id), BTreeSet::new());
+        assert_eq!(entry(&lv(unfinished_name(id), BTreeSet::new())), None);
+        assert_eq!(entry(&lv(trash_name(id, 1), BTreeSet::new())), None);
+        let bare = lv(volume_name(id), BTreeSet::new());
         assert_eq!(entry(&bare), Some(Entry::Volume(id)));
         assert!(read(&bare, id, Path::new("/m")).is_err(), "it is seen, and never used");
     }

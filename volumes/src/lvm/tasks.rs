@@ -3,7 +3,7 @@
 use crate::driver::VolumeError;
 
 /// Runs a storage change on its own task, so that it completes even if the caller drops the future.
-pub(super) async fn whole<T: Send + 'static>(
+pub(super) async fn uncancellable<T: Send + 'static>(
     work: impl Future<Output = Result<T, VolumeError>> + Send + 'static,
 ) -> Result<T, VolumeError> {
     tokio::spawn(work).await.map_err(VolumeError::Stopped)?

@@ -3,7 +3,7 @@
 
 use super::filesystem::{Check, FileSystemKind};
 use super::mounting::mount;
-use super::part_id::PartOf;
+use super::part_id::PartId;
 use super::tasks::blocking;
 use super::{Inner, filesystem};
 use crate::driver::VolumeError;
@@ -14,37 +14,37 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The time limit for `xfs_logprint`, which reads only the xfs log of at most 2 GiB.
-const LOOK_DEADLINE: Duration = Duration::from_secs(600);
+const LOGPRINT_DEADLINE: Duration = Duration::from_secs(600);
 /// The longest line that is read from `xfs_logprint`. The line with the log's state is short.
 const LINE_BYTES_MAX: u64 = 4096;
 
 impl Inner {
     /// Replays the log of an xfs file system that was not unmounted cleanly, and then checks it. `was_shut_down` forces the check, for a
     /// file system that the kernel stopped after an error. A damaged volume stays marked until a check passes, also across restarts.
-    pub async fn ensure_replayed(&self, id: PartOf, device: &Path, gave_up: bool) -> Result<(), VolumeError> {
+    pub async fn ensure_replayed(&self, id: PartId, device: &Path, was_shut_down: bool) -> Result<(), VolumeError> {
         let mark = self.unchecked(id);
-        if !gave_up && !self.is_unchecked(id) && !is_dirty(device).await? {
+        if !was_shut_down && !self.is_unchecked(id) && !is_dirty(device).await? {
             return Ok(());
         }
         tracing::info!(volume = %id, "a volume was not unmounted cleanly; replaying its file system log and checking it");
         // Write the marker before the replay. Afterwards the log is clean, and nothing else shows that the check is outstanding.
         put(&mark).map_err(VolumeError::io("mark a volume as unchecked in", &mark))?;
-        let place = self.mount_point(id);
-        if let Err(error) = mount(FileSystemKind::Xfs, device, &place).await {
+        let target = self.mount_point(id);
+        if let Err(error) = mount(FileSystemKind::Xfs, device, &target).await {
             tracing::warn!(volume = %id, %error, "the file system log of a volume cannot be replayed; looking for the reason");
             filesystem::check(FileSystemKind::Xfs, device, Check::Whole).await?;
             return Err(error);
         }
-        blocking(move || filesystem::unmount_from(&place)).await?;
+        blocking(move || filesystem::unmount_from(&target)).await?;
         filesystem::check(FileSystemKind::Xfs, device, Check::Whole).await?;
         self.forget_unchecked(id)
     }
 
-    pub fn is_unchecked(&self, id: PartOf) -> bool {
+    pub fn is_unchecked(&self, id: PartId) -> bool {
         self.unchecked(id).exists()
     }
 
-    pub fn forget_unchecked(&self, id: PartOf) -> Result<(), VolumeError> {
+    pub fn forget_unchecked(&self, id: PartId) -> Result<(), VolumeError> {
         let mark = self.unchecked(id);
         match fs::remove_file(&mark) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(VolumeError::io("remove", mark)(error)),
@@ -53,7 +53,7 @@ impl Inner {
     }
 
     /// Returns the path of a marker file on the node's own disk, which exists until the volume's check has passed.
-    fn unchecked(&self, id: PartOf) -> PathBuf {
+    fn unchecked(&self, id: PartId) -> PathBuf {
         self.config.mounts.join(format!(".unchecked-{id}"))
     }
 }
@@ -66,7 +66,7 @@ fn put(mark: &Path) -> io::Result<()> {
 /// Reads the log's state from xfs_logprint(8): `    log tail: 2 head: 2 state: <CLEAN>`. An unreadable log counts as dirty.
 async fn is_dirty(device: &Path) -> Result<bool, VolumeError> {
     let mut clean = false;
-    let run = Run::new("xfs_logprint").arg("-t").arg(device.to_string_lossy()).deadline(LOOK_DEADLINE);
+    let run = Run::new("xfs_logprint").arg("-t").arg(device.to_string_lossy()).deadline(LOGPRINT_DEADLINE);
     let looked = run.each_line(LINE_BYTES_MAX, |line| clean |= says_clean(line)).await;
     if let Err(error) = &looked {
         tracing::debug!(device = %device.display(), %error, "the log cannot be read as it is");
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_xfs_is_not_clean() {
+    async fn an_unreadable_device_counts_as_dirty() {
         assert!(is_dirty(Path::new("/nowhere")).await.unwrap());
     }
 }

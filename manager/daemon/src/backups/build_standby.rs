@@ -24,7 +24,7 @@ use uuid::Uuid;
 const STALL_TIME: Duration = Duration::from_mins(5);
 /// A member that needs data again within this time is copied from the leader, because its slot may have been lost during a slow restore.
 const PAUSE: Duration = Duration::from_hours(6);
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The time at which each member's last build from a repository ended.
 #[derive(Clone, Default)]
@@ -54,7 +54,7 @@ impl Builds {
         let mut work = Box::pin(fetch(nodes, instance, cluster, repository, &progress));
         let telling = async {
             loop {
-                match tokio::time::timeout(TELL_EVERY, &mut work).await {
+                match tokio::time::timeout(REPORT_EVERY, &mut work).await {
                     Ok(fetched) => return fetched,
                     Err(_) => tell(progress.done().percent()),
                 }
@@ -83,8 +83,8 @@ async fn fetch(
     repository: &str,
     progress: &Arc<Progress>,
 ) -> anyhow::Result<()> {
-    let held = nodes.consensus.record().repository(repository)?.clone();
-    let archive = blocking(move || Repository::open(&held)).await?.archive(cluster.id);
+    let recorded = nodes.consensus.record().repository(repository)?.clone();
+    let archive = blocking(move || Repository::open(&recorded)).await?.archive(cluster.id);
     let look = || {
         let archive = archive.clone();
         blocking(move || Catalog::read(&archive))

@@ -25,9 +25,9 @@ pub struct Keeper {
     pub instance: Arc<Instance>,
     pub begun: Tick,
     pub wal: watch::Sender<WalState>,
-    pub held: watch::Sender<Held>,
+    pub summary: watch::Sender<ArchiveSummary>,
     pub send_now: Notify,
-    pub look_now: Notify,
+    pub list_now: Notify,
     /// Held during a backup, a verification or a deletion, so that only one of them runs at a time.
     pub turn: Mutex<()>,
 }
@@ -57,7 +57,7 @@ pub struct Round {
 
 /// A summary of the cluster's backups and WAL in the repository, as of the last listing.
 #[derive(Clone, Debug, Default)]
-pub struct Held {
+pub struct ArchiveSummary {
     pub restorable: Option<Restorable>,
     /// The end LSN of the newest backup, if the WAL is complete from there to the newest state.
     pub current: Option<Lsn>,
@@ -86,7 +86,7 @@ impl Keeper {
         repository: RepositoryRecord,
         instance: Arc<Instance>,
     ) -> Self {
-        let (wal, held, send_now, look_now, turn) = Default::default();
+        let (wal, summary, send_now, list_now, turn) = Default::default();
         Self {
             nodes,
             cluster,
@@ -95,9 +95,9 @@ impl Keeper {
             instance,
             begun: Tick::now(),
             wal,
-            held,
+            summary,
             send_now,
-            look_now,
+            list_now,
             turn,
         }
     }
@@ -117,7 +117,7 @@ impl Keeper {
         &self,
         work: impl FnOnce() -> pgstead_backups::Result<Catalog> + Send + 'static,
     ) -> anyhow::Result<Catalog> {
-        let (shared, window) = (self.held.clone(), self.nodes.cluster(self.cluster)?.spec.recovery_window);
+        let (shared, window) = (self.summary.clone(), self.nodes.cluster(self.cluster)?.spec.recovery_window);
         let remember = move |catalog: &Catalog| {
             let (newest, damaged) = (catalog.good().next_back(), catalog.damaged());
             let flawed = catalog
@@ -126,14 +126,14 @@ impl Keeper {
                 .find_map(|backup| Some(format!("backup {}: {}", backup.manifest.id, backup.flaw.as_ref()?)));
             let (restorable, current) = (catalog.restorable().pop(), catalog.current().map(|backup| backup.end.lsn));
             let gap = catalog.gap(window, WallTime::now().into());
-            shared.send_modify(|held| {
-                (held.restorable, held.current, held.gap) = (restorable, current, gap);
-                (held.last_backup, held.source) = newest.map(|backup| (backup.finished, backup.member)).unzip();
-                held.unlogged_change = newest.and_then(|backup| backup.contents.unlogged_change.clone());
-                held.torn_map = newest.and_then(|backup| backup.contents.torn_map.clone());
-                held.ends_at_tablespace = catalog.ends_at_tablespace();
-                held.damage = flawed.or(damaged.into_iter().find(|name| !catalog.damaged_format.contains(name)));
-                held.damaged_format = catalog.damaged_format.first().cloned();
+            shared.send_modify(|summary| {
+                (summary.restorable, summary.current, summary.gap) = (restorable, current, gap);
+                (summary.last_backup, summary.source) = newest.map(|backup| (backup.finished, backup.member)).unzip();
+                summary.unlogged_change = newest.and_then(|backup| backup.contents.unlogged_change.clone());
+                summary.torn_map = newest.and_then(|backup| backup.contents.torn_map.clone());
+                summary.ends_at_tablespace = catalog.ends_at_tablespace();
+                summary.damage = flawed.or(damaged.into_iter().find(|name| !catalog.damaged_format.contains(name)));
+                summary.damaged_format = catalog.damaged_format.first().cloned();
             });
         };
         blocking(move || work().inspect(remember)).await

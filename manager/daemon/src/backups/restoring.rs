@@ -32,9 +32,9 @@ enum Stage {
 pub struct Restores(watch::Sender<BTreeMap<ClusterId, Stage>>);
 
 /// Keeps one restore in the node's report until this value is dropped.
-struct Shown<'a>(&'a Restores, ClusterId);
+struct ReportedRestore<'a>(&'a Restores, ClusterId);
 
-impl Shown<'_> {
+impl ReportedRestore<'_> {
     fn set(&self, stage: Stage) {
         self.0.0.send_modify(|all| drop(all.insert(self.1, stage)));
     }
@@ -49,7 +49,7 @@ impl Shown<'_> {
     }
 }
 
-impl Drop for Shown<'_> {
+impl Drop for ReportedRestore<'_> {
     fn drop(&mut self) {
         self.0.0.send_modify(|all| drop(all.remove(&self.1)));
     }
@@ -85,23 +85,23 @@ impl Restores {
         from: &Restored,
         repository: RepositoryRecord,
     ) -> anyhow::Result<()> {
-        let (shown, begun, mut took_ms) = (Shown(self, cluster.id), Tick::now(), 0);
-        ensure_folder(instance, from, &repository).await?;
+        let (reported, begun, mut took_ms) = (ReportedRestore(self, cluster.id), Tick::now(), 0);
+        ensure_data_dir(instance, from, &repository).await?;
         let restore = async {
             let mut from = from.clone();
             loop {
                 if !instance.awaits_replay()
-                    && let Err(error) = fetch(instance, &from, &repository, &shown).await
+                    && let Err(error) = fetch(instance, &from, &repository, &reported).await
                 {
-                    from = fall_back(nodes, from, error, &shown).await?;
-                    ensure_folder(instance, &from, &repository).await?;
+                    from = fall_back(nodes, from, error, &reported).await?;
+                    ensure_data_dir(instance, &from, &repository).await?;
                     continue;
                 }
-                shown.set(Stage::Doing(format!("replaying {} of WAL", from.wal)));
+                reported.set(Stage::Doing(format!("replaying {} of WAL", from.wal)));
                 if instance.replay_restored(from.stop).await? == Replayed::Whole {
                     break;
                 }
-                ensure_folder(instance, &from, &repository).await?;
+                ensure_data_dir(instance, &from, &repository).await?;
             }
             let prepared = instance.restored_prepared().await?;
             if from.drill {
@@ -109,23 +109,23 @@ impl Restores {
                 instance.roll_back_restored(&prepared).await?;
             } else if !prepared.is_empty() {
                 let names = prepared.iter().take(PREPARED_NAMED_MAX).map(ToString::to_string).collect();
-                shown.note(nodes, BackupNote::PreparedTransactions { count: prepared.len(), names }).await;
+                reported.note(nodes, BackupNote::PreparedTransactions { count: prepared.len(), names }).await;
             }
             let databases = instance.restored_databases().await?;
             for database in &databases {
-                ensure_sorted(instance, database, &shown).await?;
+                ensure_indexes_match_collations(instance, database, &reported).await?;
             }
             took_ms = Tick::now().since(begun).as_millis() as u64;
             if let Some(query) = &from.sql {
-                shown.set(Stage::Doing("running the drill's query".into()));
+                reported.set(Stage::Doing("running the drill's query".into()));
                 instance.run_drill_query(&cluster.spec.database, &cluster.spec.owner, query).await?;
             }
             for database in databases.iter().filter(|_| from.drill) {
-                shown.set(Stage::Doing(format!("checking the tables and indexes of {database:?}")));
+                reported.set(Stage::Doing(format!("checking the tables and indexes of {database:?}")));
                 instance.check_restored(database).await?;
             }
             if from.drill {
-                shown.set(Stage::Doing("starting Postgres with the cluster's settings".into()));
+                reported.set(Stage::Doing("starting Postgres with the cluster's settings".into()));
                 instance.try_start_restored().await?;
             }
             anyhow::Ok(())
@@ -137,18 +137,23 @@ impl Restores {
             }
             outcome => outcome.err().map(|why| format!("{why:#}")),
         };
-        shown.set(Stage::Ended(RestoreEnd { took_ms, failure }));
+        reported.set(Stage::Ended(RestoreEnd { took_ms, failure }));
         std::future::pending().await
     }
 }
 
 /// Switches the restore to an older backup if the error names one. A drill fails instead, because its purpose is to find damage.
-async fn fall_back(nodes: &Nodes, from: Restored, error: anyhow::Error, shown: &Shown<'_>) -> anyhow::Result<Restored> {
+async fn fall_back(
+    nodes: &Nodes,
+    from: Restored,
+    error: anyhow::Error,
+    reported: &ReportedRestore<'_>,
+) -> anyhow::Result<Restored> {
     let Some(Error::NeedsOlderBackup { why, older }) = error.downcast_ref().filter(|_| !from.drill) else {
         return Err(error);
     };
     // Record the switch first: after a restart, `can_replay_again` must check the WAL of the backup that is in the data directory.
-    if !shown.note(nodes, BackupNote::OlderBackup { why: why.clone(), older: *older }).await {
+    if !reported.note(nodes, BackupNote::OlderBackup { why: why.clone(), older: *older }).await {
         return Err(error);
     }
     let OlderBackup { backup, size, wal } = *older;
@@ -156,7 +161,7 @@ async fn fall_back(nodes: &Nodes, from: Restored, error: anyhow::Error, shown: &
 }
 
 /// Keeps the data directory of an earlier attempt if the restore can resume from it. Otherwise starts with an empty directory.
-async fn ensure_folder(instance: &Instance, from: &Restored, repository: &RepositoryRecord) -> anyhow::Result<()> {
+async fn ensure_data_dir(instance: &Instance, from: &Restored, repository: &RepositoryRecord) -> anyhow::Result<()> {
     let resumes = match instance.take_over_restore().await? {
         true if instance.awaits_replay() => {
             let (Restored { cluster, backup, stop, .. }, repository) = (from.clone(), repository.clone());
@@ -180,11 +185,11 @@ async fn fetch(
     instance: &Instance,
     from: &Restored,
     repository: &RepositoryRecord,
-    shown: &Shown<'_>,
+    reported: &ReportedRestore<'_>,
 ) -> anyhow::Result<()> {
     let Restored { cluster, backup, stop, .. } = *from;
     let (progress, repository, data_dir) = (Arc::default(), repository.clone(), instance.config().data_dir.clone());
-    shown.set(Stage::Fetching(Arc::clone(&progress)));
+    reported.set(Stage::Fetching(Arc::clone(&progress)));
     stoppable(&progress, move |progress| {
         restore(&Repository::open(&repository)?.archive(cluster), backup, stop, &data_dir, progress)
     })
@@ -192,13 +197,17 @@ async fn fetch(
 }
 
 /// Rebuilds the indexes that were sorted by another version of glibc or ICU.
-async fn ensure_sorted(instance: &Instance, database: &str, shown: &Shown<'_>) -> anyhow::Result<()> {
+async fn ensure_indexes_match_collations(
+    instance: &Instance,
+    database: &str,
+    reported: &ReportedRestore<'_>,
+) -> anyhow::Result<()> {
     let collations = instance.outdated_collations(database).await?;
     if collations.is_empty() {
         return Ok(());
     }
-    tracing::warn!(cluster = %shown.1, ?database, ?collations, "rebuilding text indexes: this host has different collation versions");
-    shown.set(Stage::Doing(format!("rebuilding the text indexes of {database:?} for this host's collations")));
+    tracing::warn!(cluster = %reported.1, ?database, ?collations, "rebuilding text indexes: this host has different collation versions");
+    reported.set(Stage::Doing(format!("rebuilding the text indexes of {database:?} for this host's collations")));
     instance.rebuild_text_indexes(database).await.context(
         "this host's glibc or ICU version differs from the source's; restore on a host with the same version, or \
          use `pgstead backup fetch`. A lock timeout indicates a prepared transaction, which a different restore \

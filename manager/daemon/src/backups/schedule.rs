@@ -11,7 +11,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 /// The longest pause between two checks of the schedule. Each check lists the cluster's whole archive.
-const LOOK_EVERY: Duration = Duration::from_hours(1);
+const CHECK_EVERY: Duration = Duration::from_hours(1);
 const VERIFY_EVERY: Duration = Duration::from_hours(30 * 24);
 /// The delay after the first failed backup. It doubles with each further failure.
 const RETRY: Duration = Duration::from_secs(5);
@@ -24,7 +24,9 @@ pub async fn run(keeper: Arc<Keeper>) {
     while let Ok(cluster) = keeper.nodes.cluster(keeper.cluster) {
         let turn = keeper.turn.lock().await;
         let next = ensure_backup(&keeper, cluster.spec.backups.interval()).await;
-        keeper.held.send_modify(|held| held.backup_failure = next.as_ref().err().map(|why| format!("{why:#}")));
+        keeper
+            .summary
+            .send_modify(|summary| summary.backup_failure = next.as_ref().err().map(|why| format!("{why:#}")));
         failures = if next.is_ok() { 0 } else { failures + 1 };
         if !(1..ATTEMPTS_FIRST).contains(&failures) {
             // A failed verification is repeated only after a day, and does not block retention.
@@ -32,21 +34,21 @@ pub async fn run(keeper: Arc<Keeper>) {
                 verify_failure = ensure_verified(&keeper).await.err().map(|why| format!("cannot verify it: {why:#}"));
                 verify_after = Tick::now() + Duration::from_hours(24);
             }
-            let failure = tidy(&keeper)
+            let failure = apply_retention(&keeper)
                 .await
                 .err()
                 .map(|why| format!("cannot delete expired objects: {why:#}"))
                 .or(verify_failure.clone());
-            keeper.held.send_modify(|held| held.upkeep_failure = failure);
+            keeper.summary.send_modify(|summary| summary.upkeep_failure = failure);
         }
         drop(turn);
-        let pause = next.unwrap_or_else(|_| RETRY * (1 << (failures - 1).min(10))).min(LOOK_EVERY);
+        let pause = next.unwrap_or_else(|_| RETRY * (1 << (failures - 1).min(10))).min(CHECK_EVERY);
         let rescheduled = record.wait_until(|next| {
             next.clusters.get(&cluster.id).is_none_or(|now| now.spec.backups != cluster.spec.backups)
         });
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            () = keeper.look_now.notified() => {}
+            () = keeper.list_now.notified() => {}
             Ok(_) = rescheduled => {}
         }
     }
@@ -61,7 +63,7 @@ async fn ensure_backup(keeper: &Keeper, interval: Duration) -> anyhow::Result<Du
     let flushed = keeper.flush().await;
     let mut catalog = keeper.look().await?;
     // An older build may have sent the WAL record that creates this tablespace without marking it. Search the WAL for the record.
-    if flushed.is_ok() && keeper.held.borrow().tablespace.is_some() && catalog.current().is_some() {
+    if flushed.is_ok() && keeper.summary.borrow().tablespace.is_some() && catalog.current().is_some() {
         let archive = keeper.archive().await?;
         let marked = stoppable(&Arc::default(), move |progress| find_tablespaces(&archive, &catalog, progress)).await?;
         catalog = keeper.note(move || Ok(marked)).await?;
@@ -86,7 +88,7 @@ async fn ensure_verified(keeper: &Keeper) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn tidy(keeper: &Keeper) -> anyhow::Result<()> {
+async fn apply_retention(keeper: &Keeper) -> anyhow::Result<()> {
     let now = Moment::from(WallTime::now());
     let (archive, cluster) = (keeper.archive().await?, keeper.nodes.cluster(keeper.cluster)?);
     let record = keeper.nodes.consensus.record();
@@ -118,6 +120,6 @@ pub async fn verify(keeper: &Keeper, progress: &Arc<Progress>) -> anyhow::Result
         stoppable(progress, move |progress| pgstead_backups::verify(&archive, WallTime::now().into(), progress))
             .await?;
     // Wake the schedule, because damage that the verification found may require a new backup.
-    keeper.look_now.notify_one();
+    keeper.list_now.notify_one();
     keeper.note(move || Ok(catalog)).await
 }

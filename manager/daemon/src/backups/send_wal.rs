@@ -19,7 +19,7 @@ const STAMP_EVERY: Duration = Duration::from_secs(60);
 const REOPEN_EVERY: Duration = Duration::from_hours(1);
 /// How long the leader waits for a member that may have WAL which the leader lacks. A former leader can return in this time.
 /// The repository gets no newer commits meanwhile.
-const FILL_PATIENCE: Duration = Duration::from_secs(60);
+const FILL_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Open {
     sender: Sender,
@@ -52,11 +52,11 @@ pub async fn run(keeper: Arc<Keeper>) {
 /// Checks the leader for tablespaces, even while the repository is unreachable. A backup is tried as soon as the last one is dropped.
 async fn watch_tablespaces(keeper: &Keeper) {
     let Ok(found) = keeper.instance.tablespace().await else { return };
-    keeper.held.send_modify(|held| {
-        if held.tablespace.is_some() != found.is_some() {
-            keeper.look_now.notify_one();
+    keeper.summary.send_modify(|summary| {
+        if summary.tablespace.is_some() != found.is_some() {
+            keeper.list_now.notify_one();
         }
-        held.tablespace = found;
+        summary.tablespace = found;
     });
 }
 
@@ -77,7 +77,7 @@ async fn open_without_gap(
     match fill_wal_gap::ask_members(keeper, opened.sender.sent().lsn, flushed, &mut since).await {
         Ok(true) => open(keeper, cluster_name).await,
         Ok(false) => Ok(opened),
-        Err(error) if since.is_some_and(|since| Tick::now().since(since) > FILL_PATIENCE) => {
+        Err(error) if since.is_some_and(|since| Tick::now().since(since) > FILL_TIMEOUT) => {
             tracing::warn!(cluster = %keeper.cluster, repository = %keeper.repository.name, "the WAL gets a gap: {error:#}");
             Ok(opened)
         }
@@ -145,7 +145,7 @@ async fn send_all(
         (wal.complete, wal.stamped) = (Some(round), is_due.then_some(round).or(wal.stamped));
         if wal.failure.take().is_some() {
             tracing::info!(cluster = %keeper.cluster, repository = %keeper.repository.name, "WAL is sent again");
-            keeper.look_now.notify_one();
+            keeper.list_now.notify_one();
         }
     });
     Ok(open)
@@ -158,7 +158,7 @@ fn note_step(keeper: &Keeper, sender: &Sender, skipped: Bytes) {
         if broken_until > wal.skipped {
             wal.skipped = broken_until;
             // Only a new backup makes later moments restorable.
-            keeper.look_now.notify_one();
+            keeper.list_now.notify_one();
         }
     });
 }

@@ -27,7 +27,7 @@ pub async fn serve(backups: &Backups, call: Call) -> anyhow::Result<Vec<u8>> {
             to_vec(&blocking(move || Repository::check(&repository)).await?)
         }
         Call::Look { cluster, repository } => {
-            backups.running(cluster, repository)?.keeper.look_now.notify_one();
+            backups.running(cluster, repository)?.keeper.list_now.notify_one();
             to_vec(&())
         }
         Call::Copy(asked) => to_vec(

@@ -15,7 +15,7 @@ impl SpecCopy {
     /// Stores the spec if it has changed. A failure is only logged, because it must not stop the sending of WAL.
     pub async fn ensure(&mut self, keeper: &Keeper) {
         let record = keeper.nodes.consensus.record();
-        let changed = record.clusters.get(&keeper.cluster).filter(|held| self.tried.as_ref() != Some(&held.spec));
+        let changed = record.clusters.get(&keeper.cluster).filter(|cluster| self.tried.as_ref() != Some(&cluster.spec));
         let Some(cluster) = changed else { return };
         let store = async {
             let (archive, spec) = (keeper.archive().await?, serde_json::to_value(&cluster.spec)?);

@@ -20,7 +20,7 @@ pub fn report(backups: &Backups, findings: &mut Vec<Finding>) -> BackupsSeen {
 }
 
 fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
-    let (wal, held, name) = (keeper.wal.borrow().clone(), keeper.held.borrow().clone(), &keeper.repository.name);
+    let (wal, summary, name) = (keeper.wal.borrow().clone(), keeper.summary.borrow().clone(), &keeper.repository.name);
     let age = Tick::now().since(wal.complete.map_or(keeper.begun, |round| round.begun));
     let mut tell = |finding: Finding| findings.push(finding.on_cluster(keeper.cluster));
     if age > LATE_AFTER {
@@ -30,10 +30,10 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         );
         tell(Finding::error("wal_late", text));
     }
-    let mut restorable = held.restorable;
-    let is_stopped_by_tablespace = held.tablespace.is_some() || held.ends_at_tablespace;
+    let mut restorable = summary.restorable;
+    let is_stopped_by_tablespace = summary.tablespace.is_some() || summary.ends_at_tablespace;
     match &mut restorable {
-        Some(range) if held.current.is_some_and(|end| end > wal.skipped) => {
+        Some(range) if summary.current.is_some_and(|end| end > wal.skipped) => {
             range.until = wal.complete.map_or(range.until, |round| round.at.max(range.until))
         }
         // The finding `tablespace` below explains why the restorable range ends.
@@ -52,7 +52,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         )),
     }
     if is_stopped_by_tablespace {
-        let advice = match &held.tablespace {
+        let advice = match &summary.tablespace {
             Some(directory) => format!("Move the tables out of {}, and drop that tablespace", directory.display()),
             None => "The tablespace is gone".to_string(),
         };
@@ -64,20 +64,20 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
     }
     if let Ok(cluster) = keeper.nodes.cluster(keeper.cluster) {
         for member in cluster.members.values() {
-            if let Some(why) = held.damaged_members.get(&member.current()) {
+            if let Some(why) = summary.damaged_members.get(&member.current()) {
                 let text = format!("a backup of {} has failed: {why}", member.name);
                 tell(Finding::error("member_damaged", text).on_member(member.id));
             }
         }
     }
-    if let Some(file) = &held.torn_map {
+    if let Some(file) = &summary.torn_map {
         let text = format!(
             "{file} has a page with a wrong checksum, which a crash can leave in a visibility map. No rows are lost, and \
              the backup in repository {name} is complete. Run VACUUM (DISABLE_PAGE_SKIPPING) on that table"
         );
         tell(Finding::warning("torn_visibility_map", text));
     }
-    if let Some((from, to)) = held.gap {
+    if let Some((from, to)) = summary.gap {
         tell(Finding::warning(
             "wal_gap",
             format!("repository {name} lacks the WAL between {from} and {to}; later points in time can be restored"),
@@ -85,7 +85,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
     }
     let interval =
         keeper.nodes.consensus.record().clusters.get(&keeper.cluster).map(|cluster| cluster.spec.backups.interval());
-    if let Some((last, interval)) = held.last_backup.zip(interval)
+    if let Some((last, interval)) = summary.last_backup.zip(interval)
         && last.distance(WallTime::now().into()) > 2 * interval
     {
         tell(Finding::warning(
@@ -95,10 +95,10 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
             ),
         ));
     }
-    if let Some(why) = &held.backup_failure {
+    if let Some(why) = &summary.backup_failure {
         tell(Finding::error("backup_failed", format!("repository {name}: {why}. It is tried again automatically")));
     }
-    if let Some(what) = &held.damage {
+    if let Some(what) = &summary.damage {
         tell(Finding::error(
             "backup_damaged",
             format!(
@@ -106,7 +106,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
             ),
         ));
     }
-    if let Some(object) = &held.damaged_format {
+    if let Some(object) = &summary.damaged_format {
         let text = format!(
             "{object} in repository {name} is missing or damaged. It holds the key that a restore needs after the loss of all hosts. Run `pgstead repository repair {name}`"
         );
@@ -117,13 +117,13 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         );
         tell(Finding::info("recovery_key_unchecked", text));
     }
-    if let Some(page) = &held.unlogged_change {
+    if let Some(page) = &summary.unlogged_change {
         let text = format!(
             "{page} has changed without a WAL record that names it. Earlier backups in repository {name} may lack such changes; new ones read every page. Check earlier ones with `pgstead backup drill --backup`"
         );
         tell(Finding::warning("unlogged_change", text));
     }
-    if let Some(why) = &held.upkeep_failure {
+    if let Some(why) = &summary.upkeep_failure {
         tell(Finding::warning("upkeep_failed", format!("repository {name}: {why}")));
     }
     ArchiveSeen {
@@ -132,7 +132,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         repository: name.clone(),
         wal_age_ms: age.as_millis() as u64,
         restorable,
-        last_backup: held.last_backup,
+        last_backup: summary.last_backup,
     }
 }
 

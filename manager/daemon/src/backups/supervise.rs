@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// How often the tasks are checked without a change of the record. A member's instance may be opened after the last change.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A copy job is cancelled if the leader, which polls every second, is silent this long. Only that leader could publish the backup.
 const ORPHANED_AFTER: Duration = Duration::from_secs(30);
 
@@ -35,7 +35,7 @@ pub async fn supervise(backups: Backups, mut stop: watch::Receiver<bool>) {
         tokio::select! {
             () = crate::stop::stopped(&mut stop) => break,
             changed = watched.changed() => if changed.is_err() { break },
-            () = tokio::time::sleep(LOOK_EVERY), if !record.repositories.is_empty() => {}
+            () = tokio::time::sleep(CHECK_EVERY), if !record.repositories.is_empty() => {}
         }
     }
     backups.keepers.send_replace(BTreeMap::new());

@@ -30,7 +30,7 @@ pub async fn take(
 ) -> anyhow::Result<Catalog> {
     // Send WAL first, so that no checkpoint is wasted on a repository that accepts no writes.
     keeper.flush().await?;
-    let (cluster, last) = (keeper.nodes.cluster(keeper.cluster)?, keeper.held.borrow().source);
+    let (cluster, last) = (keeper.nodes.cluster(keeper.cluster)?, keeper.summary.borrow().source);
     let mut sources: Vec<_> =
         cluster.members.values().filter(|member| only.is_none_or(|only| only == member.id)).collect();
     // Prefer standbys, and then the last backup's source. Members differ in hint bits, so the same source gives the fewest changed pages.
@@ -42,9 +42,9 @@ pub async fn take(
         match take_from(keeper, &cluster, source, id, reuse, losses, progress).await {
             Ok(catalog) => {
                 tracing::info!(cluster = %cluster.spec.name, member = %source.name, repository = %keeper.repository.name, backup = %id, "a backup is complete");
-                keeper.held.send_modify(|held| {
-                    held.backup_failure = None;
-                    held.damaged_members.remove(&source.current());
+                keeper.summary.send_modify(|summary| {
+                    summary.backup_failure = None;
+                    summary.damaged_members.remove(&source.current());
                 });
                 return Ok(catalog);
             }
@@ -53,9 +53,9 @@ pub async fn take(
                 let why = format!("{error:#}");
                 failures.push(format!("from {}: {why}", source.name));
                 if why.contains(DAMAGED_MEMBER) {
-                    keeper.held.send_modify(|held| {
-                        held.damaged_members.retain(|known, _| known.member != source.id);
-                        held.damaged_members.insert(source.current(), why);
+                    keeper.summary.send_modify(|summary| {
+                        summary.damaged_members.retain(|known, _| known.member != source.id);
+                        summary.damaged_members.insert(source.current(), why);
                     });
                 }
             }

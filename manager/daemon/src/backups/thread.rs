@@ -57,13 +57,13 @@ pub async fn stoppable<T: Send + 'static>(
 /// Runs `work`, and fails if its byte count does not change during one interval.
 pub async fn unless_stalled<T>(
     progress: &Progress,
-    look_every: Duration,
+    interval: Duration,
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
     let mut work = std::pin::pin!(work);
     loop {
         let before = progress.done().bytes;
-        if let Ok(result) = tokio::time::timeout(look_every, &mut work).await {
+        if let Ok(result) = tokio::time::timeout(interval, &mut work).await {
             return result;
         }
         anyhow::ensure!(

@@ -61,7 +61,7 @@ fn cannot(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> GroupEr
 
 /// The parent of the members' cgroups on this node, or why there is none. It is found once per daemon. Cloning is cheap.
 #[derive(Clone, Debug)]
-pub struct Groups(Result<Top, Arc<GroupError>>);
+pub struct Groups(Result<ParentGroup, Arc<GroupError>>);
 
 impl Groups {
     /// Finds the parent cgroup. `configured` is the key `cgroup` of the node's configuration.
@@ -74,7 +74,7 @@ impl Groups {
             // Only root may move a process out of its systemd service's cgroup.
             let service = service_of(&own).filter(|_| rustix::process::geteuid().is_root());
             if let Some(service) = service
-                && let Err(error) = take_controllers(service)
+                && let Err(error) = disable_controllers(service)
             {
                 let (service, why) = (service.display(), chain(&error));
                 tracing::warn!(%service, %why, "systemd 258 and 259 may not be able to start the daemon again");
@@ -106,27 +106,27 @@ impl Groups {
 
 /// The parent cgroup of all members' cgroups.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Top {
+struct ParentGroup {
     path: PathBuf,
     /// pgstead creates this cgroup if it is missing, and enables the controllers in the cgroup above it.
     is_ours: bool,
 }
 
 /// Chooses the parent cgroup. `service` is the cgroup of the daemon's systemd service, if members may be moved out of it.
-fn top(mount: &Path, own: &Path, service: Option<&Path>, configured: Option<&Path>) -> Result<Top, GroupError> {
+fn top(mount: &Path, own: &Path, service: Option<&Path>, configured: Option<&Path>) -> Result<ParentGroup, GroupError> {
     let is_in_service = |asked: &Path| service.is_some_and(|service| asked.starts_with(service));
     if let Some(asked) = configured.filter(|asked| !is_in_service(asked)) {
         let below = asked.starts_with(mount) && asked != mount;
-        let found = below.then(|| Top { path: asked.into(), is_ours: true });
+        let found = below.then(|| ParentGroup { path: asked.into(), is_ours: true });
         return found.ok_or_else(|| GroupError::NotBelow { asked: asked.into(), mount: mount.into() });
     }
     if let Some(name) = service.and_then(Path::file_stem) {
         // systemd leaves this cgroup alone: it disables a controller only if no descendant needs it, and removes only empty cgroups.
-        return Ok(Top { path: mount.join(format!("{}-members", name.to_string_lossy())), is_ours: true });
+        return Ok(ParentGroup { path: mount.join(format!("{}-members", name.to_string_lossy())), is_ours: true });
     }
     let named = own.file_name().is_some_and(|name| name == OWN_NAME);
     match own.parent().filter(|parent| named && *parent != mount && parent.starts_with(mount)) {
-        Some(parent) => Ok(Top { path: parent.into(), is_ours: false }),
+        Some(parent) => Ok(ParentGroup { path: parent.into(), is_ours: false }),
         None => Err(GroupError::NotDivided { own: own.into(), mount: mount.into() }),
     }
 }
@@ -142,7 +142,7 @@ fn service_of(own: &Path) -> Option<&Path> {
 
 /// Disables the controllers below the service's cgroup, where earlier builds kept members. systemd 258 and 259 start the daemon in that
 /// cgroup, which the kernel refuses while its children have controllers. Members that are still there keep running, and are moved later.
-fn take_controllers(service: &Path) -> Result<(), GroupError> {
+fn disable_controllers(service: &Path) -> Result<(), GroupError> {
     let path = service.join("cgroup.subtree_control");
     for controller in read(&path)?.split_whitespace() {
         write(&path, &format!("-{controller}")).map_err(cannot("take controllers by", &path))?;
@@ -154,7 +154,7 @@ fn take_controllers(service: &Path) -> Result<(), GroupError> {
 #[derive(Clone, Debug)]
 pub struct Group {
     path: PathBuf,
-    top: Top,
+    top: ParentGroup,
 }
 
 impl Group {
@@ -167,7 +167,7 @@ impl Group {
 
     #[cfg(test)]
     pub fn at(path: &Path) -> Self {
-        Self { path: path.into(), top: Top { path: path.into(), is_ours: false } }
+        Self { path: path.into(), top: ParentGroup { path: path.into(), is_ours: false } }
     }
     /// Reads one of the kernel's interface files in the cgroup.
     pub fn read(&self, file: &str) -> Result<String, GroupError> {
@@ -176,11 +176,11 @@ impl Group {
 
     /// Creates the cgroup if it is missing, and enables the controllers that the limits need.
     pub fn ensure_made(&self) -> Result<(), GroupError> {
-        let Top { path: top, is_ours } = &self.top;
+        let ParentGroup { path: top, is_ours } = &self.top;
         if let Some(above) = top.parent().filter(|_| *is_ours)
             && (!top.is_dir() || missing(top, "cgroup.controllers")?.is_some())
         {
-            ensure_folder(top)?;
+            ensure_dir(top)?;
             enable(above)?;
         }
         if let Some(controller) = missing(top, "cgroup.controllers")? {
@@ -192,7 +192,7 @@ impl Group {
                 tracing::debug!(error = %chain(&error), "members may not get equal shares of the CPU");
             }
         }
-        ensure_folder(&self.path)
+        ensure_dir(&self.path)
     }
 
     /// Sets the memory limit in `memory.high`, which throttles but never kills. If the kernel killed Postgres, the cluster would fail over.
@@ -244,7 +244,7 @@ fn missing(group: &Path, file: &str) -> Result<Option<&'static str>, GroupError>
     Ok(CONTROLLERS.into_iter().find(|name| !listed.split_whitespace().any(|word| word == *name)))
 }
 
-fn ensure_folder(path: &Path) -> Result<(), GroupError> {
+fn ensure_dir(path: &Path) -> Result<(), GroupError> {
     match fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(cannot("create the cgroup", path)(error)),
         _ => Ok(()),
@@ -264,8 +264,8 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
 fn mount_point(mountinfo: &str) -> Option<PathBuf> {
     mountinfo.lines().find_map(|line| {
         let (before, after) = line.split_once(" - ")?;
-        let place = before.split(' ').nth(4)?;
-        after.starts_with("cgroup2 ").then(|| PathBuf::from(place))
+        let mount = before.split(' ').nth(4)?;
+        after.starts_with("cgroup2 ").then(|| PathBuf::from(mount))
     })
 }
 
@@ -306,7 +306,7 @@ mod tests {
         for own in [service.join("daemon"), service.clone()] {
             for configured in [None, Some(service.join("members"))] {
                 let found = top(mount, &own, service_of(&own), configured.as_deref()).unwrap();
-                assert_eq!(found, Top { path: mount.join("pgstead-members"), is_ours: true });
+                assert_eq!(found, ParentGroup { path: mount.join("pgstead-members"), is_ours: true });
             }
         }
         let own = mount.join("system.slice/pg-two.service/daemon");
@@ -315,14 +315,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_group_that_was_made_for_it_is_divided() {
+    fn only_a_cgroup_that_is_meant_for_pgstead_gets_children() {
         let mount = Path::new("/sys/fs/cgroup");
         let own = |path: &str| top(mount, &mount.join(path), service_of(&mount.join(path)), None);
-        assert_eq!(own("node/daemon").unwrap(), Top { path: mount.join("node"), is_ours: false });
+        assert_eq!(own("node/daemon").unwrap(), ParentGroup { path: mount.join("node"), is_ours: false });
         // A daemon that is not root cannot leave its service, so members' cgroups stay inside the service.
         let service = mount.join("system.slice/pgstead.service");
         let divided = top(mount, &service.join("daemon"), None, None).unwrap();
-        assert_eq!(divided, Top { path: service, is_ours: false });
+        assert_eq!(divided, ParentGroup { path: service, is_ours: false });
         for other in ["", "daemon", "user.slice/session-1.scope", "system.slice/cron.service", "pgstead"] {
             let error = own(other).unwrap_err().to_string();
             assert!(error.contains("cgroup = \"/sys/fs/cgroup/pgstead\""), "{error}");
@@ -337,7 +337,7 @@ mod tests {
         let mount = tempfile::tempdir().unwrap();
         group(mount.path(), "cpu io memory", "");
         let path = mount.path().join("pgstead");
-        let member = Group { path: path.join("pgstead-x"), top: Top { path: path.clone(), is_ours: true } };
+        let member = Group { path: path.join("pgstead-x"), top: ParentGroup { path: path.clone(), is_ours: true } };
         let error = member.ensure_made().unwrap_err();
         assert!(matches!(error, GroupError::Io { .. }), "no kernel has made its files: {error}");
         assert_eq!(fs::read_to_string(mount.path().join("cgroup.subtree_control")).unwrap(), "+io +memory");
@@ -357,7 +357,7 @@ mod tests {
         let path = mount.path().join("pgstead");
         group(mount.path(), "cpuset cpu io memory pids", "io memory");
         group(&path, "cpu io memory", "io memory");
-        let member = Group { path: path.join("pgstead-x"), top: Top { path: path.clone(), is_ours: true } };
+        let member = Group { path: path.join("pgstead-x"), top: ParentGroup { path: path.clone(), is_ours: true } };
         member.ensure_made().unwrap();
         let written = |group: &Path| fs::read_to_string(group.join("cgroup.subtree_control")).unwrap();
         assert_eq!(written(mount.path()), "+cpu +pids");
@@ -365,29 +365,29 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_build_has_divided_is_made_whole() {
+    fn controllers_that_an_earlier_build_enabled_in_the_service_are_disabled() {
         let service = tempfile::tempdir().unwrap();
         for (found, left) in [("io", "-io"), ("", "")] {
             group(service.path(), "io memory", found);
-            take_controllers(service.path()).unwrap();
+            disable_controllers(service.path()).unwrap();
             assert_eq!(fs::read_to_string(service.path().join("cgroup.subtree_control")).unwrap(), left);
         }
-        assert!(take_controllers(&service.path().join("none")).is_err());
+        assert!(disable_controllers(&service.path().join("none")).is_err());
     }
 
     #[test]
     fn limits_are_written_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let top = Top { path: folder.path().into(), is_ours: true };
-        let member = Group { path: folder.path().into(), top };
+        let dir = tempfile::tempdir().unwrap();
+        let top = ParentGroup { path: dir.path().into(), is_ours: true };
+        let member = Group { path: dir.path().into(), top };
         let limits: pgstead_types::io_limits::IoLimits = serde_json::from_str(r#"{"write_rate":"1MB"}"#).unwrap();
         let wanted = &[((253, 4), limits)].into();
         assert!(member.ensure_limits(wanted).is_err(), "there is no such file");
-        fs::write(folder.path().join("io.max"), "").unwrap();
+        fs::write(dir.path().join("io.max"), "").unwrap();
         member.ensure_limits(wanted).unwrap();
-        let written = fs::read_to_string(folder.path().join("io.max")).unwrap();
+        let written = fs::read_to_string(dir.path().join("io.max")).unwrap();
         assert_eq!(written, "253:4 rbps=max wbps=1048576 riops=max wiops=max");
         member.ensure_limits(wanted).unwrap();
-        assert_eq!(fs::read_to_string(folder.path().join("io.max")).unwrap(), written);
+        assert_eq!(fs::read_to_string(dir.path().join("io.max")).unwrap(), written);
     }
 }

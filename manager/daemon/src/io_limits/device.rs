@@ -22,19 +22,19 @@ pub enum DeviceError {
 }
 
 /// Returns the major and minor number of the whole disk that holds the directory's file system.
-pub fn disk_below(folder: &Path) -> Result<(u32, u32), DeviceError> {
-    let look = |error| DeviceError::Look { path: folder.into(), error };
-    let number = rustix::fs::stat(folder).map_err(|errno| look(errno.into()))?.st_dev;
+pub fn disk_below(dir: &Path) -> Result<(u32, u32), DeviceError> {
+    let look = |error| DeviceError::Look { path: dir.into(), error };
+    let number = rustix::fs::stat(dir).map_err(|errno| look(errno.into()))?.st_dev;
     let number = (rustix::fs::major(number), rustix::fs::minor(number));
-    disk_of(Path::new("/sys/dev/block"), number, folder)
+    disk_of(Path::new("/sys/dev/block"), number, dir)
 }
 
 /// Maps a partition to its disk. `block` has a link for every device number (sysfs(5)), and a partition's directory is inside its disk's.
-fn disk_of(block: &Path, (major, minor): (u32, u32), folder: &Path) -> Result<(u32, u32), DeviceError> {
+fn disk_of(block: &Path, (major, minor): (u32, u32), dir: &Path) -> Result<(u32, u32), DeviceError> {
     let device = match fs::canonicalize(block.join(format!("{major}:{minor}"))) {
         Ok(device) => device,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(DeviceError::NoDevice { path: folder.into() });
+            return Err(DeviceError::NoDevice { path: dir.into() });
         }
         Err(error) => return Err(DeviceError::Look { path: block.into(), error }),
     };
@@ -67,14 +67,14 @@ mod tests {
         ];
         let block = sys.path().join("dev/block");
         fs::create_dir_all(&block).unwrap();
-        for (number, folder, is_partition) in folders {
-            let device = sys.path().join(folder);
+        for (number, dir, is_partition) in folders {
+            let device = sys.path().join(dir);
             fs::create_dir_all(&device).unwrap();
             fs::write(device.join("dev"), format!("{number}\n")).unwrap();
             if is_partition {
                 fs::write(device.join("partition"), "2\n").unwrap();
             }
-            symlink(Path::new("../..").join(folder), block.join(number)).unwrap();
+            symlink(Path::new("../..").join(dir), block.join(number)).unwrap();
         }
         sys
     }

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_kernel_says_is_read_and_written_alike() {
+    fn io_max_is_parsed_and_rendered_unchanged() {
         let found = parse(RECORDED);
         assert_eq!(found[&(253, 4)], limits(r#"{"read_rate":"2MB","write_iops":120}"#));
         let written: Vec<String> = found.iter().map(|(device, limits)| render(*device, limits)).collect();
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_as_it_should_be_is_left_alone() {
+    fn correct_limits_are_not_written_again() {
         let wanted = limits(r#"{"write_rate":"1MB"}"#);
         let found = parse("259:0 rbps=max wbps=1048576 riops=max wiops=max\n");
         assert!(changes(&found, &[((259, 0), wanted)].into()).is_empty());

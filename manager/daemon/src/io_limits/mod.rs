@@ -27,9 +27,9 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// How often unchanged I/O limits are checked, in case another program has changed the cgroup.
-const LOOK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest that applying the limits may delay a start of Postgres. It only touches a few small kernel files.
-const PATIENCE: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a member's I/O limits could not be applied.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +75,7 @@ impl Limiter {
     /// Applies the limits if they have changed or a check is due. A failure becomes a finding and does not block the member.
     pub async fn look(&mut self, wanted: Wanted) {
         let now = Tick::now();
-        let fresh = |(last, at): &(Wanted, Tick)| *last == wanted && now.since(*at) < LOOK;
+        let fresh = |(last, at): &(Wanted, Tick)| *last == wanted && now.since(*at) < CHECK_INTERVAL;
         if self.running.is_none() && self.last.as_ref().is_some_and(fresh) {
             return;
         }
@@ -87,7 +87,7 @@ impl Limiter {
             }
         };
         // Do not wait a second time for an attempt that has already timed out.
-        let patience = if self.failed.as_deref() == Some(STUCK) { Duration::ZERO } else { PATIENCE };
+        let patience = if self.failed.as_deref() == Some(STUCK) { Duration::ZERO } else { APPLY_TIMEOUT };
         let failed = match tokio::time::timeout(patience, &mut running).await {
             Err(_) => {
                 self.running = Some(running);
@@ -123,7 +123,7 @@ fn apply(groups: &Groups, member: MemberId, wanted: &Wanted) -> Result<(), Apply
         found => found?,
     };
     group.ensure_made()?;
-    let limited = |folder: &PathBuf| Ok::<_, ApplyError>((device::disk_below(folder)?, wanted.limits));
+    let limited = |dir: &PathBuf| Ok::<_, ApplyError>((device::disk_below(dir)?, wanted.limits));
     match &wanted.folders[..] {
         _ if wanted.limits.is_none() => group.ensure_limits(&IoMax::new())?,
         // The volume is not available, so keep the current limits until it is.

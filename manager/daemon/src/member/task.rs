@@ -256,7 +256,7 @@ impl MemberTask {
         seen.volume_size = self.growth.size(Part::Data);
         seen.wal_volume_size = self.growth.size(Part::Wal);
         if let Some(member) = cluster.members.get(&self.member) {
-            let wal_volume_support = self.context.storage.keeps_log_apart(member.volume);
+            let wal_volume_support = self.context.storage.wal_volume_support(member.volume);
             let no_wal = self
                 .volume
                 .as_ref()

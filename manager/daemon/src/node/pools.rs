@@ -3,7 +3,7 @@
 use super::local_host::LocalHost;
 use crate::host::config::{Pool, PoolConfig};
 use crate::member_state::instances::Instances;
-use crate::storage::{LateDriver, Pools, Storage};
+use crate::storage::{OpeningDriver, Pools, Storage};
 use anyhow::Context;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::Tick;
@@ -26,7 +26,7 @@ pub async fn open_drivers(host: &LocalHost) -> anyhow::Result<Vec<Arc<dyn Volume
         if let Pool::Lvm(lvm) = &mut pool {
             lvm.node = Some(identity.node);
         }
-        begun.push((of, LateDriver::begin(&of.name, pool)));
+        begun.push((of, OpeningDriver::begin(&of.name, pool)));
     }
     let (is_first, since) = (!layout.record_made().exists(), Tick::now());
     let (mut drivers, mut failed): (Vec<Arc<dyn VolumeDriver>>, Vec<anyhow::Error>) = (Vec::new(), Vec::new());

@@ -23,7 +23,7 @@ use crate::operator::context::NodeBackend;
 use crate::operator::memory::drains::Draining;
 use crate::operator::memory::drills::Drills;
 use crate::operator::memory::forks::Forks;
-use crate::operator::memory::rollbacks::Places;
+use crate::operator::memory::rollbacks::PendingRollbacks;
 use crate::pki;
 use crate::reporting::report::Reporter;
 use crate::reporting::software::Software;
@@ -164,7 +164,7 @@ impl<'a> Services<'a> {
             instances: self.instances.clone(),
             storage: self.storage.clone(),
             draining: Draining::default(),
-            places: Places::default(),
+            rollbacks: PendingRollbacks::default(),
             forks: Forks::default(),
             backups: self.backups.clone(),
             drills: Drills::default(),
@@ -215,7 +215,7 @@ impl<'a> Services<'a> {
         tokio::spawn(backend.clone().drain(stop.clone()));
         tokio::spawn(backend.clone().run_drills(stop.clone()));
         tokio::spawn(backups::supervise(self.backups.clone(), stop.clone()));
-        tokio::spawn(backend.take_places(stop.clone()));
+        tokio::spawn(backend.run_rollbacks(stop.clone()));
     }
 
     pub fn start_software_listing(&self, stop: &Stop) {

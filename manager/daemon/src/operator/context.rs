@@ -3,7 +3,7 @@
 use super::memory::drains::Draining;
 use super::memory::drills::Drills;
 use super::memory::forks::Forks;
-use super::memory::rollbacks::Places;
+use super::memory::rollbacks::PendingRollbacks;
 use super::new_cluster::{free_ports, make_secrets};
 use crate::backups::Backups;
 use crate::controller::ControllerHandle;
@@ -44,7 +44,7 @@ pub struct NodeBackend {
     pub instances: Instances,
     pub storage: Pools,
     pub draining: Draining,
-    pub places: Places,
+    pub rollbacks: PendingRollbacks,
     pub forks: Forks,
     pub backups: Backups,
     pub drills: Drills,

@@ -14,8 +14,8 @@ use uuid::Uuid;
 const SESSIONS_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a switchover waits for an obstacle that may pass, such as a standby that has just begun to stream or a late report.
 /// It is well below the client's timeout.
-const PATIENCE: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl NodeBackend {
     /// Returns the controller's view, with its clocks set to now.
@@ -33,7 +33,7 @@ impl NodeBackend {
             if let (Ok(seen), Ok(observed)) = (&seen, self.observed_now()) {
                 check.findings.extend(slots_just_made(cluster, &observed, &self.policy, &seen.logical_slots));
             }
-            check.findings.extend(said_of_sessions(seen).into_iter().map(|finding| finding.on_cluster(cluster.id)));
+            check.findings.extend(session_findings(seen).into_iter().map(|finding| finding.on_cluster(cluster.id)));
         }
         check
     }
@@ -45,7 +45,7 @@ impl NodeBackend {
         to: Option<MemberId>,
         overrule: Overrule,
     ) -> Result<SwitchoverCheck, Rejected> {
-        let until = Tick::now() + PATIENCE;
+        let until = Tick::now() + OBSTACLE_TIMEOUT;
         loop {
             let record = self.cluster(cluster)?;
             let mut check = check_switchover(&record, &self.observed_now()?, &self.policy, to);
@@ -56,7 +56,7 @@ impl NodeBackend {
                     return Ok(check);
                 }
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -163,7 +163,7 @@ fn blocked(findings: &[Finding]) -> String {
 }
 
 /// Returns findings about the effects of a clean stop of the leader on its clients.
-fn said_of_sessions(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
+fn session_findings(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
     let seen = match seen {
         Ok(seen) => seen,
         Err(why) => {
@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn open_work_is_said_and_can_be_overruled() {
+    fn open_transactions_are_warnings_that_can_be_overruled() {
         let seen = SessionsSeen {
             sessions: 3,
             long_transactions: 1,
@@ -230,17 +230,17 @@ mod tests {
             prepared_names: vec!["order-7".into()],
             ..SessionsSeen::default()
         };
-        let findings = said_of_sessions(Ok(seen));
+        let findings = session_findings(Ok(seen));
         assert!(blocked(&findings).contains("order-7") && blocked(&findings).contains("--overrule"));
         assert!(findings.iter().all(|finding| finding.severity == Severity::Warning));
-        assert_eq!(said_of_sessions(Ok(SessionsSeen::default())), []);
-        assert_eq!(said_of_sessions(Err("gone".into())).len(), 1);
+        assert_eq!(session_findings(Ok(SessionsSeen::default())), []);
+        assert_eq!(session_findings(Err("gone".into())).len(), 1);
     }
 
     #[test]
-    fn unlogged_tables_are_named_with_what_is_in_them_and_block_nothing() {
+    fn unlogged_tables_are_reported_with_their_rows_and_block_nothing() {
         let seen = SessionsSeen { unlogged_tables: 2, unlogged_rows: 1000, ..SessionsSeen::default() };
-        let findings = said_of_sessions(Ok(seen));
+        let findings = session_findings(Ok(seen));
         let [found] = &findings[..] else { panic!("{findings:?}") };
         assert_eq!((found.code.as_str(), found.severity), ("unlogged_tables", Severity::Info));
         assert!(found.message.contains("2 unlogged tables with about 1000 rows"), "{found}");

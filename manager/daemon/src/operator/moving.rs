@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 /// How often the controller checks draining and lost nodes for members to move.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most moves away from one node at a time. Each move copies all of a cluster's data from its leader.
 const MOVES_MAX: usize = 2;
 
@@ -101,16 +101,16 @@ impl NodeBackend {
         loop {
             tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
-                () = self.empty_all() => {}
+                () = self.drain_all() => {}
             }
             tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
         }
     }
 
-    async fn empty_all(&self) {
+    async fn drain_all(&self) {
         let record = self.consensus.record();
         let leaving = self.leaving(&record);
         self.draining.retain(|key| {
@@ -119,13 +119,13 @@ impl NodeBackend {
         for node in leaving.into_keys() {
             let clusters: Vec<ClusterId> = record.clusters_on(node).map(|(cluster, _)| cluster.id).collect();
             for cluster in clusters {
-                self.empty_one(node, cluster).await;
+                self.drain_member(node, cluster).await;
             }
         }
     }
 
     /// Starts the move or switchover for one member. It reads the record again, because the previous member may have taken a while.
-    async fn empty_one(&self, node: NodeId, cluster: ClusterId) {
+    async fn drain_member(&self, node: NodeId, cluster: ClusterId) {
         let record = self.consensus.record();
         let Some(why) = self.leaving(&record).remove(&node) else { return };
         let Some((cluster, member)) = record.clusters_on(node).find(|(held, _)| held.id == cluster) else { return };

@@ -14,7 +14,7 @@ use pgstead_types::{ClusterId, MemberId, Secret};
 use std::collections::BTreeMap;
 
 /// How long a request waits for the leader to report that it has set a password. The leader retries a failed attempt after 5 s.
-const SETTLE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+const SETTLE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
 impl NodeBackend {
     pub(crate) async fn asked_of_leader(
@@ -265,7 +265,7 @@ impl NodeBackend {
         let settled = record.wait_until(|record| {
             record.clusters.get(&cluster).is_some_and(|now| !now.secrets.roles.waiting.contains(&role))
         });
-        Ok(matches!(tokio::time::timeout(SETTLE_PATIENCE, settled).await, Ok(Ok(_))) || given)
+        Ok(matches!(tokio::time::timeout(SETTLE_TIMEOUT, settled).await, Ok(Ok(_))) || given)
     }
 
     async fn check_role(&self, held: &ClusterRecord, role: &str) -> Result<(), Rejected> {

@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 /// How long a request waits for reports from more nodes, if too few are reachable for the placement.
-const NODES_PATIENCE: Duration = Duration::from_secs(5);
+const NODES_TIMEOUT: Duration = Duration::from_secs(5);
 /// The polling interval for a report that the node has already sent.
 const REPORT_AGAIN: Duration = Duration::from_millis(5);
 
@@ -25,7 +25,7 @@ impl NodeBackend {
 
     /// Waits briefly if the placement needs nodes that have not reported yet, as after a controller's election or on a busy host.
     pub(crate) async fn await_nodes(&self, can_place: impl Fn(&Record, &Facts) -> bool) {
-        let until = Tick::now() + NODES_PATIENCE;
+        let until = Tick::now() + NODES_TIMEOUT;
         loop {
             let (record, facts) = (self.consensus.record(), self.facts().unwrap_or_default());
             let all = facts.clone().with_all(record.nodes.keys().copied());
@@ -40,10 +40,10 @@ impl NodeBackend {
     /// Waits for the nodes' first reports. Without them, a new controller would call healthy members unhealthy and snapshots unknown.
     pub(crate) async fn await_first_reports(&self) {
         let is_awaited = |observed: &Observed| {
-            let is_unheard = |node: &NodeId| !observed.nodes.contains_key(node) && !observed.ended.contains(node);
+            let has_not_reported = |node: &NodeId| !observed.nodes.contains_key(node) && !observed.ended.contains(node);
             let record = self.consensus.record();
-            Tick::now().since(observed.elected) < self.policy.suspicion.min(NODES_PATIENCE)
-                && record.nodes.keys().any(is_unheard)
+            Tick::now().since(observed.elected) < self.policy.suspicion.min(NODES_TIMEOUT)
+                && record.nodes.keys().any(has_not_reported)
         };
         while self.controller.view().is_some_and(|view| is_awaited(&view.observed)) {
             tokio::time::sleep(NODES_AGAIN).await;
@@ -53,7 +53,7 @@ impl NodeBackend {
     /// Waits until the node's report lists a new snapshot. Later requests find snapshots in that report, which arrives after the node's
     /// answer.
     pub(crate) async fn await_snapshot(&self, node: NodeId, snapshot: SnapshotId) {
-        let until = Tick::now() + NODES_PATIENCE;
+        let until = Tick::now() + NODES_TIMEOUT;
         let is_listed = |observed: &Observed| {
             let storage = observed.nodes.get(&node).and_then(|seen| seen.report.storage.as_ref());
             storage.is_some_and(|storage| storage.snapshots.iter().any(|listed| listed.id == snapshot))
@@ -85,7 +85,7 @@ impl NodeBackend {
         Err(Rejected::Conflict { why })
     }
 
-    /// Places the members that a cluster needs to reach the spec's count. Each gets its own node and the lowest unused number.
+    /// PendingRollbacks the members that a cluster needs to reach the spec's count. Each gets its own node and the lowest unused number.
     pub(crate) async fn placed_more(
         &self,
         cluster: ClusterId,

@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 /// How often a pending rollback is checked while its fork is being built, which takes at least seconds.
-const LOOK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a pending rollback is checked while clients wait for the replacement.
-const SOON: Duration = Duration::from_millis(25);
+const CHECK_INTERVAL_SHORT: Duration = Duration::from_millis(25);
 /// A snapshot that expires within this time is refused, because its node may remove it before it learns of the rollback.
 const EXPIRES_SOON: Duration = Duration::from_secs(60);
 /// How many numbered names are tried for a cluster that the operator has not named.
@@ -79,38 +79,38 @@ impl NodeBackend {
             return Err(Rejected::Conflict { why: format!("no rollback of {name} is under way{undo}") });
         };
         let operation = place.operation;
-        self.change(taker.id, None, give_up(taker, operation, "it was cancelled".to_string())).await?;
+        self.change(taker.id, None, abandon(taker, operation, "it was cancelled".to_string())).await?;
         Ok(Accepted { operation, cluster })
     }
 
     /// Carries out pending rollbacks until `stop`. It acts only while this node is the controller.
-    pub async fn take_places(self, mut stop: watch::Receiver<bool>) {
+    pub async fn run_rollbacks(self, mut stop: watch::Receiver<bool>) {
         let mut record = self.consensus.watch_record();
         loop {
-            let wait = self.take_each_place().await;
+            let wait = self.advance_rollbacks().await;
             tokio::select! {
                 () = crate::stop::stopped(&mut stop) => return,
                 changed = record.wait_until(|record| record.has_pending_rollbacks()), if wait.is_none() => if changed.is_err() { return },
-                () = tokio::time::sleep(wait.unwrap_or(LOOK)), if wait.is_some() => {}
+                () = tokio::time::sleep(wait.unwrap_or(CHECK_INTERVAL)), if wait.is_some() => {}
             }
         }
     }
 
     /// Advances each pending rollback by one step. Returns the time until the next check, or `None` if no rollback is pending.
-    async fn take_each_place(&self) -> Option<Duration> {
+    async fn advance_rollbacks(&self) -> Option<Duration> {
         let record = self.consensus.record();
         let mut waits = BTreeMap::new();
         if !record.has_pending_rollbacks() {
-            self.places.set(waits);
+            self.rollbacks.set(waits);
             return None;
         }
-        let mut wait = LOOK;
+        let mut wait = CHECK_INTERVAL;
         if let Some(view) = self.controller.view() {
             for cluster in record.clusters.keys() {
-                let closed =
-                    is_between(&record, *cluster).then(|| self.places.closed_since(*cluster).unwrap_or_else(Tick::now));
+                let closed = are_clients_held(&record, *cluster)
+                    .then(|| self.rollbacks.closed_since(*cluster).unwrap_or_else(Tick::now));
                 if closed.is_some() {
-                    wait = SOON;
+                    wait = CHECK_INTERVAL_SHORT;
                 }
                 let proposed = match decide_rollback(&record, *cluster, &view.observed, &self.policy) {
                     None => continue,
@@ -122,7 +122,7 @@ impl NodeBackend {
                         let Some(held) = record.clusters.get(cluster).filter(|_| late) else { continue };
                         let Some(place) = &held.takes_place else { continue };
                         tracing::warn!(%cluster, why, "a rollback was abandoned");
-                        let change = give_up(held, place.operation, format!("it took too long: {why}"));
+                        let change = abandon(held, place.operation, format!("it took too long: {why}"));
                         let (cluster, revision) = (*cluster, held.revision);
                         Command::ChangeCluster { at: WallTime::now(), cluster, revision, change }
                     }
@@ -134,23 +134,23 @@ impl NodeBackend {
                     }
                 };
                 // Decide again soon, whatever the outcome of the proposal.
-                wait = SOON;
+                wait = CHECK_INTERVAL_SHORT;
                 if let Err(why) = self.propose(proposed).await {
                     tracing::warn!(%cluster, ?why, "a cluster cannot replace another one yet");
-                    wait = LOOK;
+                    wait = CHECK_INTERVAL;
                     let text = format!("the replacement of one cluster by another could not be recorded: {why}");
                     let finding = Finding::info("place_not_taken_yet", text).on_cluster(*cluster);
                     waits.insert(*cluster, Waits { finding, closed });
                 }
             }
         }
-        self.places.set(waits);
+        self.rollbacks.set(waits);
         Some(wait)
     }
 }
 
 /// Returns whether the cluster that `taker` replaces has already stopped accepting clients.
-fn is_between(record: &Record, taker: ClusterId) -> bool {
+fn are_clients_held(record: &Record, taker: ClusterId) -> bool {
     let of = |held: &ClusterRecord| held.takes_place.as_ref().map(|place| place.of);
     let of = record.clusters.get(&taker).and_then(of).and_then(|of| record.clusters.get(&of));
     of.is_some_and(|of| of.aside.is_some_and(|aside| aside.to == taker))
@@ -158,7 +158,7 @@ fn is_between(record: &Record, taker: ClusterId) -> bool {
 
 /// Returns the change that abandons a rollback and readmits the old cluster's clients. A new fork is deleted, but a cluster that was kept
 /// aside stays so.
-fn give_up(taker: &ClusterRecord, operation: OperationId, why: String) -> ClusterChange {
+fn abandon(taker: &ClusterRecord, operation: OperationId, why: String) -> ClusterChange {
     match taker.aside {
         Some(_) => ClusterChange::CancelPlace { operation, why },
         None => ClusterChange::RequestDelete { operation: OperationId::from_uuid(Uuid::now_v7()) },

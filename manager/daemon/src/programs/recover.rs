@@ -74,7 +74,7 @@ fn recover(
         at: WallTime::now(),
         recovery,
         node: identity.node,
-        by: who(),
+        by: user_and_host(),
         lost: lost.clone(),
         skips_events: true,
     };
@@ -122,7 +122,7 @@ fn join(
     start_anew(StoreAt::File(new.clone()), identity.node, identity.deployment, recovery)?;
     keep_copy(file, recovery)?;
     std::fs::rename(&new, file).context("cannot put the new store in place")?;
-    sync_folder(file)?;
+    sync_parent(file)?;
     println!("\nNext: systemctl start pgstead");
     println!("      (or, in the foreground: pgstead node run --config {})", args.config.display());
     Ok(())
@@ -217,16 +217,16 @@ fn keep_copy(file: &Path, recovery: RecoveryId) -> anyhow::Result<()> {
     let copy = file.with_extension(format!("before-{}", recovery.short()));
     std::fs::copy(file, &copy).with_context(|| format!("cannot save a copy at {}", copy.display()))?;
     std::fs::File::open(&copy)?.sync_all()?;
-    sync_folder(file)
+    sync_parent(file)
 }
 
-fn sync_folder(file: &Path) -> anyhow::Result<()> {
-    let folder = file.parent().context("the store has no parent directory")?;
-    std::fs::File::open(folder)?.sync_all().context("cannot sync the record's directory")
+fn sync_parent(file: &Path) -> anyhow::Result<()> {
+    let dir = file.parent().context("the store has no parent directory")?;
+    std::fs::File::open(dir)?.sync_all().context("cannot sync the record's directory")
 }
 
 /// Returns the user and host that run this command, for the audit event in the record.
-fn who() -> String {
+fn user_and_host() -> String {
     let user = std::env::var("SUDO_USER").or_else(|_| std::env::var("USER")).unwrap_or_else(|_| "somebody".to_string());
     let host = std::fs::read_to_string("/etc/hostname").unwrap_or_default();
     let text: String = format!("{user}@{}", host.trim()).chars().filter(|letter| !letter.is_control()).collect();

@@ -4,7 +4,7 @@
 use crate::host::config::{NodeConfig, PoolConfig, PoolDriver};
 use anyhow::{Context, bail};
 use clap::Args;
-use pgstead_volumes::KeyFolder;
+use pgstead_volumes::KeyDirectory;
 use std::path::PathBuf;
 
 #[derive(Args)]
@@ -20,7 +20,7 @@ pub struct RotateKey {
 pub fn run(asked: &RotateKey) -> anyhow::Result<()> {
     let config = NodeConfig::load(&asked.config)?;
     let pool = chosen(&config.pool, asked.pool.as_deref())?;
-    let keys = KeyFolder::new(&pool.key_dir(&config.data_dir));
+    let keys = KeyDirectory::new(&pool.key_dir(&config.data_dir));
     if keys.all().context("the existing keys cannot be used")?.is_empty() {
         bail!(
             "there is no key in {}, so there is none to rotate; with `encrypt = true` the daemon makes the first \

@@ -3,15 +3,15 @@
 use super::findings::findings;
 use super::metadata_backups::Contents;
 use super::orphans::orphans;
-use super::snapshots::{due, expired, told};
-use super::{Copying, Seen, Storage, trouble_before_a_look};
+use super::snapshots::{due, expired, to_seen};
+use super::{Copying, Seen, Storage, trouble_before_first_check};
 use pgstead_types::record::Record;
 use pgstead_types::report::PostgresSeen;
 use pgstead_types::storage::{
     ORPHANS_MAX, Orphan, PoolSeen, PoolState, SNAPSHOTS_REPORTED_MAX, SnapshotSeen, StorageSeen,
 };
 use pgstead_types::{Bytes, Finding, SnapshotId, Tick, Trouble, VolumeId, WallTime};
-use pgstead_volumes::{Capability, Look, Support, VolumeError};
+use pgstead_volumes::{Capability, PoolReport, Support, VolumeError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,23 +19,23 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// How often a pool is checked. A check runs one or two LVM commands, and a pool takes at least minutes to fill up.
-const LOOK: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay before a failed scheduled snapshot is tried again. In a directory pool, each attempt may cost a full copy.
 const TAKE_AGAIN: Duration = Duration::from_secs(60);
 /// The shorter interval for a pool that is filling up, or that has a new orphan candidate which may soon get a member or be removed.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL_SHORT: Duration = Duration::from_secs(2);
 
 impl Storage {
     /// Returns the pool's free space as of the last check.
     pub fn free(&self) -> Option<Bytes> {
-        self.held().storage.as_ref().map(|seen| seen.pool.free)
+        self.state().storage.as_ref().map(|seen| seen.pool.free)
     }
 
     /// Returns the trouble that a full pool causes for a member in it. Before the first check, a leader keeps its current restrictions.
     pub fn trouble(&self, of: &PostgresSeen) -> Option<Trouble> {
-        let brimming = match (self.held().fullness.level, of) {
+        let brimming = match (self.state().fullness.level, of) {
             (Some(level), _) => level?,
-            (None, of) => return trouble_before_a_look(of),
+            (None, of) => return trouble_before_first_check(of),
         };
         Some(Trouble::PoolFull { brimming })
     }
@@ -54,11 +54,11 @@ impl Storage {
             copies_at_once: false,
             state: PoolState::Fine,
         };
-        self.held().storage_or(unseen)
+        self.state().storage_or(unseen)
     }
 
     pub fn findings(&self) -> Vec<Finding> {
-        let seen = self.held().clone();
+        let seen = self.state().clone();
         let found = seen.storage.iter().flat_map(findings);
         let not_backed_up = seen.backups.finding(&self.pool, Tick::now());
         let keys = seen.keys.findings(&self.pool);
@@ -93,25 +93,25 @@ impl Storage {
         let mut take_from = Tick::now();
         // Metadata backups run as a separate task, because reading a large pool's metadata is slow.
         let mut backing_up: Option<JoinHandle<()>> = None;
-        let mut tending_keys: Option<JoinHandle<()>> = None;
+        let mut maintaining_keys: Option<JoinHandle<()>> = None;
         loop {
             // Note a running snapshot task before the check. The check may miss its snapshot, which would then seem due again.
             let takes = taking.as_ref().is_some_and(|taking| !taking.is_finished());
-            let begun = self.held().look;
-            let found = match self.look_once(&mut candidates).await {
+            let begun = self.state().look;
+            let found = match self.check_once(&mut candidates).await {
                 Ok((storage, contents)) => {
-                    self.tend_keys_when_due(&mut tending_keys);
+                    self.maintain_keys_when_due(&mut maintaining_keys);
                     let now = WallTime::now();
                     let (orphans, mut expired) = (storage.orphans.clone(), expired(&storage.snapshots, now));
-                    expired.extend(self.kept_in_vain(&storage, now));
+                    expired.extend(self.removable_rewind_snapshots(&storage, now));
                     let mut due = due(&self.consensus.record(), self.consensus.node(), &storage.snapshots, now);
                     // Keep only this pool's volumes. The other due snapshots belong to other pools of this node.
                     due.retain(|due| contents.has(due.volume));
                     self.back_up_when_due(contents, &mut backing_up);
                     {
-                        let mut seen = self.held();
+                        let mut seen = self.state();
                         seen.fullness.note(&storage.pool.state, Tick::now());
-                        seen.note_look(begun, storage);
+                        seen.note_check(begun, storage);
                         if due.is_empty() {
                             seen.not_taken.clear();
                         }
@@ -119,7 +119,7 @@ impl Storage {
                     if !due.is_empty() && !takes && Tick::now() >= take_from {
                         take_from = Tick::now() + TAKE_AGAIN;
                         let storage = self.clone();
-                        taking = Some(tokio::spawn(async move { storage.take_what_is_due(due, now).await }));
+                        taking = Some(tokio::spawn(async move { storage.take_scheduled(due, now).await }));
                     }
                     if !(orphans.is_empty() && expired.is_empty())
                         && clearing.as_ref().is_none_or(JoinHandle::is_finished)
@@ -132,7 +132,7 @@ impl Storage {
                 Err(error) => {
                     let why = crate::error_chain::chain(&error);
                     tracing::warn!(pool = %self.pool, %why, "cannot check the pool");
-                    let mut seen = self.held();
+                    let mut seen = self.state();
                     if seen.failed.is_none() {
                         seen.look += 1;
                     }
@@ -140,16 +140,17 @@ impl Storage {
                     false
                 }
             };
-            let told = self.held().storage.as_ref().map_or(0, |seen| seen.orphans.len());
+            let told = self.state().storage.as_ref().map_or(0, |seen| seen.orphans.len());
             let filling = {
-                let seen = self.held();
+                let seen = self.state();
                 let fine = |storage: &StorageSeen| storage.pool.state == PoolState::Fine;
                 !seen.storage.as_ref().is_none_or(fine) || seen.fullness.level.flatten().is_some()
             };
-            let wait = if found && (candidates.len() > told || filling) { LOOK_AGAIN } else { LOOK };
+            let wait =
+                if found && (candidates.len() > told || filling) { CHECK_INTERVAL_SHORT } else { CHECK_INTERVAL };
             tokio::select! {
                 () = crate::stop::stopped(&mut stop) => {
-                    for task in clearing.into_iter().chain(taking).chain(backing_up).chain(tending_keys) {
+                    for task in clearing.into_iter().chain(taking).chain(backing_up).chain(maintaining_keys) {
                         task.abort();
                     }
                     return;
@@ -162,17 +163,17 @@ impl Storage {
 
     /// Checks the pool once. An orphan is reported only if the previous check found it too. `candidates` carries the orphans between
     /// checks.
-    async fn look_once(
+    async fn check_once(
         &self,
         candidates: &mut BTreeSet<(VolumeId, String)>,
     ) -> Result<(StorageSeen, Contents), VolumeError> {
-        let mut look = self.volumes.look().await?;
-        if look.wants_room {
-            match self.volumes.relieve().await {
+        let mut look = self.volumes.report().await?;
+        if look.needs_extension {
+            match self.volumes.extend_pool().await {
                 Ok(None) => {}
                 Ok(Some(now)) => {
                     tracing::info!(pool = %self.pool, %now, "the pool has grown");
-                    look = self.volumes.look().await?;
+                    look = self.volumes.report().await?;
                 }
                 Err(error) => {
                     let why = crate::error_chain::chain(&error);
@@ -180,7 +181,7 @@ impl Storage {
                 }
             }
         }
-        let Look { usage, inventory, snapshots, .. } = look;
+        let PoolReport { usage, inventory, snapshots, .. } = look;
         // Read the record after the inventory, so that the record knows every volume that was created for it.
         let mut orphans = match self.known() {
             Some(record) => {
@@ -191,10 +192,10 @@ impl Storage {
                 orphans
             }
             // The record may be outdated, so keep the previous list of orphans.
-            None => self.held().storage.as_ref().map(|seen| seen.orphans.clone()).unwrap_or_default(),
+            None => self.state().storage.as_ref().map(|seen| seen.orphans.clone()).unwrap_or_default(),
         };
         orphans.truncate(ORPHANS_MAX);
-        let mut snapshots: Vec<SnapshotSeen> = snapshots.into_iter().map(told).collect();
+        let mut snapshots: Vec<SnapshotSeen> = snapshots.into_iter().map(to_seen).collect();
         let contents = Contents::new(usage.total, &inventory, &snapshots);
         snapshots.drain(..snapshots.len().saturating_sub(SNAPSHOTS_REPORTED_MAX));
         let pool = PoolSeen {
@@ -255,7 +256,7 @@ impl Storage {
 
     /// Updates the observed state after a change, so that it is visible before the next check confirms it.
     pub(super) fn change_seen(&self, change: impl FnOnce(&mut StorageSeen)) {
-        let mut seen = self.held();
+        let mut seen = self.state();
         if let Some(storage) = &mut seen.storage {
             change(storage);
             seen.look += 1;
@@ -264,7 +265,7 @@ impl Storage {
         self.news.notify_one();
     }
 
-    pub(super) fn held(&self) -> std::sync::MutexGuard<'_, Seen> {
+    pub(super) fn state(&self) -> std::sync::MutexGuard<'_, Seen> {
         self.seen.lock().expect("nothing panics while it holds what was seen")
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// How often the keys are checked. Each check runs LVM's `lvs`.
 const EVERY: Duration = Duration::from_secs(60);
 /// The most errors that key rotation reports. Volumes that are being created or removed change from minute to minute anyway.
-pub(super) const FAILS_TOLD: usize = 5;
+pub(super) const ERRORS_REPORTED_MAX: usize = 5;
 /// A bound on the rotations in one run, so that the loop always ends. A pool has fewer volumes and snapshots than this.
 pub(super) const ROUNDS_MAX: usize = 10_000;
 
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_keys_is_told_of_until_the_old_one_is_not_needed() {
+    fn a_key_rotation_is_reported_until_the_old_key_is_unneeded() {
         let seen = Seen { encrypted: 3, newest: Some(2), ..Seen::default() };
         assert_eq!(codes(Seen::default()), Vec::<String>::new());
         assert_eq!(codes(seen.clone()), Vec::<String>::new());
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_looked_at_every_minute() {
+    fn keys_are_checked_every_minute() {
         let at = |seconds: u64| Tick::from_millis(seconds * 1000);
         assert!(Keys::default().is_due(at(0)));
         let keys = Keys { tried: Some(at(0)), seen: Seen::default() };

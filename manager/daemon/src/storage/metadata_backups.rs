@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn one_is_made_at_once_soon_after_a_change_and_daily() {
+    fn a_backup_is_due_at_first_then_after_a_change_and_daily() {
         let mut backups = Backups::default();
         assert!(!backups.is_due(&contents(0), at(0)), "there is nothing in the pool");
         assert!(backups.is_due(&contents(1), at(0)));
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_tried_again_and_told_of_when_it_lasts() {
+    fn a_failed_backup_is_retried_and_reported_after_an_hour() {
         let mut backups = Backups::default();
         backups.note(contents(0), Err("no program".into()), at(0));
         assert!(!backups.is_due(&contents(0), at(299)) && backups.is_due(&contents(0), at(300)));

@@ -13,7 +13,7 @@ mod upkeep;
 
 use key_rotation::Keys;
 pub use orphans::RemoveError;
-pub use pool_opening::LateDriver;
+pub use pool_opening::OpeningDriver;
 pub use pools::Pools;
 pub use snapshots::SnapshotRequest;
 
@@ -77,7 +77,7 @@ pub struct Seen {
 impl Seen {
     /// Stores the result of a check. `begun` is the update count at its start. If the count has changed, the newer snapshots and orphans
     /// stay.
-    fn note_look(&mut self, begun: u64, mut found: StorageSeen) {
+    fn note_check(&mut self, begun: u64, mut found: StorageSeen) {
         if let Some(newer) = self.storage.take().filter(|_| self.look != begun) {
             (found.snapshots, found.orphans) = (newer.snapshots, newer.orphans);
         }
@@ -124,7 +124,7 @@ impl Fullness {
 }
 
 /// Before the first check of a pool, a leader keeps its current restrictions for a full pool.
-fn trouble_before_a_look(of: &PostgresSeen) -> Option<Trouble> {
+fn trouble_before_first_check(of: &PostgresSeen) -> Option<Trouble> {
     let PostgresSeen::Primary(primary) = of else { return None };
     primary.read_only.then_some(Trouble::PoolFull { brimming: primary.access == ClientAccess::Holding })
 }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_that_cannot_be_looked_at_any_more_is_not_told_of_as_fine() {
+    fn a_pool_whose_check_fails_is_reported_as_unhealthy() {
         let seen =
             StorageSeen { pool: pool(PoolState::Fine), others: Vec::new(), orphans: Vec::new(), snapshots: Vec::new() };
         let mut all = Seen { storage: Some(seen.clone()), ..Seen::default() };
@@ -209,14 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn a_look_does_not_undo_what_was_changed_while_it_ran() {
+    fn a_check_does_not_undo_changes_made_while_it_ran() {
         let orphans = orphans(&Record::default(), NodeId::from_u128(1), &inventory());
         let before = StorageSeen { pool: pool(PoolState::Fine), others: Vec::new(), orphans, snapshots: Vec::new() };
         let removed = StorageSeen { orphans: Vec::new(), ..before.clone() };
         let mut seen = Seen { look: 2, storage: Some(removed.clone()), ..Seen::default() };
-        seen.note_look(1, before.clone());
+        seen.note_check(1, before.clone());
         assert_eq!(seen.storage, Some(removed));
-        seen.note_look(seen.look, before.clone());
+        seen.note_check(seen.look, before.clone());
         assert_eq!(seen.storage, Some(before));
     }
 
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_the_record_does_not_have_is_told_of_but_what_is_being_made() {
+    fn every_unrecorded_volume_is_an_orphan_unless_it_is_unfinished() {
         let all = orphans(&Record::default(), NodeId::from_u128(1), &inventory());
         let ids: Vec<VolumeId> = all.iter().map(|orphan| orphan.id).collect();
         assert_eq!(ids, [10, 11, 30].map(VolumeId::from_u128));

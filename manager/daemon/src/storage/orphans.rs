@@ -125,8 +125,8 @@ fn set_aside_tags(inventory: &Inventory, orphan: &Orphan) -> Option<Option<Volum
     }
 }
 
-fn is_empty(folder: &Path) -> bool {
-    std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none())
+fn is_empty(dir: &Path) -> bool {
+    std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 /// Returns the pool's volumes that belong to no member that the record has on this node.

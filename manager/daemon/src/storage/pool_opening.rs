@@ -6,9 +6,9 @@ use crate::host::config::Pool;
 use async_trait::async_trait;
 use pgstead_types::{Bytes, SnapshotId, Tick, VolumeId};
 use pgstead_volumes::{
-    BackedUp, Capability, Creation, DirDriver, Extension, Forking, Inventory, KeysSeen, Look, LvmDriver, NewSnapshot,
-    NewVolume, Part, Removal, Removed, Snapshot, Snapshotted, Support, Usage, Volume, VolumeDriver, VolumeError,
-    VolumeTags,
+    BackedUp, Capability, Creation, DirDriver, Extension, Forking, Inventory, KeyStatus, LvmDriver, NewSnapshot,
+    NewVolume, Part, PoolReport, Removal, Removed, Snapshot, Snapshotted, Support, Usage, Volume, VolumeDriver,
+    VolumeError, VolumeTags,
 };
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 const AGAIN: Duration = Duration::from_secs(10);
 /// How long a call waits for the pool to open, which normally takes a second. It is short, because a search for a volume asks every pool.
-const PATIENCE: Duration = Duration::from_secs(2);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Opens the configured driver of a pool.
 async fn open(pool: Pool) -> anyhow::Result<Arc<dyn VolumeDriver>> {
@@ -36,14 +36,14 @@ enum Attempt {
 
 /// A driver that opens its pool in the background, and then forwards all calls to the real driver. All clones share the pool.
 #[derive(Clone, Debug)]
-pub struct LateDriver {
+pub struct OpeningDriver {
     name: String,
     pool: Pool,
     last: Arc<watch::Sender<Attempt>>,
     opened: Arc<OnceLock<Arc<dyn VolumeDriver>>>,
 }
 
-impl LateDriver {
+impl OpeningDriver {
     /// Starts opening the pool in the background.
     pub fn begin(name: &str, pool: Pool) -> Self {
         let late = Self::new(name, &pool);
@@ -100,7 +100,7 @@ impl LateDriver {
         if self.last.send_if_modified(begins) {
             self.attempt(open(self.pool.clone()));
         }
-        let outcome = self.outcome(PATIENCE).await;
+        let outcome = self.outcome(OPEN_TIMEOUT).await;
         let closed = || {
             let why = match (outcome, &*self.last.borrow()) {
                 (Some(Err(why)), _) => why,
@@ -118,7 +118,7 @@ impl LateDriver {
 }
 
 #[async_trait]
-impl VolumeDriver for LateDriver {
+impl VolumeDriver for OpeningDriver {
     fn name(&self) -> &'static str {
         match self.pool {
             Pool::Dir(_) => "dir",
@@ -167,20 +167,20 @@ impl VolumeDriver for LateDriver {
     async fn remove_snapshot(&self, id: SnapshotId) -> Result<bool, VolumeError> {
         self.driver().await?.remove_snapshot(id).await
     }
-    async fn relieve(&self) -> Result<Option<String>, VolumeError> {
-        self.driver().await?.relieve().await
+    async fn extend_pool(&self) -> Result<Option<String>, VolumeError> {
+        self.driver().await?.extend_pool().await
     }
     async fn back_up(&self, to: &Path) -> Result<BackedUp, VolumeError> {
         self.driver().await?.back_up(to).await
     }
-    async fn tend_keys(&self, headers: &Path) -> Result<KeysSeen, VolumeError> {
-        self.driver().await?.tend_keys(headers).await
+    async fn maintain_keys(&self, headers: &Path) -> Result<KeyStatus, VolumeError> {
+        self.driver().await?.maintain_keys(headers).await
     }
     async fn usage(&self) -> Result<Usage, VolumeError> {
         self.driver().await?.usage().await
     }
-    async fn look(&self) -> Result<Look, VolumeError> {
-        self.driver().await?.look().await
+    async fn report(&self) -> Result<PoolReport, VolumeError> {
+        self.driver().await?.report().await
     }
 }
 
@@ -191,11 +191,11 @@ mod tests {
     use tokio::sync::oneshot;
 
     #[tokio::test]
-    async fn nobody_waits_for_a_pool_that_takes_long_to_open() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("pool");
+    async fn calls_fail_while_a_pool_is_still_opening() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("pool");
         let pool = Pool::Dir(DirConfig::new(&path));
-        let late = LateDriver::new("nvme", &pool);
+        let late = OpeningDriver::new("nvme", &pool);
         // Simulate LVM's check: the pool opens only when the test sends `done`.
         let (done, checked) = oneshot::channel::<()>();
         late.attempt(async move {
@@ -214,7 +214,7 @@ mod tests {
     #[tokio::test]
     async fn a_pool_that_cannot_be_opened_says_why() {
         let pool = Pool::Dir(DirConfig::new("/proc/none"));
-        let late = LateDriver::begin("slow", pool);
+        let late = OpeningDriver::begin("slow", pool);
         let Some(Err(why)) = late.outcome(Duration::from_secs(60)).await else { panic!("it was opened") };
         let said = late.usage().await.unwrap_err().to_string();
         assert!(said.contains(&why) && said.contains("slow"), "{said}");

@@ -57,21 +57,21 @@ impl Pools {
             return Ok(Some(home));
         }
         let (mut found, mut failed) = (BTreeMap::<VolumeId, BTreeSet<usize>>::new(), None);
-        for (place, pool) in self.pools.iter().enumerate() {
+        for (index, pool) in self.pools.iter().enumerate() {
             match pool.volumes.list().await {
                 Ok(held) => {
                     let unreadable = |kind: &StrayKind| matches!(kind, StrayKind::Unreadable { .. });
                     let strays = held.strays.iter().filter(|stray| unreadable(&stray.kind)).map(|stray| stray.id);
                     for id in held.volumes.iter().map(|volume| volume.id).chain(strays) {
-                        found.entry(id).or_default().insert(place);
+                        found.entry(id).or_default().insert(index);
                     }
                 }
                 Err(error) => failed = failed.or(Some(error)),
             }
         }
-        if let Some(twice) = found.get(&id).filter(|places| places.len() > 1) {
+        if let Some(twice) = found.get(&id).filter(|indexes| indexes.len() > 1) {
             let names: Vec<&str> =
-                twice.iter().filter_map(|place| Some(self.pools.get(*place)?.pool.as_str())).collect();
+                twice.iter().filter_map(|index| Some(self.pools.get(*index)?.pool.as_str())).collect();
             let why = format!(
                 "it exists in the pools {}, but only one copy can hold its member's writes; remove the other copy \
                  on the host",
@@ -80,8 +80,8 @@ impl Pools {
             return Err(VolumeError::Unusable { id, why });
         }
         let mut homes = self.homes();
-        let once = found.iter().filter(|(_, places)| places.len() == 1);
-        homes.extend(once.filter_map(|(id, places)| Some((*id, *places.first()?))));
+        let once = found.iter().filter(|(_, indexes)| indexes.len() == 1);
+        homes.extend(once.filter_map(|(id, indexes)| Some((*id, *indexes.first()?))));
         let home = homes.get(&id).copied();
         drop(homes);
         match (home.and_then(|home| self.pools.get(home)), failed) {
@@ -180,7 +180,7 @@ impl Pools {
     }
 
     /// Returns whether the pool of this volume supports separate WAL volumes.
-    pub fn keeps_log_apart(&self, id: VolumeId) -> Support {
+    pub fn wal_volume_support(&self, id: VolumeId) -> Support {
         let support = |home: &Storage| home.volumes.support(Capability::WalPart);
         self.home(id).map_or(Support::Offered, support)
     }
@@ -194,7 +194,7 @@ impl Pools {
     pub fn trouble(&self, volume: VolumeId, of: &PostgresSeen) -> Option<Trouble> {
         match self.home(volume) {
             Some(home) => home.trouble(of),
-            None => super::trouble_before_a_look(of),
+            None => super::trouble_before_first_check(of),
         }
     }
 
@@ -259,7 +259,7 @@ impl Pools {
 
     /// Returns the pools' total update count, and their state if that count is higher than the given one.
     pub fn seen_since(&self, look: u64) -> (u64, Option<StorageSeen>) {
-        let all = self.pools.iter().map(|pool| pool.held().look).sum();
+        let all = self.pools.iter().map(|pool| pool.state().look).sum();
         (all, self.seen().filter(|_| all > look))
     }
 

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 /// How long the snapshot from before a rewind is kept, so that an operator can inspect the discarded commits.
 const KEPT_BEFORE_REWIND: Duration = Duration::from_secs(24 * 3600);
-const KEPT_OF_A_VOLUME: usize = 2;
+const REWIND_SNAPSHOTS_PER_VOLUME: usize = 2;
 const FAILED_COPIES_KEPT: usize = 100;
 /// Attempts to get matching snapshots of data and WAL. Each takes under a second, and checkpoints that remove WAL do not come that often.
 const TRIES: usize = 5;
@@ -46,11 +46,11 @@ pub enum SnapshotError {
 }
 
 /// Clears the progress of a snapshot copy when dropped, however the copy ended.
-struct ToldOf<'a>(&'a Storage);
+struct CopyProgressGuard<'a>(&'a Storage);
 
-impl Drop for ToldOf<'_> {
+impl Drop for CopyProgressGuard<'_> {
     fn drop(&mut self) {
-        self.0.held().copying = None;
+        self.0.state().copying = None;
     }
 }
 
@@ -66,13 +66,13 @@ impl Storage {
         let new = NewSnapshot { id, of, why: SnapshotWhy::Rewind, expires };
         // Spawn the work, because the member's task may be cancelled, which would leave half a snapshot.
         let (storage, whose) = (self.clone(), member.id);
-        let taken = tokio::spawn(async move { storage.fitting(new, whose).await });
+        let taken = tokio::spawn(async move { storage.take_with_matching_wal(new, whose).await });
         match taken.await.map_err(|error| SnapshotError::Refused(error.to_string()))?? {
             Snapshotted::Made(snapshot) | Snapshotted::AlreadyThere(snapshot) => {
                 tracing::info!(snapshot = %id, volume = %of, "took a snapshot before a rewind");
                 self.change_seen(|seen| {
                     seen.snapshots.retain(|held| held.id != id);
-                    seen.snapshots.push(told(snapshot));
+                    seen.snapshots.push(to_seen(snapshot));
                 });
                 Ok(())
             }
@@ -85,7 +85,7 @@ impl Storage {
 
     /// Records whether a volume's member streams or leads again. The snapshots from before its rewinds may then be removed.
     pub fn note_settled(&self, of: VolumeId, settled: bool) {
-        let mut seen = self.held();
+        let mut seen = self.state();
         match settled {
             true => _ = seen.settled.insert(of),
             false => _ = seen.settled.remove(&of),
@@ -94,25 +94,25 @@ impl Storage {
 
     /// Returns the snapshots from before rewinds that can be removed. A healthy member's snapshot goes when it expires, when newer ones
     /// exist, or when the pool is nearly full. Any other goes only if the pool is full and other members have the cluster's data.
-    pub(super) fn kept_in_vain(&self, storage: &StorageSeen, now: WallTime) -> Vec<SnapshotId> {
-        let settled = self.held().settled.clone();
+    pub(super) fn removable_rewind_snapshots(&self, storage: &StorageSeen, now: WallTime) -> Vec<SnapshotId> {
+        let settled = self.state().settled.clone();
         let record = self.consensus.record();
         let crowded = !matches!(storage.pool.state, PoolState::Fine | PoolState::Unwell { .. });
         let full = matches!(storage.pool.state, PoolState::Full { .. } | PoolState::Brimming { .. });
         let rewound = || storage.snapshots.iter().filter(|held| held.why == SnapshotWhy::Rewind);
         let goes = |held: &&SnapshotSeen| {
             let newer = rewound().filter(|other| other.volume == held.volume && other.id > held.id).count();
-            let over = crowded || newer >= KEPT_OF_A_VOLUME || held.expires.is_some_and(|at| at <= now);
+            let over = crowded || newer >= REWIND_SNAPSHOTS_PER_VOLUME || held.expires.is_some_and(|at| at <= now);
             match settled.contains(&held.volume) {
                 true => over,
-                false => full && record.clusters.get(&held.cluster).is_some_and(others_have_it),
+                false => full && record.clusters.get(&held.cluster).is_some_and(other_members_have_the_data),
             }
         };
         rewound().filter(goes).map(|held| held.id).collect()
     }
 
     /// Takes the scheduled snapshots of the leaders on this node. A new leader has no snapshot of its own, so its first is due at once.
-    pub(super) async fn take_what_is_due(&self, all: Vec<Due>, now: WallTime) {
+    pub(super) async fn take_scheduled(&self, all: Vec<Due>, now: WallTime) {
         let mut not_taken = Vec::new();
         for due in all {
             let new = NewSnapshot {
@@ -126,7 +126,7 @@ impl Storage {
                 Err(why) => not_taken.push((due.cluster, due.member, crate::error_chain::chain(&why))),
             }
         }
-        self.held().not_taken = not_taken;
+        self.state().not_taken = not_taken;
         self.news.notify_one();
     }
 
@@ -172,7 +172,7 @@ impl Storage {
             let _turn = storage.copy_turn().await;
             storage.take_at_rest(new, tags).await
         });
-        let taken = told(taken.await.map_err(|error| SnapshotError::Refused(error.to_string()))??);
+        let taken = to_seen(taken.await.map_err(|error| SnapshotError::Refused(error.to_string()))??);
         self.change_seen(|seen| {
             seen.snapshots.retain(|held| held.id != taken.id);
             seen.snapshots.push(taken.clone());
@@ -187,8 +187,8 @@ impl Storage {
             Snapshotted::ToCheck(_) => Ok(self.volumes.finish_snapshot(id).await?),
             Snapshotted::ToFill(ToFill { from, into }) => {
                 let free = self.volumes.usage().await?.free;
-                let _told = ToldOf(self);
-                let progress = |percent| self.tell_of_copy(whose.cluster, whose.member, percent);
+                let _progress_guard = CopyProgressGuard(self);
+                let progress = |percent| self.report_copy_progress(whose.cluster, whose.member, percent);
                 if let Err(error) = pgstead_replication::copy_directory(&from, &into, free, &progress).await {
                     self.volumes.remove_snapshot(id).await?;
                     return Err(SnapshotError::Refused(format!(
@@ -203,8 +203,8 @@ impl Storage {
         }
     }
 
-    fn tell_of_copy(&self, cluster: ClusterId, member: MemberId, percent: u8) {
-        self.held().copying = Some(Copying { cluster, member, percent });
+    fn report_copy_progress(&self, cluster: ClusterId, member: MemberId, percent: u8) {
+        self.state().copying = Some(Copying { cluster, member, percent });
     }
 
     /// Waits for the lock that allows one copy of a whole volume at a time.
@@ -218,7 +218,7 @@ impl Storage {
         let taken = tokio::spawn(async move {
             let (id, turn) = (new.id, storage.copy_turn().await);
             // A repeated request gets the result of the first. A failed copy is not started again for a caller that missed the error.
-            if let Some(why) = storage.held().failed_copies.get(&id) {
+            if let Some(why) = storage.state().failed_copies.get(&id) {
                 return Err(SnapshotError::Refused(why.clone()));
             }
             let taken = storage.take(new, member).await;
@@ -230,7 +230,7 @@ impl Storage {
 
     /// Takes a snapshot whose WAL covers its data. A separate WAL volume is snapshotted after the data, and a checkpoint in between may
     /// remove WAL that the data needs. Such a snapshot is discarded and taken again.
-    async fn fitting(&self, new: NewSnapshot, member: MemberId) -> Result<Snapshotted, SnapshotError> {
+    async fn take_with_matching_wal(&self, new: NewSnapshot, member: MemberId) -> Result<Snapshotted, SnapshotError> {
         for _ in 0..TRIES {
             let needed = self.instances.wal_needed(member).await.map_err(SnapshotError::Refused)?;
             let taken = match self.volumes.snapshot(new.clone()).await? {
@@ -258,9 +258,9 @@ impl Storage {
         let (id, of) = (new.id, new.of);
         let taken = |snapshot: Snapshot| {
             tracing::info!(snapshot = %snapshot.id, volume = %snapshot.of, why = %snapshot.why, "took a snapshot");
-            Ok(told(snapshot))
+            Ok(to_seen(snapshot))
         };
-        match self.fitting(new, member).await? {
+        match self.take_with_matching_wal(new, member).await? {
             Snapshotted::Made(snapshot) | Snapshotted::ToCheck(snapshot) => taken(snapshot),
             // The driver cannot snapshot a volume in use, so copy the running Postgres into the snapshot's directory.
             Snapshotted::ToFill(ToFill { into, .. }) => {
@@ -273,10 +273,10 @@ impl Storage {
                     .find(|held| held.members.contains_key(&member))
                     .map(|held| held.id);
                 let copied = {
-                    let _told = ToldOf(self);
+                    let _progress_guard = CopyProgressGuard(self);
                     let progress = |percent| {
                         if let Some(cluster) = cluster {
-                            self.tell_of_copy(cluster, member, percent)
+                            self.report_copy_progress(cluster, member, percent)
                         }
                     };
                     self.instances.copy_running(member, &into, free, &progress).await
@@ -290,7 +290,7 @@ impl Storage {
                     Err(why) => {
                         self.volumes.remove_snapshot(id).await?;
                         let why = format!("its data cannot be copied: {why}");
-                        let failed = &mut self.held().failed_copies;
+                        let failed = &mut self.state().failed_copies;
                         failed.insert(id, why.clone());
                         if failed.len() > FAILED_COPIES_KEPT {
                             failed.pop_first();
@@ -302,7 +302,7 @@ impl Storage {
             Snapshotted::AlreadyThere(snapshot) if snapshot.of != of => Err(SnapshotError::Refused(format!(
                 "snapshot {id} is there already and belongs to another volume; expected a new id"
             ))),
-            Snapshotted::AlreadyThere(snapshot) => Ok(told(snapshot)),
+            Snapshotted::AlreadyThere(snapshot) => Ok(to_seen(snapshot)),
             Snapshotted::NotThere => Err(SnapshotError::Refused("the member has no volume yet".into())),
             Snapshotted::Refused(why) => Err(SnapshotError::Refused(why.to_string())),
         }
@@ -382,7 +382,7 @@ pub(super) fn due(record: &Record, node: NodeId, taken: &[SnapshotSeen], now: Wa
 }
 
 /// Returns whether other members have the cluster's data: the leader is confirmed, and has not fallen back to committing without a standby.
-fn others_have_it(cluster: &ClusterRecord) -> bool {
+fn other_members_have_the_data(cluster: &ClusterRecord) -> bool {
     let alone = |config: &EpochConfig| config.commits_without_standby() && !config.asynchronous;
     cluster.is_confirmed() && cluster.config().is_some_and(|config| !alone(config))
 }
@@ -392,7 +392,7 @@ fn is_time(taken: impl Iterator<Item = WallTime>, every: Duration, now: WallTime
     taken.filter(|at| *at <= now).max().is_none_or(|last| last.plus(every) <= now)
 }
 
-pub(super) fn told(snapshot: Snapshot) -> SnapshotSeen {
+pub(super) fn to_seen(snapshot: Snapshot) -> SnapshotSeen {
     let Snapshot { id, of, tags, why, created, expires, size } = snapshot;
     SnapshotSeen { id, volume: of, cluster: tags.cluster, member: tags.member, why, created, expires, size }
 }

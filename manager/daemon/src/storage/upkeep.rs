@@ -1,7 +1,7 @@
 //! Starts the backups of a pool's metadata and the key rotation of its volumes when they are due.
 
 use super::Storage;
-use super::key_rotation::{FAILS_TOLD, ROUNDS_MAX, Seen};
+use super::key_rotation::{ERRORS_REPORTED_MAX, ROUNDS_MAX, Seen};
 use super::metadata_backups::Contents;
 use pgstead_types::Tick;
 use pgstead_volumes::BackedUp;
@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 impl Storage {
     pub(super) fn back_up_when_due(&self, contents: Contents, task: &mut Option<JoinHandle<()>>) {
         let runs = task.as_ref().is_some_and(|task| !task.is_finished());
-        if !runs && self.held().backups.is_due(&contents, Tick::now()) {
+        if !runs && self.state().backups.is_due(&contents, Tick::now()) {
             let storage = self.clone();
             *task = Some(tokio::spawn(async move { storage.back_up(contents).await }));
         }
@@ -26,26 +26,26 @@ impl Storage {
             }
             Err(why) => tracing::warn!(pool = %self.pool, %why, "cannot back up the pool's metadata"),
         }
-        self.held().backups.note(of, outcome.map(drop), Tick::now());
+        self.state().backups.note(of, outcome.map(drop), Tick::now());
     }
 }
 
 impl Storage {
-    pub(super) fn tend_keys_when_due(&self, task: &mut Option<JoinHandle<()>>) {
+    pub(super) fn maintain_keys_when_due(&self, task: &mut Option<JoinHandle<()>>) {
         let runs = task.as_ref().is_some_and(|task| !task.is_finished());
-        if !runs && self.held().keys.is_due(Tick::now()) {
-            self.held().keys.tried = Some(Tick::now());
+        if !runs && self.state().keys.is_due(Tick::now()) {
+            self.state().keys.tried = Some(Tick::now());
             let storage = self.clone();
-            *task = Some(tokio::spawn(async move { storage.tend_keys().await }));
+            *task = Some(tokio::spawn(async move { storage.maintain_keys().await }));
         }
     }
 
-    async fn tend_keys(&self) {
+    async fn maintain_keys(&self) {
         let headers = self.backups.join("headers");
         for _ in 0..ROUNDS_MAX {
-            let (seen, goes_on) = match self.volumes.tend_keys(&headers).await {
+            let (seen, goes_on) = match self.volumes.maintain_keys(&headers).await {
                 Ok(seen) => {
-                    let fails = seen.fails.iter().take(FAILS_TOLD);
+                    let fails = seen.fails.iter().take(ERRORS_REPORTED_MAX);
                     let told = Seen {
                         encrypted: seen.encrypted,
                         newest: seen.newest,
@@ -56,7 +56,7 @@ impl Storage {
                         locked: seen
                             .locked
                             .iter()
-                            .take(FAILS_TOLD)
+                            .take(ERRORS_REPORTED_MAX)
                             .map(|error| crate::error_chain::chain(error))
                             .collect(),
                         failed: None,
@@ -68,11 +68,11 @@ impl Storage {
                 Err(error) => {
                     let why = crate::error_chain::chain(&error);
                     tracing::warn!(pool = %self.pool, %why, "cannot maintain the keys of the pool");
-                    let before = self.held().keys.seen.clone();
+                    let before = self.state().keys.seen.clone();
                     (Seen { failed: Some(why), not_needed: Vec::new(), ..before }, false)
                 }
             };
-            self.held().keys.seen = seen;
+            self.state().keys.seen = seen;
             if !goes_on {
                 return;
             }

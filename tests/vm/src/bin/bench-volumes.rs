@@ -41,7 +41,7 @@ fn main() -> anyhow::Result<()> {
     let mut wrong = None;
     let verdict = machine::run(&boot, |line| {
         println!("{line}");
-        if let Err(error) = measured.hear(line) {
+        if let Err(error) = measured.record_line(line) {
             wrong = Some(error);
         }
     })?;

@@ -8,7 +8,7 @@ use pgstead_types::storage::{PoolState, SnapshotWhy};
 use pgstead_types::{Bytes, SnapshotId, Tick};
 use pgstead_volumes::{
     Creation, DiskError, FileSystemKind, LvmConfig, LvmDriver, LvmPoolError, MakePoolError, NewSnapshot, NewVolume,
-    PoolBegun, PoolRequest, Refusal, Snapshotted, StrayKind, VolumeError, make_pool, plan_pool,
+    PoolProgress, PoolRequest, Refusal, Snapshotted, StrayKind, VolumeError, make_pool, plan_pool,
 };
 use std::fs;
 use std::io::ErrorKind;
@@ -217,16 +217,19 @@ pub async fn a_pool_is_made_of_disks_that_hold_nothing_and_goes_on_where_it_stop
     run("mkfs.ext4", &["-q", "-F", disk]).await;
     // Planning leaves the disk's file system intact.
     let plan = plan_pool(ask(&[disk], true)).await.expect("it may be wiped");
-    assert_eq!((plan.state, plan.devices[0].holds.as_slice()), (PoolBegun::Nothing, ["ext4".to_string()].as_slice()));
+    assert_eq!(
+        (plan.state, plan.devices[0].holds.as_slice()),
+        (PoolProgress::Nothing, ["ext4".to_string()].as_slice())
+    );
     run("e2fsck", &["-n", disk]).await;
     make_pool(&plan).await.expect("nothing uses it");
-    assert_eq!(plan_pool(ask(&[disk], false)).await.expect("it is ours").state, PoolBegun::Whole);
+    assert_eq!(plan_pool(ask(&[disk], false)).await.expect("it is ours").state, PoolProgress::Whole);
     make_pool(&plan_pool(ask(&[disk], false)).await.expect("it is ours")).await.expect("there is nothing to do");
 
     // Simulate a creation that was interrupted after `vgcreate`.
     run("lvm", &["lvremove", "-y", "made/pool"]).await;
     let begun = plan_pool(ask(&[disk], false)).await.expect("it goes on");
-    assert_eq!(begun.state, PoolBegun::Group);
+    assert_eq!(begun.state, PoolProgress::Group);
     make_pool(&begun).await.expect("the group is there");
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let made = lvm.volume(&LvPath { group: name("made"), name: "pool".parse().expect("a name") }).await;
@@ -314,8 +317,8 @@ pub async fn a_volume_whose_pool_was_full_can_be_written_to_again_once_it_has_ro
         let full = Run::new("dd").args(["if=/dev/zero", &format!("of={}", hog.display()), "bs=1M", "oflag=direct"]);
         full.output().await.expect_err("the pool has no room for it");
         let write = |number: usize| {
-            let folder = volume.path.join(format!("more-{number}"));
-            fs::create_dir(&folder).and_then(|()| fs::File::open(&folder)?.sync_all())
+            let dir = volume.path.join(format!("more-{number}"));
+            fs::create_dir(&dir).and_then(|()| fs::File::open(&dir)?.sync_all())
         };
         // ext4 aborts its journal when the journal reaches an unallocated chunk. xfs waits for space, and would eventually block forever.
         let changes = if kind == FileSystemKind::Ext4 { 2000 } else { 5 };
@@ -400,10 +403,10 @@ pub async fn a_pool_that_is_nearly_full_takes_no_volume_and_keeps_what_it_has() 
     assert!(matches!(usage.state, PoolState::NearlyFull { .. }), "{usage:?}");
     // The thin pool is extended while its volume group has free space.
     let total = usage.total;
-    assert!(bench.driver().relieve().await.expect("the group has room").is_some());
+    assert!(bench.driver().extend_pool().await.expect("the group has room").is_some());
     let usage = bench.driver().usage().await.expect("LVM answers");
     assert!(usage.total > total && usage.state == PoolState::Fine, "{usage:?}");
-    assert_eq!(bench.driver().relieve().await.expect("LVM answers"), None, "{usage:?}");
+    assert_eq!(bench.driver().extend_pool().await.expect("LVM answers"), None, "{usage:?}");
     let lvm = Lvm::find().await.expect("the machine has LVM");
     assert!(lvm.volume(&path("pool")).await.expect("LVM answers").expect("it is there").size > total);
     // Repeating the creation of an existing volume needs no space.

@@ -7,7 +7,7 @@ use pgstead_lvm::{Lvm, Run};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};
 use pgstead_volumes::{
-    FileSystemKind, Forking, Key, KeyFolder, KeysSeen, NewSnapshot, NewVolume, Removal, Snapshotted, Volume,
+    FileSystemKind, Forking, Key, KeyDirectory, KeyStatus, NewSnapshot, NewVolume, Removal, Snapshotted, Volume,
     VolumeError,
 };
 use std::fs;
@@ -22,7 +22,7 @@ async fn bench() -> LvmBench {
 }
 
 fn keys() -> Vec<Key> {
-    KeyFolder::new(Path::new(KEYS)).all().expect("the driver has made them")
+    KeyDirectory::new(Path::new(KEYS)).all().expect("the driver has made them")
 }
 
 fn device(name: &str) -> PathBuf {
@@ -46,7 +46,7 @@ async fn is_on(device: &Path, begin: Bytes) -> bool {
     // `grep -z` splits at zero bytes. Otherwise a disk full of zeros would be one line as large as the disk.
     let search = Run::new("bash").args(["-c", "head -c \"$2\" \"$0\" | grep -z -a -q -F \"$1\""]);
     let search = search.arg(device.to_string_lossy()).arg(MARKER).arg(begin.0.to_string());
-    search.answers([1]).output().await.expect("it can be read").code == 0
+    search.allow_exit_codes([1]).output().await.expect("it can be read").code == 0
 }
 
 /// Searches the start of the pool's data device for the marker. A thin pool allocates from the start, and reading all of it takes a minute.
@@ -57,7 +57,7 @@ async fn is_in_use_on(pool: &Path, bench: &LvmBench) -> bool {
 
 async fn opens(device: &Path, key: &Key) -> bool {
     let open = Run::new("cryptsetup").args(["open", "--test-passphrase", "--key-file"]).arg(key.path.to_string_lossy());
-    open.arg(device.to_string_lossy()).answers([2]).output().await.expect("it has a header").code == 0
+    open.arg(device.to_string_lossy()).allow_exit_codes([2]).output().await.expect("it has a header").code == 0
 }
 
 async fn open(bench: &LvmBench, id: VolumeId) -> Volume {
@@ -196,9 +196,9 @@ pub async fn an_encrypted_snapshot_has_what_was_written_before_it_though_nobody_
     assert_eq!((row(&fork), row(&volume), fork.size), ("before".to_string(), "after".to_string(), volume.size));
 }
 
-async fn rotate(bench: &LvmBench) -> KeysSeen {
+async fn rotate(bench: &LvmBench) -> KeyStatus {
     for _ in 0..20 {
-        let seen = bench.driver().tend_keys(Path::new(HEADERS)).await.expect("LVM answers");
+        let seen = bench.driver().maintain_keys(Path::new(HEADERS)).await.expect("LVM answers");
         assert!(seen.fails.is_empty() && seen.headers_fail.is_none(), "{seen:?}");
         if !seen.changed {
             return seen;
@@ -219,7 +219,7 @@ pub async fn a_new_key_takes_the_place_of_the_old_one_wherever_it_was_cut_short(
     assert_eq!((seen.encrypted, seen.newest, seen.pending, seen.not_needed.len()), (3, Some(1), 0, 0));
     assert!(Path::new(HEADERS).join(format!("{}-000001.luks", volume.id)).exists());
 
-    let new = KeyFolder::new(Path::new(KEYS)).add().expect("there is room");
+    let new = KeyDirectory::new(Path::new(KEYS)).add().expect("there is room");
     let snap = format!("snap-{taken}");
     let (volume_device, snap_device) = (device(&format!("vol-{}", volume.id)), device(&snap));
     let text = |path: &Path| path.to_string_lossy().into_owned();
@@ -257,7 +257,7 @@ pub async fn a_new_key_takes_the_place_of_the_old_one_wherever_it_was_cut_short(
     )
     .await;
     run("cryptsetup", &["luksRemoveKey", &text(&snap_device), &text(&old.path)]).await;
-    let first = bench.driver().tend_keys(Path::new(HEADERS)).await.expect("LVM answers");
+    let first = bench.driver().maintain_keys(Path::new(HEADERS)).await.expect("LVM answers");
     assert_eq!((first.changed, first.pending), (true, 2), "one a call: {first:?}");
     assert!(first.not_needed.is_empty());
     bench.reopen().await;
@@ -297,7 +297,7 @@ pub async fn a_volume_without_its_key_is_not_touched_and_is_back_with_it() {
     fs::remove_file(&key.path).expect("it is there");
     for is_another_there in [false, true] {
         if is_another_there {
-            KeyFolder::new(Path::new(KEYS)).add().expect("there is room");
+            KeyDirectory::new(Path::new(KEYS)).add().expect("there is room");
         }
         bench.reopen().await;
         for error in [bench.driver().open(volume.id).await.err(), bench.driver().create(new_volume(1)).await.err()] {
@@ -306,14 +306,14 @@ pub async fn a_volume_without_its_key_is_not_touched_and_is_back_with_it() {
             };
             assert!(why.contains("000001.key") && why.contains("put that file back"), "{why}");
         }
-        let seen = bench.driver().tend_keys(Path::new(HEADERS)).await.expect("LVM answers");
+        let seen = bench.driver().maintain_keys(Path::new(HEADERS)).await.expect("LVM answers");
         assert!(matches!(&seen.locked[..], [VolumeError::Unusable { .. }]), "{seen:?}");
         assert_eq!(keys().len(), usize::from(is_another_there), "no key is made for what has one");
         assert_eq!(bench.driver().list().await.expect("LVM answers").volumes.len(), 1);
     }
     // A volume that no key unlocks cannot be rotated, and so no key is reported as unneeded.
-    let second = KeyFolder::new(Path::new(KEYS)).add().expect("there is room");
-    let seen = bench.driver().tend_keys(Path::new(HEADERS)).await.expect("LVM answers");
+    let second = KeyDirectory::new(Path::new(KEYS)).add().expect("there is room");
+    let seen = bench.driver().maintain_keys(Path::new(HEADERS)).await.expect("LVM answers");
     assert_eq!((seen.pending, seen.fails.len(), seen.not_needed.len()), (1, 1, 0), "{seen:?}");
     fs::remove_file(&second.path).expect("it is there");
     for key in keys() {
@@ -344,7 +344,7 @@ pub async fn a_header_that_was_written_over_comes_back_from_its_copy() {
     run("dd", &["if=/dev/zero", &format!("of={device}"), "bs=1M", "count=4", "conv=fsync"]).await;
     bench.driver().open(volume.id).await.expect_err("it has no header");
     // The damaged header does not prevent the header backup of the other volume.
-    let seen = bench.driver().tend_keys(Path::new(HEADERS)).await.expect("LVM answers");
+    let seen = bench.driver().maintain_keys(Path::new(HEADERS)).await.expect("LVM answers");
     assert!(seen.locked.len() == 1 && seen.encrypted == 2, "{seen:?}");
     assert!(Path::new(HEADERS).join(format!("{}-000001.luks", other.id)).exists());
     let header = format!("{HEADERS}/{}-000001.luks", volume.id);

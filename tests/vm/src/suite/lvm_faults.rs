@@ -20,15 +20,15 @@ async fn bench() -> LvmBench {
 }
 
 /// Returns a path under `/run`, after deleting any directory at that path.
-fn folder(name: &str) -> PathBuf {
-    let folder = Path::new("/run").join(name);
+fn dir(name: &str) -> PathBuf {
+    let dir = Path::new("/run").join(name);
     // The directory exists only if a test has used it before.
-    let _ = fs::remove_dir_all(&folder);
-    folder
+    let _ = fs::remove_dir_all(&dir);
+    dir
 }
 
 pub async fn a_pools_own_metadata_is_backed_up_once_for_each_change() {
-    let (bench, to) = (bench().await, folder("backups"));
+    let (bench, to) = (bench().await, dir("backups"));
     let volume = made(bench.driver(), &new_volume(1)).await;
     let back_up = async || {
         // Sync first. Otherwise delayed writes could allocate chunks and change the metadata between two backups.
@@ -56,7 +56,7 @@ pub async fn a_pools_own_metadata_is_backed_up_once_for_each_change() {
 }
 
 pub async fn metadata_that_a_crash_has_left_held_is_released_and_that_of_others_is_not() {
-    let (bench, to) = (bench().await, folder("backups"));
+    let (bench, to) = (bench().await, dir("backups"));
     made(bench.driver(), &new_volume(1)).await;
     let (lvm, pool) = (Lvm::find().await.expect("the machine has LVM"), path("pool"));
     lvm.hold_metadata(&pool).await.expect("nobody holds it");
@@ -144,18 +144,18 @@ fn touch(device: &Path) -> bool {
 pub async fn metadata_that_is_full_keeps_what_was_synced_and_goes_on_when_it_was_repaired() {
     let mut bench = LvmBench::with_metadata(FileSystemKind::Ext4, Bytes(4 << 20)).await;
     let volume = made(bench.driver(), &new_volume(1)).await;
-    let folder = volume.path.join("rows");
-    fs::create_dir(&folder).expect("it can be written to");
-    let synced = (0..100).filter(|number| write_synced(&folder.join(number.to_string())).is_ok()).count();
+    let dir = volume.path.join("rows");
+    fs::create_dir(&dir).expect("it can be written to");
+    let synced = (0..100).filter(|number| write_synced(&dir.join(number.to_string())).is_ok()).count();
     fill_metadata().await;
     let usage = bench.driver().usage().await.expect("LVM answers");
     assert!(matches!(&usage.state, PoolState::Brimming { why } if why.contains("repair.md")), "{usage:?}");
     let refused = bench.driver().create(new_volume(2)).await;
     assert!(matches!(refused, Ok(Creation::Refused(_))), "{refused:?}");
     // Some of these writes need new chunks and fail. Count the writes that were synced.
-    let more = (100..400).filter(|number| write_synced(&folder.join(number.to_string())).is_ok()).count();
+    let more = (100..400).filter(|number| write_synced(&dir.join(number.to_string())).is_ok()).count();
     assert_eq!(
-        bench.driver().relieve().await.expect("LVM answers"),
+        bench.driver().extend_pool().await.expect("LVM answers"),
         None,
         "what needs a repair would take all and not use it"
     );
@@ -165,7 +165,7 @@ pub async fn metadata_that_is_full_keeps_what_was_synced_and_goes_on_when_it_was
     let usage = bench.driver().usage().await.expect("LVM answers");
     assert!(!matches!(usage.state, PoolState::Brimming { .. } | PoolState::Unwell { .. }), "{usage:?}");
     assert_eq!(bench.driver().open(volume.id).await.expect("it has room"), Some(volume.clone()));
-    let there = fs::read_dir(&folder).expect("it is mounted").count();
+    let there = fs::read_dir(&dir).expect("it is mounted").count();
     assert!(there >= synced + more, "{there} of {synced} and {more} files are there");
     write_synced(&volume.path.join("after")).expect("it can be written to again");
 }
@@ -177,8 +177,8 @@ pub async fn a_volume_whose_disk_fails_says_so_and_is_back_with_its_disk() {
     let (data, table) = ("pgs--test-pool_tdata", run("dmsetup", &["table", "pgs--test-pool_tdata"]).await);
     run("dmsetup", &["wipe_table", "--noflush", "--nolockfs", data]).await;
     let gives_up = |number: usize| {
-        let folder = volume.path.join(number.to_string());
-        let made = fs::create_dir(&folder).and_then(|()| fs::File::open(&folder)?.sync_all());
+        let dir = volume.path.join(number.to_string());
+        let made = fs::create_dir(&dir).and_then(|()| fs::File::open(&dir)?.sync_all());
         made.is_err_and(|error| error.kind() == ErrorKind::ReadOnlyFilesystem)
     };
     assert!((0..2000).any(gives_up), "its file system goes on without its disk");
@@ -205,7 +205,7 @@ pub async fn two_groups_with_one_name_are_refused_until_one_has_another() {
         bench.driver().open(volume.id).await.map(drop),
         bench.driver().create(new_volume(2)).await.map(drop),
         bench.driver().remove(volume.id, &volume.tags, pgstead_volumes::Removal::Hard).await.map(drop),
-        bench.driver().relieve().await.map(drop),
+        bench.driver().extend_pool().await.map(drop),
     ];
     for refused in refused {
         let said = refused.expect_err("there are two").to_string();
@@ -253,12 +253,12 @@ pub async fn ballast_gives_a_full_pool_room_when_a_person_says_so() {
     let fill =
         || Run::new("dd").args(["if=/dev/zero", &format!("of={}", hog.display()), "bs=1M", "oflag=direct"]).output();
     fill().await.expect_err("the pool has no room for it");
-    assert_eq!(bench.driver().relieve().await.expect("there is nothing to give"), None);
+    assert_eq!(bench.driver().extend_pool().await.expect("there is nothing to give"), None);
     let full = bench.driver().usage().await.expect("LVM answers");
     assert!(matches!(full.state, PoolState::Brimming { .. }) && full.spare == Bytes(0), "{full:?}");
 
     // Simulate a backup that was killed while it held the metadata snapshot, which keeps deleted blocks allocated.
-    let (pool, to) = (path("pool"), folder("backups"));
+    let (pool, to) = (path("pool"), dir("backups"));
     lvm.hold_metadata(&pool).await.expect("nobody holds it");
     fs::create_dir_all(to.join(".new")).expect("it can be made");
     let refused = bench.driver().back_up(&to).await;
@@ -267,11 +267,11 @@ pub async fn ballast_gives_a_full_pool_room_when_a_person_says_so() {
 
     assert_eq!(release_in_group(bench.config()).await.expect("it is there"), all);
     assert_eq!(release_in_group(bench.config()).await.expect("there is none"), Bytes(0));
-    assert!(bench.driver().relieve().await.expect("there is room again").is_some());
+    assert!(bench.driver().extend_pool().await.expect("there is room again").is_some());
     let usage = bench.driver().usage().await.expect("LVM answers");
     assert!(!matches!(usage.state, PoolState::Brimming { .. }) && usage.ballast == Bytes(0), "{usage:?}");
     // Each call extends the thin pool by a fifth.
-    while bench.driver().relieve().await.expect("the group has room, or not").is_some() {}
+    while bench.driver().extend_pool().await.expect("the group has room, or not").is_some() {}
     made(bench.driver(), &new_volume(1)).await;
 
     // A logical volume named `ballast` that pgstead did not create is neither counted nor removed.

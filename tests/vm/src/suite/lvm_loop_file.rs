@@ -12,15 +12,15 @@ use std::fs;
 use std::path::Path;
 
 const DISK: &str = "/dev/vdd";
-const FOLDER: &str = "/run/loop";
+const DIR: &str = "/run/loop";
 const GROUP: &str = "try";
 
 pub async fn a_pool_in_a_file_is_back_after_a_reboot_and_keeps_to_itself() {
     let bench = LvmBench::new(FileSystemKind::Ext4).await;
     run("mkfs.ext4", &["-q", "-F", DISK]).await;
-    fs::create_dir_all(FOLDER).expect("it can be made");
-    run("mount", &[DISK, FOLDER]).await;
-    let file = Path::new(FOLDER).join("disk.img");
+    fs::create_dir_all(DIR).expect("it can be made");
+    run("mount", &[DISK, DIR]).await;
+    let file = Path::new(DIR).join("disk.img");
     assert!(make_loop_file(&file, Bytes(1200 << 20)).expect("there is room"));
     let device = attach_loop_file(&file).await.expect("it stands for a disk");
     assert_eq!(attach_loop_file(&file).await.expect("it does already"), device);
@@ -68,6 +68,6 @@ pub async fn a_pool_in_a_file_is_back_after_a_reboot_and_keeps_to_itself() {
     run("lvm", &["vgremove", "-ff", "-y", GROUP]).await;
     let device = attach_loop_file(&file).await.expect("it is one still");
     run("losetup", &["--detach", &device.to_string_lossy()]).await;
-    run("umount", &[FOLDER]).await;
+    run("umount", &[DIR]).await;
     run("wipefs", &["-a", DISK]).await;
 }

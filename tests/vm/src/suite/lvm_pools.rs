@@ -7,8 +7,8 @@ use pgstead_lvm::{Kind, Lvm};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId};
 use pgstead_volumes::{
-    DiskError, FileSystemKind, LvmConfig, LvmDriver, LvmPoolError, MakePoolError, NewSnapshot, PoolBegun, PoolRequest,
-    Snapshotted, make_pool, plan_pool,
+    DiskError, FileSystemKind, LvmConfig, LvmDriver, LvmPoolError, MakePoolError, NewSnapshot, PoolProgress,
+    PoolRequest, Snapshotted, make_pool, plan_pool,
 };
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -66,7 +66,7 @@ pub async fn a_pool_that_cannot_be_made_leaves_nothing() {
     // A pool that an earlier attempt began is not rolled back, and repeating the command continues it.
     run("lvm", &["vgcreate", "-y", "--addtag", "pgstead", "--addtag", "pgstead.pool=pool", "made", DISK]).await;
     let mut begun = plan_pool(asked(DISK, false)).await.expect("it goes on");
-    assert_eq!(begun.state, PoolBegun::Group);
+    assert_eq!(begun.state, PoolProgress::Group);
     let data = std::mem::replace(&mut begun.data, Bytes(1 << 50));
     assert!(matches!(make_pool(&begun).await, Err(MakePoolError::NotWhole(_))));
     begun.data = data;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The chunk size of the fixture's thin pool.
 const BLOCK: u64 = 64 << 10;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn lvm() -> Lvm {
     Lvm::find().await.expect("the machine has LVM")
@@ -40,7 +40,7 @@ async fn changed(earlier: &str, later: &str) -> Result<Vec<ChangedRange>, LvmErr
     let found = Arc::new(Mutex::new(Vec::new()));
     let (earlier, later, told) = (held(earlier).await, held(later).await, found.clone());
     let each = move |range| told.lock().expect("nothing panics with it").push(range);
-    lvm().await.changed_ranges(&earlier, &later, PATIENCE, each).await?;
+    lvm().await.changed_ranges(&earlier, &later, TIMEOUT, each).await?;
     Ok(found.lock().expect("nothing panics with it").clone())
 }
 
@@ -101,7 +101,7 @@ pub async fn a_comparison_that_cannot_be_made_says_why_and_holds_nothing() {
     // A volume that is removed before `thin_delta` runs gives an error, and the metadata snapshot is released.
     let (gone, there) = (held("raw").await, held(&format!("vol-{}", volume.id)).await);
     run("lvm", &["lvremove", "-y", "pgs-test/raw"]).await;
-    let failed = lvm.changed_ranges(&gone, &there, PATIENCE, |_| ()).await.expect_err("it is gone");
+    let failed = lvm.changed_ranges(&gone, &there, TIMEOUT, |_| ()).await.expect_err("it is gone");
     assert!(matches!(failed, LvmError::Program(ProgramError::Failed { .. })), "{failed}");
     assert!(!lvm.holds_metadata(&pool).await.expect("it is active"));
 }

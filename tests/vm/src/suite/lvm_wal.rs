@@ -7,7 +7,7 @@ use pgstead_lvm::{Lvm, SnapshotUse};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};
 use pgstead_volumes::{
-    Extension, FileSystemKind, KeyFolder, NewSnapshot, NewVolume, Part, Removal, Removed, Snapshotted, StrayKind,
+    Extension, FileSystemKind, KeyDirectory, NewSnapshot, NewVolume, Part, Removal, Removed, Snapshotted, StrayKind,
     Volume, VolumeError,
 };
 use std::fs;
@@ -17,17 +17,17 @@ fn new(id: u128) -> NewVolume {
     NewVolume { wal_size: Some(Bytes(512 << 20)), ..new_volume(id) }
 }
 
-fn log(volume: &Volume) -> PathBuf {
+fn wal_dir(volume: &Volume) -> PathBuf {
     volume.wal.as_ref().expect("it has its log apart").path.clone()
 }
 
-fn write(folder: &Path, text: &str) {
-    let file = folder.join("row");
+fn write(dir: &Path, text: &str) {
+    let file = dir.join("row");
     fs::write(&file, text).and_then(|()| fs::File::open(&file)?.sync_all()).expect("it can be written to");
 }
 
 fn rows(volume: &Volume) -> [String; 2] {
-    [volume.path.clone(), log(volume)].map(|folder| fs::read_to_string(folder.join("row")).expect("it was written"))
+    [volume.path.clone(), wal_dir(volume)].map(|dir| fs::read_to_string(dir.join("row")).expect("it was written"))
 }
 
 async fn open(bench: &LvmBench, id: VolumeId) -> Volume {
@@ -46,11 +46,11 @@ pub async fn a_creation_cut_short_at_any_step_leaves_nothing() {
     let new = new(5);
     let (whole, half, wal) = (format!("vol-{}", new.id), format!("new-{}", new.id), format!("wal-{}", new.id));
     // Interrupt the creation with and without the WAL volume. Clean up once by a restart, and once by repeating the creation.
-    for (without_log, restarts) in [(false, true), (true, true), (false, false), (true, false)] {
+    for (without_wal, restarts) in [(false, true), (true, true), (false, false), (true, false)] {
         let volume = made(bench.driver(), &new).await;
         lvm.rename(&path(&whole), &half.parse().expect("a name")).await.expect("it is there");
-        if without_log {
-            run("umount", &[&log(&volume).parent().expect("a mount").to_string_lossy()]).await;
+        if without_wal {
+            run("umount", &[&wal_dir(&volume).parent().expect("a mount").to_string_lossy()]).await;
             lvm.remove(&path(&wal)).await.expect("it is not in use");
         }
         assert_eq!(bench.driver().open(new.id).await.expect("LVM answers"), None);
@@ -62,7 +62,7 @@ pub async fn a_creation_cut_short_at_any_step_leaves_nothing() {
             assert!(!volume.path.exists());
         }
         let volume = made(bench.driver(), &new).await;
-        write(&log(&volume), "whole");
+        write(&wal_dir(&volume), "whole");
         assert_eq!(names().await.len(), 2);
         let removed = bench.driver().remove(new.id, &new.tags, Removal::Hard).await.expect("nothing uses it");
         assert_eq!((removed, names().await), (Removed::Deleted, Vec::new()));
@@ -75,7 +75,7 @@ pub async fn a_removal_cut_short_goes_on_and_takes_the_log_along() {
     let new = new(1);
     // Move two volumes with the same id into the trash. Each keeps its own WAL volume.
     for _ in 0..2 {
-        write(&log(&made(bench.driver(), &new).await), "mine");
+        write(&wal_dir(&made(bench.driver(), &new).await), "mine");
         let removed = bench.driver().remove(new.id, &new.tags, Removal::Soft).await.expect("nothing uses it");
         assert_eq!(removed, Removed::SetAside);
     }
@@ -142,18 +142,18 @@ pub async fn a_log_apart_is_back_after_a_reboot_and_a_power_cut() {
     for kind in [FileSystemKind::Ext4, FileSystemKind::Xfs] {
         let mut bench = LvmBench::new(kind).await;
         let volume = made(bench.driver(), &new(1)).await;
-        [volume.path.clone(), log(&volume)].iter().for_each(|folder| write(folder, "synced"));
+        [volume.path.clone(), wal_dir(&volume)].iter().for_each(|dir| write(dir, "synced"));
         reboot(&mut bench).await;
-        assert!(!log(&volume).exists());
+        assert!(!wal_dir(&volume).exists());
         assert_eq!(open(&bench, volume.id).await, volume);
         assert_eq!(rows(&volume), ["synced", "synced"]);
-        write(&log(&volume), "again");
+        write(&wal_dir(&volume), "again");
         cut_power(&mut bench, volume.id).await;
         assert_eq!(open(&bench, volume.id).await, volume);
         assert_eq!(rows(&volume), ["synced", "again"]);
         // If an operator unmounts only the WAL volume, `open` mounts it again.
-        run("umount", &[&log(&volume).parent().expect("a mount").to_string_lossy()]).await;
-        assert!(!log(&volume).exists(), "nobody writes below it");
+        run("umount", &[&wal_dir(&volume).parent().expect("a mount").to_string_lossy()]).await;
+        assert!(!wal_dir(&volume).exists(), "nobody writes below it");
         assert_eq!(open(&bench, volume.id).await, volume);
         assert_eq!(rows(&volume), ["synced", "again"]);
     }
@@ -162,24 +162,24 @@ pub async fn a_log_apart_is_back_after_a_reboot_and_a_power_cut() {
 pub async fn either_file_system_that_has_stopped_is_mounted_anew() {
     let bench = LvmBench::new(FileSystemKind::Ext4).await;
     let volume = made(bench.driver(), &new(1)).await;
-    for folder in [volume.path.clone(), log(&volume)] {
-        let place = folder.parent().expect("a mount").to_string_lossy().into_owned();
+    for dir in [volume.path.clone(), wal_dir(&volume)] {
+        let place = dir.parent().expect("a mount").to_string_lossy().into_owned();
         run("mount", &["-o", "remount,ro", &place]).await;
-        let user = fs::File::open(log(&volume)).expect("it is mounted");
+        let user = fs::File::open(wal_dir(&volume)).expect("it is mounted");
         let opened = bench.driver().open(volume.id).await;
         let Err(VolumeError::Unusable { why, .. }) = opened else { panic!("it is in use: {opened:?}") };
         assert!(why.contains("takes no writes"), "{why}");
         drop(user);
         assert_eq!(open(&bench, volume.id).await, volume);
-        [volume.path.clone(), log(&volume)].iter().for_each(|folder| write(folder, "after"));
+        [volume.path.clone(), wal_dir(&volume)].iter().for_each(|dir| write(dir, "after"));
     }
     drop(bench); // Releases the lock on the mount directory.
     // Shut down each xfs file system in turn, including the data volume with the WAL volume mounted inside it.
     let bench = LvmBench::new(FileSystemKind::Xfs).await;
     let volume = made(bench.driver(), &new(1)).await;
-    for folder in [volume.path.clone(), log(&volume)] {
-        [volume.path.clone(), log(&volume)].iter().for_each(|folder| write(folder, "before"));
-        run("xfs_io", &["-x", "-c", "shutdown -f", &folder.parent().expect("a mount").to_string_lossy()]).await;
+    for dir in [volume.path.clone(), wal_dir(&volume)] {
+        [volume.path.clone(), wal_dir(&volume)].iter().for_each(|dir| write(dir, "before"));
+        run("xfs_io", &["-x", "-c", "shutdown -f", &dir.parent().expect("a mount").to_string_lossy()]).await;
         assert_eq!(open(&bench, volume.id).await, volume);
         assert_eq!(rows(&volume), ["before", "before"]);
     }
@@ -188,15 +188,14 @@ pub async fn either_file_system_that_has_stopped_is_mounted_anew() {
 pub async fn a_growth_of_the_log_that_was_cut_short_is_finished() {
     let mut bench = LvmBench::new(FileSystemKind::Ext4).await;
     let volume = made(bench.driver(), &new(1)).await;
-    let room = |folder: &Path| {
-        rustix::fs::statvfs(folder).map(|found| found.f_blocks * found.f_frsize).expect("it is mounted")
-    };
-    let (data, before) = (room(&volume.path), room(&log(&volume)));
+    let room =
+        |dir: &Path| rustix::fs::statvfs(dir).map(|found| found.f_blocks * found.f_frsize).expect("it is mounted");
+    let (data, before) = (room(&volume.path), room(&wal_dir(&volume)));
     let lvm = Lvm::find().await.expect("the machine has LVM");
     lvm.extend(&path(&format!("wal-{}", volume.id)), Bytes(768 << 20)).await.expect("there is room");
     reboot(&mut bench).await;
     open(&bench, volume.id).await;
-    assert!(room(&log(&volume)) >= before + (200 << 20));
+    assert!(room(&wal_dir(&volume)) >= before + (200 << 20));
     assert_eq!(room(&volume.path), data);
     let huge = bench.driver().extend(volume.id, Part::Wal, Bytes(1 << 50)).await.expect("a refusal is no failure");
     assert!(matches!(huge, Extension::Refused(_)), "{huge:?}");
@@ -207,7 +206,7 @@ pub async fn an_encrypted_volume_has_its_log_encrypted_with_the_same_keys() {
     let _ = fs::remove_dir_all(headers); // An earlier run may have left the directory.
     let mut bench = LvmBench::encrypted(FileSystemKind::Ext4).await;
     let volume = made(bench.driver(), &new(1)).await;
-    [volume.path.clone(), log(&volume)].iter().for_each(|folder| write(folder, "before"));
+    [volume.path.clone(), wal_dir(&volume)].iter().for_each(|dir| write(dir, "before"));
     let mapping = PathBuf::from(format!("/dev/mapper/pgstead-{}-wal", volume.id));
     assert!(mapping.exists());
     let grown = bench.driver().extend(volume.id, Part::Wal, Bytes(640 << 20)).await.expect("there is room");
@@ -215,11 +214,11 @@ pub async fn an_encrypted_volume_has_its_log_encrypted_with_the_same_keys() {
     let of = NewSnapshot { id: SnapshotId::from_u128(7), of: volume.id, why: SnapshotWhy::Asked, expires: None };
     taken(bench.driver(), &of).await;
     // The rotation covers four logical volumes: the data and WAL of the volume and of its snapshot.
-    let old = KeyFolder::new(Path::new(KEYS)).all().expect("the driver has made one").remove(0);
-    KeyFolder::new(Path::new(KEYS)).add().expect("there is room");
+    let old = KeyDirectory::new(Path::new(KEYS)).all().expect("the driver has made one").remove(0);
+    KeyDirectory::new(Path::new(KEYS)).add().expect("there is room");
     let mut calls = 0;
     let seen = loop {
-        let seen = bench.driver().tend_keys(headers).await.expect("LVM answers");
+        let seen = bench.driver().maintain_keys(headers).await.expect("LVM answers");
         assert!(seen.fails.is_empty() && seen.headers_fail.is_none() && seen.locked.is_empty(), "{seen:?}");
         if !seen.changed {
             break seen;
@@ -229,7 +228,7 @@ pub async fn an_encrypted_volume_has_its_log_encrypted_with_the_same_keys() {
     assert_eq!((seen.encrypted, calls, seen.not_needed.as_slice()), (4, 4, std::slice::from_ref(&old.path)));
     assert!(headers.join(format!("{}-wal-000002.luks", volume.id)).exists());
     fs::remove_file(&old.path).expect("it is there");
-    write(&log(&volume), "after");
+    write(&wal_dir(&volume), "after");
     reboot(&mut bench).await;
     assert!(!mapping.exists());
     let volume = open(&bench, volume.id).await;

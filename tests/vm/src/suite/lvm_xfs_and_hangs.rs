@@ -70,7 +70,7 @@ pub async fn a_damaged_xfs_is_found_so_again_and_again_and_left_as_it_is() {
 }
 
 /// Longer than `open` takes for a hung volume, which includes the health probe and the wait for the volume's lock.
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 pub async fn a_suspended_device_holds_up_no_other_volume_and_is_back_when_it_is_resumed() {
     for kind in [FileSystemKind::Ext4, FileSystemKind::Xfs] {
@@ -82,14 +82,14 @@ pub async fn a_suspended_device_holds_up_no_other_volume_and_is_back_when_it_is_
         let begun = Tick::now();
         // Each `open` may succeed or fail, but must return, and blocked health probes must not pile up.
         for _ in 0..3 {
-            let opened = tokio::time::timeout(PATIENCE, bench.driver().open(hangs.id)).await;
+            let opened = tokio::time::timeout(TIMEOUT, bench.driver().open(hangs.id)).await;
             assert!(opened.is_ok(), "{kind:?}: an open of it waits after {:?}", Tick::now().since(begun));
         }
-        let other = tokio::time::timeout(PATIENCE, bench.driver().open(works.id)).await;
+        let other = tokio::time::timeout(TIMEOUT, bench.driver().open(works.id)).await;
         assert_eq!(other.expect("nobody holds it up").expect("it is well"), Some(works.clone()));
         fs::write(works.path.join("rows"), "x").expect("it can be written to");
         let looks = async { (bench.driver().list().await, bench.driver().usage().await) };
-        let (list, usage) = tokio::time::timeout(PATIENCE, looks).await.expect("the pool is looked at");
+        let (list, usage) = tokio::time::timeout(TIMEOUT, looks).await.expect("the pool is looked at");
         assert_eq!(list.expect("LVM answers").volumes.len(), 2);
         usage.expect("LVM answers");
         run("dmsetup", &["resume", &name]).await;

@@ -31,53 +31,51 @@ const ONE_BYTES_MAX: Bytes = Bytes(2 << 30);
 const ROOM_FOR_OTHERS: Bytes = Bytes(128 << 20);
 
 #[derive(Clone, Debug)]
-pub struct Kept {
-    folder: PathBuf,
+pub struct BackupDirectory {
+    dir: PathBuf,
 }
 
-impl Kept {
-    pub fn new(folder: &Path) -> Self {
-        Self { folder: folder.to_path_buf() }
+impl BackupDirectory {
+    pub fn new(dir: &Path) -> Self {
+        Self { dir: dir.to_path_buf() }
     }
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
     pub fn group(&self) -> PathBuf {
-        self.folder.join(NEW).join(GROUP)
+        self.dir.join(NEW).join(GROUP)
     }
     pub fn mappings(&self) -> PathBuf {
-        self.folder.join(NEW).join(MAPPINGS)
+        self.dir.join(NEW).join(MAPPINGS)
     }
     pub fn mappings_size(&self) -> Bytes {
         fs::metadata(self.mappings()).map(|found| Bytes(found.len())).unwrap_or_default()
     }
 
     /// Returns whether an interrupted backup has left its temporary directory behind.
-    pub fn was_cut_short(&self) -> bool {
-        self.folder.join(NEW).exists()
+    pub fn was_interrupted(&self) -> bool {
+        self.dir.join(NEW).exists()
     }
 
     /// Creates an empty temporary directory for a backup. Returns the size limit for the dump, or the reason why there is too little space.
     pub fn begin(&self) -> Result<Result<Bytes, String>, VolumeError> {
-        make_private(&self.folder)?;
+        make_private(&self.dir)?;
         self.discard()?;
-        let new = self.folder.join(NEW);
-        let found = statvfs(&self.folder).map_err(|errno| VolumeError::io("measure", &self.folder)(errno.into()))?;
+        let new = self.dir.join(NEW);
+        let found = statvfs(&self.dir).map_err(|errno| VolumeError::io("measure", &self.dir)(errno.into()))?;
         let free = Bytes(found.f_bavail.saturating_mul(found.f_frsize));
         if free <= ROOM_FOR_OTHERS {
-            let folder = self.folder.display();
-            return Ok(Err(format!(
-                "{free} are free at {folder}, expected more than {ROOM_FOR_OTHERS}; free some space"
-            )));
+            let dir = self.dir.display();
+            return Ok(Err(format!("{free} are free at {dir}, expected more than {ROOM_FOR_OTHERS}; free some space")));
         }
         make_private(&new)?;
-        sync(&self.folder)?;
+        sync(&self.dir)?;
         Ok(Ok(Bytes((free.0 - ROOM_FOR_OTHERS.0) / 2).min(ONE_BYTES_MAX)))
     }
 
     /// Writes the number of data blocks into the dump. A metadata snapshot lacks that number, and `thin_restore` needs it.
-    pub fn note_blocks(&self, blocks: u64) -> Result<(), VolumeError> {
-        let (from, to) = (self.mappings(), self.folder.join(NEW).join("whole"));
+    pub fn write_block_count(&self, blocks: u64) -> Result<(), VolumeError> {
+        let (from, to) = (self.mappings(), self.dir.join(NEW).join("whole"));
         let failed = || VolumeError::io("complete", &from);
         let mut text = BufReader::new(File::open(&from).map_err(failed())?);
         let mut first = String::new();
@@ -93,14 +91,14 @@ impl Kept {
     }
 
     pub fn discard(&self) -> Result<(), VolumeError> {
-        remove(&self.folder.join(NEW))
+        remove(&self.dir.join(NEW))
     }
 
     /// Publishes the new metadata backup, unless it equals the previous one.
     pub fn finish(&self) -> Result<BackedUp, VolumeError> {
-        let (new, before) = (self.folder.join(NEW), self.all()?);
+        let (new, before) = (self.dir.join(NEW), self.all()?);
         if let Some((_, newest)) = before.last()
-            && is_like(newest, &new)?
+            && has_same_metadata(newest, &new)?
         {
             self.discard()?;
             return Ok(BackedUp::Unchanged);
@@ -114,9 +112,9 @@ impl Kept {
         // Backups are ordered by number, because the clock may have been set back.
         let number = before.last().map_or(1, |(number, _)| number.saturating_add(1));
         let time = WallTime::now().to_string().replace(':', "-");
-        let path = self.folder.join(format!("{number:06}-{time}"));
+        let path = self.dir.join(format!("{number:06}-{time}"));
         fs::rename(&new, &path).map_err(VolumeError::io("rename to its final name", &new))?;
-        sync(&self.folder)?;
+        sync(&self.dir)?;
         self.prune()?;
         Ok(BackedUp::Written(path))
     }
@@ -124,9 +122,9 @@ impl Kept {
     fn prune(&self) -> Result<(), VolumeError> {
         let all = self.all()?;
         let mut bytes = 0u64;
-        for (held, (_, path)) in all.iter().rev().enumerate() {
+        for (index, (_, path)) in all.iter().rev().enumerate() {
             bytes = bytes.saturating_add(size(path));
-            if held >= KEPT_MAX || (held >= KEPT_MIN && bytes > KEPT_BYTES_MAX.0) {
+            if index >= KEPT_MAX || (index >= KEPT_MIN && bytes > KEPT_BYTES_MAX.0) {
                 remove(path)?;
             }
         }
@@ -135,9 +133,9 @@ impl Kept {
 
     /// Lists the backups, sorted by number. Entries with other names are ignored.
     fn all(&self) -> Result<Vec<(u64, PathBuf)>, VolumeError> {
-        let failed = || VolumeError::io("list", &self.folder);
+        let failed = || VolumeError::io("list", &self.dir);
         let mut all = Vec::new();
-        for entry in fs::read_dir(&self.folder).map_err(failed())? {
+        for entry in fs::read_dir(&self.dir).map_err(failed())? {
             let path = entry.map_err(failed())?.path();
             let name = path.file_name().and_then(|name| name.to_str());
             let number = name.and_then(|name| name.split_once('-')).and_then(|(number, _)| number.parse().ok());
@@ -148,14 +146,14 @@ impl Kept {
     }
 }
 
-fn make_private(folder: &Path) -> Result<(), VolumeError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(VolumeError::io("make", folder))?;
-    fs::set_permissions(folder, Permissions::from_mode(0o700)).map_err(VolumeError::io("set the mode of", folder))
+fn make_private(dir: &Path) -> Result<(), VolumeError> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(VolumeError::io("make", dir))?;
+    fs::set_permissions(dir, Permissions::from_mode(0o700)).map_err(VolumeError::io("set the mode of", dir))
 }
 
-fn remove(folder: &Path) -> Result<(), VolumeError> {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(VolumeError::io("remove", folder)(error)),
+fn remove(dir: &Path) -> Result<(), VolumeError> {
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(VolumeError::io("remove", dir)(error)),
         _ => Ok(()),
     }
 }
@@ -170,20 +168,19 @@ fn size(backup: &Path) -> u64 {
 }
 
 /// Returns whether two backups contain the same metadata. An unreadable earlier backup counts as different.
-fn is_like(one: &Path, other: &Path) -> Result<bool, VolumeError> {
-    let read =
-        |folder: &Path| fs::read_to_string(folder.join(GROUP)).map_err(VolumeError::io("read", folder.join(GROUP)));
+fn has_same_metadata(one: &Path, other: &Path) -> Result<bool, VolumeError> {
+    let read = |dir: &Path| fs::read_to_string(dir.join(GROUP)).map_err(VolumeError::io("read", dir.join(GROUP)));
     let Ok(before) = read(one) else { return Ok(false) };
-    let same_group = description(&before).eq(description(&read(other)?));
+    let same_group = without_header(&before).eq(without_header(&read(other)?));
     let same = || same_bytes(&one.join(MAPPINGS), &other.join(MAPPINGS)).unwrap_or(false);
     Ok(same_group && same())
 }
 
 /// Returns the lines of a `vgcfgbackup` file, without the header lines that say when and why it was written.
-fn description(text: &str) -> impl Iterator<Item = &str> {
-    const OF_THE_WRITING: [&str; 4] = ["#", "description =", "creation_host =", "creation_time ="];
+fn without_header(text: &str) -> impl Iterator<Item = &str> {
+    const HEADER_LINES: [&str; 4] = ["#", "description =", "creation_host =", "creation_time ="];
     // Logical volumes have such lines too. They are indented, so they do not match and are kept.
-    text.lines().filter(|line| !OF_THE_WRITING.iter().any(|begin| line.starts_with(begin)))
+    text.lines().filter(|line| !HEADER_LINES.iter().any(|begin| line.starts_with(begin)))
 }
 
 fn same_bytes(one: &Path, other: &Path) -> io::Result<bool> {
@@ -210,74 +207,74 @@ fn same_bytes(one: &Path, other: &Path) -> io::Result<bool> {
 mod tests {
     use super::*;
 
-    fn write(kept: &Kept, time: &str, group: &str, mappings: &str) -> BackedUp {
-        kept.begin().unwrap().unwrap();
+    fn write(backups: &BackupDirectory, time: &str, group: &str, mappings: &str) -> BackedUp {
+        backups.begin().unwrap().unwrap();
         let group = format!("# Generated by LVM2: {time}\n\ncreation_time = {time}\nnvme {{\n\t{group}\n}}\n");
-        fs::write(kept.group(), group).unwrap();
-        fs::write(kept.mappings(), mappings).unwrap();
-        kept.finish().unwrap()
+        fs::write(backups.group(), group).unwrap();
+        fs::write(backups.mappings(), mappings).unwrap();
+        backups.finish().unwrap()
     }
 
     #[test]
-    fn one_that_says_the_same_is_not_kept() {
-        let folder = tempfile::tempdir().unwrap();
-        let kept = Kept::new(&folder.path().join("nvme"));
-        let BackedUp::Written(first) = write(&kept, "1", "seqno = 1", "<a/>") else { panic!("there was none") };
-        assert_eq!(write(&kept, "2", "seqno = 1", "<a/>"), BackedUp::Unchanged);
-        assert!(matches!(write(&kept, "3", "seqno = 1", "<b/>"), BackedUp::Written(_)));
-        assert!(matches!(write(&kept, "4", "seqno = 2", "<b/>"), BackedUp::Written(_)));
+    fn a_backup_that_equals_the_previous_one_is_discarded() {
+        let dir = tempfile::tempdir().unwrap();
+        let backups = BackupDirectory::new(&dir.path().join("nvme"));
+        let BackedUp::Written(first) = write(&backups, "1", "seqno = 1", "<a/>") else { panic!("there was none") };
+        assert_eq!(write(&backups, "2", "seqno = 1", "<a/>"), BackedUp::Unchanged);
+        assert!(matches!(write(&backups, "3", "seqno = 1", "<b/>"), BackedUp::Written(_)));
+        assert!(matches!(write(&backups, "4", "seqno = 2", "<b/>"), BackedUp::Written(_)));
         assert_eq!(fs::read_to_string(first.join(MAPPINGS)).unwrap(), "<a/>");
-        for (path, mode) in [(kept.folder().to_path_buf(), 0o700), (first.clone(), 0o700), (first.join(GROUP), 0o600)] {
+        for (path, mode) in [(backups.dir().to_path_buf(), 0o700), (first.clone(), 0o700), (first.join(GROUP), 0o600)] {
             assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, mode, "{}", path.display());
         }
     }
 
     #[test]
-    fn the_newest_few_are_kept_and_what_is_not_ours_stays() {
-        let folder = tempfile::tempdir().unwrap();
-        let kept = Kept::new(folder.path());
-        fs::write(folder.path().join("notes"), "mine").unwrap();
+    fn old_backups_are_pruned_and_other_files_stay() {
+        let dir = tempfile::tempdir().unwrap();
+        let backups = BackupDirectory::new(dir.path());
+        fs::write(dir.path().join("notes"), "mine").unwrap();
         for number in 0..KEPT_MAX + 3 {
-            write(&kept, "1", &format!("seqno = {number}"), "<a/>");
+            write(&backups, "1", &format!("seqno = {number}"), "<a/>");
         }
-        let all = kept.all().unwrap();
+        let all = backups.all().unwrap();
         assert_eq!(all.len(), KEPT_MAX);
         assert_eq!(all.last().unwrap().0, KEPT_MAX as u64 + 3);
-        assert!(folder.path().join("notes").exists());
+        assert!(dir.path().join("notes").exists());
     }
 
     #[test]
-    fn one_that_was_cut_short_is_no_backup_and_begins_anew() {
-        let folder = tempfile::tempdir().unwrap();
-        let kept = Kept::new(folder.path());
-        assert!(!kept.was_cut_short());
-        kept.begin().unwrap().unwrap();
-        fs::write(kept.mappings(), "<half").unwrap();
-        assert!(kept.was_cut_short() && kept.all().unwrap().is_empty());
-        kept.begin().unwrap().unwrap();
-        assert!(!kept.mappings().exists());
+    fn an_interrupted_backup_is_not_listed_and_starts_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let backups = BackupDirectory::new(dir.path());
+        assert!(!backups.was_interrupted());
+        backups.begin().unwrap().unwrap();
+        fs::write(backups.mappings(), "<half").unwrap();
+        assert!(backups.was_interrupted() && backups.all().unwrap().is_empty());
+        backups.begin().unwrap().unwrap();
+        assert!(!backups.mappings().exists());
     }
 
     #[test]
-    fn a_number_of_blocks_that_is_not_told_is_put_in() {
-        let folder = tempfile::tempdir().unwrap();
-        let kept = Kept::new(folder.path());
-        for (told, expected) in [("0", "8"), ("7", "7")] {
+    fn a_missing_block_count_is_written_into_the_dump() {
+        let dir = tempfile::tempdir().unwrap();
+        let backups = BackupDirectory::new(dir.path());
+        for (dumped, expected) in [("0", "8"), ("7", "7")] {
             let text = |blocks: &str| {
                 format!("<superblock version=\"2\" nr_data_blocks=\"{blocks}\">\n  <device/>\n</superblock>\n")
             };
-            kept.begin().unwrap().unwrap();
-            fs::write(kept.mappings(), text(told)).unwrap();
-            kept.note_blocks(8).unwrap();
-            assert_eq!(fs::read_to_string(kept.mappings()).unwrap(), text(expected));
+            backups.begin().unwrap().unwrap();
+            fs::write(backups.mappings(), text(dumped)).unwrap();
+            backups.write_block_count(8).unwrap();
+            assert_eq!(fs::read_to_string(backups.mappings()).unwrap(), text(expected));
         }
     }
 
     #[test]
-    fn texts_of_one_length_are_told_apart() {
-        let folder = tempfile::tempdir().unwrap();
+    fn files_of_equal_length_are_compared_by_content() {
+        let dir = tempfile::tempdir().unwrap();
         let file = |name: &str, text: String| {
-            let path = folder.path().join(name);
+            let path = dir.path().join(name);
             fs::write(&path, text).unwrap();
             path
         };

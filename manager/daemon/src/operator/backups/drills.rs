@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A restore drill fails if its host is unreachable this long. Retention of the source's backups waits while the drill lasts.
 const LOST_AFTER: Duration = Duration::from_mins(10);
 /// The delay before a restore drill that could not start is tried again.
@@ -32,7 +32,7 @@ impl NodeBackend {
         let has_work = |cluster: &ClusterRecord| cluster.restoring().is_some() || cluster.spec.drills.0.is_some();
         let work = async {
             while record.wait_until(|record| record.clusters.values().any(has_work)).await.is_ok() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(CHECK_EVERY).await;
                 self.end_restores().await;
                 self.begin_drill().await;
             }
@@ -53,11 +53,11 @@ impl NodeBackend {
             }
         }
         for drill in record.clusters.values().filter(|cluster| cluster.is_drill()) {
-            let heard = drill
+            let last_report = drill
                 .leader()
                 .and_then(|member| nodes.get(&member.node))
                 .map_or(view.observed.elected, |seen| seen.reported_at);
-            if Tick::now().since(heard) > LOST_AFTER {
+            if Tick::now().since(last_report) > LOST_AFTER {
                 ended.entry(drill.id).or_insert(RestoreEnd { took_ms: 0, failure: Some("its host was lost".into()) });
             }
         }

@@ -204,7 +204,7 @@ impl NodeBackend {
                             copying = Some(Tick::now())
                         }
                         Err(Rejected::Unreachable { .. })
-                            if copying.is_some_and(|heard| now.since(heard) < SILENCE_MAX) => {}
+                            if copying.is_some_and(|last_answer| now.since(last_answer) < SILENCE_MAX) => {}
                         _ => return answer,
                     }
                     tokio::time::sleep(NODES_AGAIN).await;

@@ -26,10 +26,11 @@ const BEHIND_MAX: u64 = 128 << 20;
 pub(super) fn beside(source: &ClusterRecord, observed: &Observed) -> BTreeSet<NodeId> {
     let Some(leader) = source.leader().filter(|_| source.is_confirmed()) else { return BTreeSet::new() };
     let fits = |member: &&MemberRecord| {
-        let why = match well(leader, observed).and_then(|leads| Ok((leads, well(member, observed)?))) {
-            Ok((leads, report)) => behind(leads, report),
-            Err(why) => Some(why),
-        };
+        let why =
+            match healthy_report(leader, observed).and_then(|leads| Ok((leads, healthy_report(member, observed)?))) {
+                Ok((leads, report)) => why_too_far_behind(leads, report),
+                Err(why) => Some(why),
+            };
         if let Some(why) = &why {
             tracing::info!(member = member.name, why, "no member of a fork can start from a snapshot of this standby");
         }
@@ -39,7 +40,7 @@ pub(super) fn beside(source: &ClusterRecord, observed: &Observed) -> BTreeSet<No
 }
 
 /// Returns a member's report if the member is healthy and its storage has instant snapshots. Otherwise returns the reason.
-fn well<'a>(member: &MemberRecord, observed: &'a Observed) -> Result<&'a MemberReport, String> {
+fn healthy_report<'a>(member: &MemberRecord, observed: &'a Observed) -> Result<&'a MemberReport, String> {
     let seen = &observed.nodes.get(&member.node).ok_or("its node is unreachable")?.report;
     // Check all pools of the node, because the report does not say which pool has the member's volume.
     let mut pools = seen.storage.as_ref().ok_or("the node has not checked its pools yet")?.pools();
@@ -54,7 +55,7 @@ fn well<'a>(member: &MemberRecord, observed: &'a Observed) -> Result<&'a MemberR
 }
 
 /// Returns why a standby is too far behind its leader for a seed, or `None` if it is close enough.
-fn behind(leader: &MemberReport, standby: &MemberReport) -> Option<String> {
+fn why_too_far_behind(leader: &MemberReport, standby: &MemberReport) -> Option<String> {
     let Some(leads) = leader.as_primary() else { return Some("the leader is not running as a primary".into()) };
     let Some(standby) = standby.as_standby().filter(|standby| standby.receiver.is_some()) else {
         return Some("it does not stream".into());

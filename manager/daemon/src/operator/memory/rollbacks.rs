@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The reason why each pending rollback waits, by the id of the replacing cluster. Only the controller has entries.
 #[derive(Clone, Debug, Default)]
-pub struct Places {
+pub struct PendingRollbacks {
     waits: Arc<Mutex<BTreeMap<ClusterId, Waits>>>,
 }
 
@@ -18,7 +18,7 @@ pub(crate) struct Waits {
     pub(crate) closed: Option<Tick>,
 }
 
-impl Places {
+impl PendingRollbacks {
     /// Returns findings about clusters that are kept aside, and about rollbacks that are waiting.
     pub fn findings(&self, record: &Record) -> Vec<Finding> {
         let kept = record.clusters.values().filter_map(|cluster| {

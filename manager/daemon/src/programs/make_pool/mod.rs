@@ -11,7 +11,7 @@ use pgstead_types::Bytes;
 use pgstead_types::size::VolumeSize;
 use pgstead_types::spec::check_name;
 use pgstead_volumes::{
-    MakePoolError, PoolBegun, PoolPlan, PoolRequest, attach_loop_file, make_loop_file, make_pool, plan_loop_file,
+    MakePoolError, PoolPlan, PoolProgress, PoolRequest, attach_loop_file, make_loop_file, make_pool, plan_loop_file,
     plan_pool,
 };
 use std::fmt::Write as _;
@@ -120,21 +120,21 @@ fn create(mut asked: CreatePool) -> anyhow::Result<()> {
         ballast: if asked.no_ballast { Some(Bytes(0)) } else { asked.ballast.map(|size| size.0) },
     };
     let plan = runtime.block_on(plan_pool(request))?;
-    print!("{}", said(&asked.name, &plan));
+    print!("{}", describe_plan(&asked.name, &plan));
     if asked.dry_run {
         println!("Nothing was changed.");
         return Ok(());
     }
-    if plan.state == PoolBegun::Nothing && !asked.yes && !is_new_file {
+    if plan.state == PoolProgress::Nothing && !asked.yes && !is_new_file {
         confirm(&asked.name)?;
     }
     runtime.block_on(make_pool(&plan))?;
-    print!("{}", configured(&asked.name, asked.loop_file.as_deref()));
+    print!("{}", config_instructions(&asked.name, asked.loop_file.as_deref()));
     Ok(())
 }
 
 /// Returns the instructions for adding the new pool to `node.toml`.
-fn configured(name: &str, loop_file: Option<&Path>) -> String {
+fn config_instructions(name: &str, loop_file: Option<&Path>) -> String {
     let mut text = format!(
         "The pool {name} is there. To store members on it, add this to node.toml and restart the \
          daemon:\n\n[[pool]]\nname = \"{name}\"\ndriver = \"lvm\"\nvolume_group = \"{name}\"\nthin_pool = \
@@ -149,21 +149,21 @@ fn configured(name: &str, loop_file: Option<&Path>) -> String {
     text
 }
 
-fn said(name: &str, plan: &PoolPlan) -> String {
+fn describe_plan(name: &str, plan: &PoolPlan) -> String {
     let mut text = String::new();
     let (data, metadata, chunk, ballast) = (plan.data, plan.metadata, plan.chunk, plan.ballast);
     match plan.state {
-        PoolBegun::Whole => {
+        PoolProgress::Whole => {
             let _ = writeln!(text, "The pool {name} is there already.");
             return text;
         }
-        PoolBegun::Group => {
+        PoolProgress::Group => {
             let _ = writeln!(
                 text,
                 "The volume group {name} is there already, from an attempt that was cut short. In it, this creates"
             );
         }
-        PoolBegun::Nothing => {
+        PoolProgress::Nothing => {
             let _ = writeln!(text, "This creates the volume group {name} from");
             for device in &plan.devices {
                 let holds = match device.holds.is_empty() {
@@ -207,11 +207,11 @@ fn confirm(name: &str) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pgstead_volumes::DeviceSeen;
+    use pgstead_volumes::DeviceInfo;
 
     #[test]
-    fn what_would_be_deleted_is_said() {
-        let device = |path: &str, holds: &[&str]| DeviceSeen {
+    fn the_plan_names_the_contents_that_would_be_deleted() {
+        let device = |path: &str, holds: &[&str]| DeviceInfo {
             path: path.into(),
             size: Bytes(8 << 30),
             holds: holds.iter().map(ToString::to_string).collect(),
@@ -227,18 +227,18 @@ mod tests {
         let mut plan = PoolPlan {
             request,
             devices: vec![device("/dev/a", &[]), device("/dev/b", &["gpt", "ext4"])],
-            state: PoolBegun::Nothing,
+            state: PoolProgress::Nothing,
             data: Bytes(14 << 30),
             metadata: Bytes(32 << 20),
             chunk: Bytes(128 << 10),
             ballast: Bytes(1 << 30),
         };
-        let text = said("nvme", &plan);
+        let text = describe_plan("nvme", &plan);
         assert!(text.contains("/dev/a  8.0 GiB, which holds nothing"), "{text}");
         assert!(text.contains("/dev/b  8.0 GiB, and DELETES what it holds: gpt, ext4"), "{text}");
         assert!(text.contains("14.0 GiB for data, 32.0 MiB for metadata, chunks of 128.0 KiB"), "{text}");
         assert!(text.contains("1.0 GiB of ballast, which `pgstead pool ballast release nvme`"), "{text}");
-        plan.state = PoolBegun::Group;
-        assert!(!said("nvme", &plan).contains("/dev/a"));
+        plan.state = PoolProgress::Group;
+        assert!(!describe_plan("nvme", &plan).contains("/dev/a"));
     }
 }
