@@ -282,7 +282,7 @@ async fn preparing_keeps_out_every_client_also_one_in_the_middle_of_its_login() 
 async fn a_restarted_daemon_finishes_an_interrupted_promotion() {
     let cluster = Cluster::new();
     let member = cluster.member(1).await;
-    member.instance.init_database(&bootstrap()).await.unwrap();
+    member.init_from_template().await;
     member.start().await;
     let (epoch, timeline, set) = (Epoch(1), Timeline(2), set_of(&[], 0));
     member.prepared(epoch, timeline, &set, &set.members).await;

@@ -152,7 +152,9 @@ async fn a_refused_setting_is_reported_with_the_message_of_postgres() {
 #[tokio::test]
 async fn the_settings_that_initdb_chooses_are_in_effect() {
     let cluster = Cluster::new();
-    let member = cluster.leader(1, &[], 0).await;
+    let member = cluster.member(1).await;
+    member.instance.init_database(&bootstrap()).await.unwrap();
+    cluster.begin(&member, &[], 0).await;
     let admin = member.admin().await;
     for (name, written) in [
         ("DateStyle", "ISO, MDY"),

@@ -30,7 +30,7 @@ async fn member(cluster: &Cluster, number: u128) -> Member {
 }
 
 async fn init_and_promote(leader: &Member, standbys: &[&Member]) {
-    leader.instance.init_database(&bootstrap()).await.unwrap();
+    leader.init_from_template().await;
     leader.start().await;
     leader.lead(1, 2, standbys, 1).await;
     leader.instance.open_clients().await.unwrap();

@@ -81,7 +81,7 @@ async fn a_background_worker_without_a_database_is_not_terminated_with_the_clien
     let cluster = Cluster::new();
     let leader = cluster.member(1).await;
     leader.settings(&[("shared_preload_libraries", "pg_prewarm")]);
-    leader.instance.init_database(&bootstrap()).await.unwrap();
+    leader.init_from_template().await;
     leader.start().await;
     let postmaster = leader.postmaster().await.pid;
     let worker = async || {

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 pub mod ports;
+mod template;
 
 use pgstead_replication::guard::{GuardPaths, StopMode};
 use pgstead_replication::instance::{Bootstrap, InstanceError, ServerTls, StartAs, UpstreamSource};
@@ -152,7 +153,7 @@ impl Cluster {
     }
     /// Initializes, promotes and opens a first member whose configuration the test has already adjusted.
     pub async fn begin(&self, leader: &Member, standbys: &[&Member], needed: u8) {
-        leader.instance.init_database(&bootstrap()).await.unwrap();
+        leader.init_from_template().await;
         leader.start().await;
         leader.lead(1, 2, standbys, needed).await;
         leader.instance.open_clients().await.unwrap();
