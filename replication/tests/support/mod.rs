@@ -206,6 +206,7 @@ impl Drop for Cluster {
 /// Stops Postgres with SIGQUIT, and uses SIGKILL only if that fails. After SIGKILL, its shared memory stays until the next start in the
 /// same data directory.
 fn end_postgres(data_dir: &Path) {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
     use rustix::process::Signal;
     const QUIT_TIME: Duration = Duration::from_secs(3);
     let left = || proc::postgres_in(data_dir).unwrap_or_default();
@@ -216,7 +217,11 @@ fn end_postgres(data_dir: &Path) {
         if !told || Tick::now().since(begun) > QUIT_TIME {
             told = tell(Signal::KILL);
         }
-        std::thread::yield_now();
+        // Wait for one process to exit instead of scanning /proc in a busy loop.
+        if let Some(pidfd) = left().first().and_then(|process| process.id().open().ok().flatten()) {
+            let timeout = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
+            let _ = poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&timeout));
+        }
     }
 }
 
