@@ -103,7 +103,7 @@ async fn until_ready(
         standby.instance.sync_slot_copies(&source).await.unwrap();
         slots(standby).await.iter().any(SlotSeen::is_ready_copy).then_some(())
     };
-    until("the copy is ready", ready).await;
+    until_paced(PATIENCE, "the copy is ready", ready).await;
 }
 
 /// Waits until the standby `to` has replayed all WAL, promotes it, and makes the old leader follow it.

@@ -114,7 +114,7 @@ async fn until_copied(
         drop(standby.admin().await);
         copy_on(standby).await
     };
-    until_within(COPY_TIME_MAX, "the slot is copied", copied).await;
+    until_paced(COPY_TIME_MAX, "the slot is copied", copied).await;
 }
 
 async fn insert(app: &tokio_postgres::Client, next: &mut i32) {
@@ -232,7 +232,7 @@ async fn the_slotsync_worker_ignores_idle_session_timeout() {
             let seen = two.instance.slots().await.ok()?;
             seen.slots.iter().any(|slot| slot.name == name && slot.synced).then_some(())
         };
-        until_within(COPY_TIME_MAX, "the worker has seen the slot", begun).await;
+        until_paced(COPY_TIME_MAX, "the worker has seen the slot", begun).await;
     }
     assert!(!one.log().contains("due to idle-session timeout"), "{}", one.log());
 }

@@ -55,14 +55,28 @@ pub async fn until<T>(what: &str, condition: impl AsyncFnMut() -> Option<T>) -> 
 }
 
 /// Works like [`until`] with a custom deadline, for conditions that depend on Postgres' own timers.
-pub async fn until_within<T>(patience: Duration, what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
+pub async fn until_within<T>(patience: Duration, what: &str, condition: impl AsyncFnMut() -> Option<T>) -> T {
+    poll_every(Duration::from_millis(5), patience, what, condition).await
+}
+
+/// Works like [`until_within`] with a longer pause, for a lasting condition whose check connects to Postgres or writes WAL.
+pub async fn until_paced<T>(patience: Duration, what: &str, condition: impl AsyncFnMut() -> Option<T>) -> T {
+    poll_every(Duration::from_millis(100), patience, what, condition).await
+}
+
+async fn poll_every<T>(
+    pause: Duration,
+    patience: Duration,
+    what: &str,
+    mut condition: impl AsyncFnMut() -> Option<T>,
+) -> T {
     let begun = Tick::now();
     loop {
         if let Some(value) = condition().await {
             return value;
         }
         assert!(Tick::now().since(begun) < patience, "never came true: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
