@@ -95,7 +95,6 @@ async fn copy_on(member: &Member) -> Option<SlotSeen> {
 
 /// Deadline for synchronizing a slot. Postgres restarts a failed slotsync worker after 10 s, and the worker sleeps up to 30 s between
 /// rounds.
-/// It needs a running-transactions WAL record, written every 15 s, and a second record if a transaction was open at the first.
 const COPY_TIME_MAX: Duration = Duration::from_secs(150);
 
 /// Writes and consumes until the standby's slot copy is ready. That happens once the leader's slot has passed the position where the copy
@@ -103,10 +102,13 @@ const COPY_TIME_MAX: Duration = Duration::from_secs(150);
 async fn until_copied(
     (app, reader): &(tokio_postgres::Client, tokio_postgres::Client),
     got: &mut BTreeSet<i32>,
-    standby: &Member,
+    (leader, standby): (&Member, &Member),
     next: &mut i32,
 ) {
+    let admin = leader.admin().await;
     let copied = async || {
+        // A slot's `restart_lsn` advances only at a running-transactions record, which Postgres itself writes every 15 s.
+        admin.batch_execute("SELECT pg_log_standby_snapshot()").await.unwrap();
         insert(app, next).await;
         consume(reader, got).await.unwrap();
         // An idle postmaster restarts the slotsync worker only once a minute. A connection wakes it, as the daemon's connections do in
@@ -139,7 +141,7 @@ async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     let (cluster, one, two) = pair().await;
     let clients = with_slot(&one).await;
     let (mut got, mut next) = (BTreeSet::new(), 0);
-    until_copied(&clients, &mut got, &two, &mut next).await;
+    until_copied(&clients, &mut got, (&one, &two), &mut next).await;
     // These commits are acknowledged, but the consumer does not read them before the failover.
     for _ in 0..20 {
         insert(&clients.0, &mut next).await;
@@ -168,7 +170,7 @@ async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     assert_eq!(own_slots(&one).await, ["late"]);
     consume(&clients.1, &mut got).await.unwrap();
     assert_eq!(got, (0..next).collect(), "a change was missed");
-    until_copied(&clients, &mut got, &one, &mut next).await;
+    until_copied(&clients, &mut got, (&two, &one), &mut next).await;
     // A synchronized copy of a slot must never be dropped as a leftover.
     retry_if_slow(async || one.instance.drop_slots_left_over(&source).await).await;
     assert!(copy_on(&one).await.is_some());
@@ -190,7 +192,7 @@ async fn a_consumer_receives_no_change_that_a_failover_could_lose() {
     let (cluster, one, two) = pair().await;
     let clients = with_slot(&one).await;
     let (mut got, mut next) = (BTreeSet::new(), 0);
-    until_copied(&clients, &mut got, &two, &mut next).await;
+    until_copied(&clients, &mut got, (&one, &two), &mut next).await;
     let before = got.clone();
 
     // Disconnect the standby, so that the next commit exists only on the leader.
@@ -308,7 +310,7 @@ async fn a_promotion_does_not_wait_for_a_slotsync_worker_stuck_on_a_frozen_leade
     let (_cluster, one, two) = pair().await;
     let clients = with_slot(&one).await;
     let (mut got, mut next) = (BTreeSet::new(), 0);
-    until_copied(&clients, &mut got, &two, &mut next).await;
+    until_copied(&clients, &mut got, (&one, &two), &mut next).await;
 
     let frozen = proc::postgres_in(&one.instance.config().data_dir).unwrap();
     for process in &frozen {
