@@ -6,9 +6,10 @@ use anyhow::{bail, ensure};
 use pgstead_api::view::Health;
 use pgstead_cluster_tests::{Disk, Setup, Testbed, between, until};
 use pgstead_types::{Step, Tick};
+use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{Seek, SeekFrom, Write};
 use std::time::Duration;
 
 /// Size of each node's disk: somewhat more than the free space that a pool needs to accept a new volume.
@@ -21,6 +22,12 @@ const ROOM_LEFT: u64 = 24 << 20;
 fn fill(testbed: &Testbed, node: usize) -> anyhow::Result<std::path::PathBuf> {
     let path = testbed.lab()?.outside(&testbed.node(node).disk()).join("ballast");
     let mut file = File::create(&path)?;
+    // Allocating is much cheaper than writing. The writes below take the last blocks, or all blocks if the allocation fails.
+    let space = fstatvfs(&file)?;
+    let most = (space.f_bavail * space.f_frsize).saturating_sub(ROOM_LEFT);
+    ensure!(most < DISK_MIB << 20, "the disk of node {node} has no end");
+    let _ = fallocate(&file, FallocateFlags::empty(), 0, most);
+    file.seek(SeekFrom::End(0))?;
     let block = vec![7_u8; 64 * 1024];
     for size in [block.len(), 4096] {
         let mut written = 0_u64;
