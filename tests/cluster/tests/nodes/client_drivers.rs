@@ -69,8 +69,8 @@ async fn psql_pgbench_psycopg_and_tokio_postgres_work_on_the_printed_strings() -
     let pgbench =
         async |args: &[&str]| run(&postgres_program("pgbench")?, args, &[]).await?.output().context("pgbench");
     pgbench(&["-i", "-q", "-s", "1", &read_write]).await?;
-    pgbench(&["-c", "4", "-T", "3", &read_write]).await?;
-    pgbench(&["-c", "4", "-T", "3", "-M", "prepared", &read_write]).await?;
+    pgbench(&["-c", "4", "-T", "3", "-R", "100", &read_write]).await?;
+    pgbench(&["-c", "4", "-T", "3", "-R", "100", "-M", "prepared", &read_write]).await?;
     let written = answer(&read_write, "select count(*) from pgbench_history").await?;
     ensure!(written.parse::<u64>()? > 0);
     let there = async || match answer(&read_only, "select count(*) from pgbench_history").await {
@@ -78,7 +78,7 @@ async fn psql_pgbench_psycopg_and_tokio_postgres_work_on_the_printed_strings() -
         other => Err(format!("{other:?}")),
     };
     bed.wait_for("the standbys have what pgbench wrote", SOON, there).await?;
-    pgbench(&["-n", "-S", "-c", "4", "-T", "3", "-M", "prepared", &read_only]).await?;
+    pgbench(&["-n", "-S", "-c", "4", "-T", "3", "-R", "100", "-M", "prepared", &read_only]).await?;
 
     let script = "import sys, psycopg2\n\
         connection = psycopg2.connect(sys.argv[1])\n\
