@@ -38,5 +38,6 @@ mod support;
 mod switchover_and_restart;
 mod symlinks;
 mod sync_set;
+mod testbed;
 mod undelete;
 mod zone_loss;

@@ -1,6 +1,7 @@
 //! Tests the testbed itself: it creates a cluster, kills the leader's node, and leaves no process or file behind.
 
-use pgstead_cluster_tests::{Load, Testbed, Writers, check};
+use crate::support::Bed;
+use pgstead_cluster_tests::{Load, Writers, check};
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
 use std::time::Duration;
@@ -10,7 +11,7 @@ const PATIENCE: Duration = Duration::from_secs(240);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_survives_the_loss_of_its_leaders_node_and_the_testbed_leaves_no_process() -> anyhow::Result<()> {
-    let mut bed = Testbed::start(3).await?;
+    let mut bed = Bed::start(3).await?;
     let folder = bed.folder().to_path_buf();
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let target = bed.read_write("app").await?;
