@@ -1,4 +1,4 @@
-//! The one place where these tests run outside programs.
+//! Runs external programs for the cluster tests. No other module of this crate starts a process.
 #![expect(clippy::disallowed_methods, reason = "the command module of this crate")]
 
 use anyhow::{Context, bail};
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
-/// What a command that has ended has said.
+/// The exit code and the output of a finished command.
 #[derive(Clone, Debug)]
 pub struct Said {
-    /// `None` when a signal ended it.
+    /// The exit code, or `None` if a signal killed the command.
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
@@ -21,7 +21,7 @@ impl Said {
     pub fn succeeded(&self) -> bool {
         self.code == Some(0)
     }
-    /// Its standard output, or an error with all that it has said.
+    /// Returns stdout if the command succeeded, and otherwise an error with its stdout and stderr.
     pub fn output(self) -> anyhow::Result<String> {
         if !self.succeeded() {
             bail!("it ended with {:?}: {}{}", self.code, self.stdout, self.stderr);
@@ -30,7 +30,7 @@ impl Said {
     }
 }
 
-/// The binary under test: `PGSTEAD_BIN`, or the one that was built beside this program.
+/// Returns the `pgstead` binary under test: `PGSTEAD_BIN`, or the binary that cargo built beside this program.
 pub fn pgstead_binary() -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::var_os("PGSTEAD_BIN") {
         let path = PathBuf::from(path);
@@ -39,7 +39,7 @@ pub fn pgstead_binary() -> anyhow::Result<PathBuf> {
             .with_context(|| format!("PGSTEAD_BIN names {}, which is not there", path.display()));
     }
     let me = std::env::current_exe().context("this program's own path is not known")?;
-    // Tests are in `deps`, programs are not.
+    // Cargo puts test binaries into the subdirectory `deps`, and programs into its parent.
     let folder =
         me.parent().map(|folder| if folder.ends_with("deps") { folder.parent().unwrap_or(folder) } else { folder });
     let path = folder.context("this program is in no folder")?.join("pgstead");
@@ -49,7 +49,7 @@ pub fn pgstead_binary() -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-/// A daemon in a session of its own, so that a terminal's Ctrl-C is not for it. `launcher` comes before its command line.
+/// Starts a daemon in its own session, so that a terminal's Ctrl-C does not reach it. `launcher` is a prefix for its command line.
 pub fn spawn_daemon(
     launcher: &[String],
     binary: &Path,
@@ -58,7 +58,7 @@ pub fn spawn_daemon(
     env: &[(String, String)],
 ) -> anyhow::Result<Child> {
     let out = OpenOptions::new().create(true).append(true).open(log)?;
-    // Becomes the daemon itself: it forks only when it leads a process group, which a fresh child does not.
+    // `setsid` execs the daemon under the same pid. It would fork only as a process group leader, which a new child is not.
     std::process::Command::new("setsid")
         .args(launcher)
         .arg(binary)
@@ -72,7 +72,7 @@ pub fn spawn_daemon(
         .context("the daemon cannot be started")
 }
 
-/// Runs a program to its end.
+/// Runs a program until it exits, and captures its output.
 pub async fn run(program: &Path, args: &[&str], env: &[(&str, &str)]) -> anyhow::Result<Said> {
     let output = tokio::process::Command::new(program)
         .args(args)
@@ -85,7 +85,7 @@ pub async fn run(program: &Path, args: &[&str], env: &[(&str, &str)]) -> anyhow:
     Ok(said(&output))
 }
 
-/// The same with something on its standard input.
+/// Runs a program with `input` on its stdin until it exits, and captures its output.
 pub async fn run_with(program: &Path, args: &[&str], env: &[(&str, &str)], input: &str) -> anyhow::Result<Said> {
     let mut child = tokio::process::Command::new(program)
         .args(args)
@@ -110,7 +110,7 @@ fn said(output: &std::process::Output) -> Said {
     }
 }
 
-/// Runs a program and hands over each line as it is printed, on whichever of the two outputs.
+/// Runs a program, and calls `line` for each line of its stdout or stderr as it is printed. Returns the exit code.
 pub async fn run_showing(
     program: &Path,
     args: &[&str],
@@ -144,7 +144,7 @@ pub async fn run_showing(
     Ok(child.wait().await?.code())
 }
 
-/// A helper that is told to end by the end of its input.
+/// Starts a program with piped stdin, stdout and stderr. Helper programs exit when their stdin closes.
 pub fn spawn_piped(program: &Path, args: &[&str]) -> anyhow::Result<Child> {
     std::process::Command::new(program)
         .args(args)
@@ -155,7 +155,7 @@ pub fn spawn_piped(program: &Path, args: &[&str]) -> anyhow::Result<Child> {
         .with_context(|| format!("{} cannot be run", program.display()))
 }
 
-/// The newest Postgres that Debian's packages have installed.
+/// Returns the `bin` directory of the newest Postgres that Debian's packages have installed.
 pub fn postgres_bin() -> anyhow::Result<PathBuf> {
     let entries = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let bins = entries.map(|entry| entry.path().join("bin")).filter(|bin| bin.join("postgres").exists());
@@ -163,7 +163,7 @@ pub fn postgres_bin() -> anyhow::Result<PathBuf> {
     bins.max_by_key(major).context("there is no Postgres under /usr/lib/postgresql; run scripts/setup.sh postgres")
 }
 
-/// Whom Postgres runs as: it refuses root.
+/// Returns the uid and gid for running Postgres: those of `postgres` if the test runs as root, because Postgres refuses root.
 pub async fn postgres_user() -> anyhow::Result<(u32, u32)> {
     if !rustix::process::geteuid().is_root() {
         return Ok((rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw()));
@@ -176,7 +176,7 @@ pub async fn postgres_user() -> anyhow::Result<(u32, u32)> {
     Ok((ids[0], ids[1]))
 }
 
-/// One of Postgres' programs, run to its end as its user.
+/// Runs a Postgres program as the Postgres user, and returns its stdout.
 pub async fn run_postgres(program: &str, args: &[&str]) -> anyhow::Result<String> {
     let (uid, gid) = postgres_user().await?;
     let mut command = std::process::Command::new(postgres_bin()?.join(program));
@@ -193,7 +193,7 @@ pub async fn run_postgres(program: &str, args: &[&str]) -> anyhow::Result<String
     said.output().with_context(|| format!("{program} {}", args.join(" ")))
 }
 
-/// A Postgres that nobody manages.
+/// Starts a plain Postgres server that pgstead does not manage.
 pub async fn spawn_postgres(args: &[String], log: &Path) -> anyhow::Result<Child> {
     let (uid, gid) = postgres_user().await?;
     let out = OpenOptions::new().create(true).append(true).open(log)?;
@@ -206,7 +206,7 @@ pub async fn spawn_postgres(args: &[String], log: &Path) -> anyhow::Result<Child
     command.spawn().context("Postgres cannot be started")
 }
 
-/// The same where nothing can be awaited, such as in `drop`.
+/// Runs a program synchronously, for code that cannot await, such as `drop`.
 pub fn run_blocking(program: &Path, args: &[&str]) -> anyhow::Result<Said> {
     let output = std::process::Command::new(program)
         .args(args)

@@ -1,9 +1,9 @@
-//! A machine within the machine: a network and mounts of its own, where every node has its own user and address, packets
-//! between nodes can be dropped, and disks can be small. All of it is the kernel's namespaces, so it ends with the last
-//! process in it, however the test ends, and nothing of it is ever seen outside.
+//! A lab is a private network and mount namespace for test nodes. Each node has its own user and address, packets between nodes can be
+//! dropped, and disks can be small. The kernel removes the namespaces with their last process, however the test ends, and they are
+//! invisible outside.
 //!
-//! A node's connections come from its own address because its user's packets are routed with that as their source. So a cut
-//! goes by addresses alone, and also holds for packets that the kernel sends for a process that is gone.
+//! A routing rule per user gives each node's connections that node's source address. A partition therefore filters by address only, and
+//! also drops packets that the kernel sends for a dead process.
 
 use crate::command;
 use crate::place::address;
@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::sync::Arc;
 
-/// Users of nodes count up from here: far above those of distributions, below those of user namespaces.
+/// The uids of the nodes' users start here: far above those of distributions, and below those of user namespaces.
 const FIRST_UID: u32 = 61_000;
-/// The table of nftables in the lab's own network.
+/// The name of the nftables table in the lab's network namespace.
 const TABLE: &str = "pgstead_lab";
-/// What a lab takes, by program and Debian package.
+/// The programs that a lab needs, each with its Debian package.
 const PROGRAMS: [(&str, &str); 7] = [
     ("ip", "iproute2"),
     ("nft", "nftables"),
@@ -32,31 +32,31 @@ const PROGRAMS: [(&str, &str); 7] = [
     ("mkfs.xfs", "xfsprogs"),
 ];
 
-/// What a node's pool is on.
+/// The kind and size of the private disk that holds a node's storage pool.
 #[derive(Clone, Copy, Debug)]
 pub enum Disk {
     Memory {
         mib: u64,
     },
-    /// Files share blocks on it.
+    /// XFS on a loop device, with reflinks, so that copied files share blocks.
     Xfs {
         mib: u64,
     },
 }
 
-/// One direction: packets from the first node to the second.
+/// One direction of traffic: packets from the first node to the second node.
 pub type Direction = (usize, usize);
 
-/// Held by whoever runs nodes in it.
+/// The network and mount namespaces in which a test runs its nodes.
 pub struct Lab {
-    /// Keeps the namespaces until the first node runs in them.
+    /// A process that keeps the namespaces alive until the first node runs in them.
     holder: Child,
-    // A mount in the lab: removing the file would remove the mount.
+    // The lab's `/etc/passwd` is a bind mount of this file. Removing the file would remove the mount.
     _users: tempfile::NamedTempFile,
 }
 
 impl Lab {
-    /// Why this machine cannot have one, if so.
+    /// Returns the reason why this machine cannot create a lab, or `None` if it can.
     pub fn missing() -> Option<String> {
         if !rustix::process::geteuid().is_root() {
             return Some("networks of one's own take root".to_string());
@@ -68,8 +68,8 @@ impl Lab {
         Some(format!("{name} is missing (Debian's {package}); run scripts/setup.sh test"))
     }
 
-    /// Makes one for `nodes` nodes and moves this thread into its network, and with it all threads and processes that this
-    /// thread starts from now on. The mounts are only the nodes'.
+    /// Creates a lab for `nodes` nodes and moves this thread into its network namespace. Threads and processes that this thread starts
+    /// later inherit that namespace. Only the nodes see the lab's mounts.
     pub fn enter(nodes: usize) -> anyhow::Result<Arc<Self>> {
         let mut users = tempfile::NamedTempFile::new()?;
         users.write_all(&fs::read("/etc/passwd")?)?;
@@ -96,19 +96,19 @@ impl Lab {
         Ok(Arc::new(Self { holder, _users: users }))
     }
 
-    /// What comes before the command line of a node's program: its user, and the lab's mounts.
+    /// Returns the command prefix that runs a program as the node's user and in the lab's mount namespace.
     pub fn launcher(&self, node: usize) -> Vec<String> {
         let mounts = format!("--mount=/proc/{}/ns/mnt", self.holder.id());
         let (user, group) = (format!("--reuid={}", uid(node)), format!("--regid={}", uid(node)));
         ["nsenter", &mounts, "setpriv", &user, &group, "--clear-groups"].map(str::to_string).to_vec()
     }
 
-    /// Gives a node its folder.
+    /// Makes the node's user the owner of `path`.
     pub fn give(&self, node: usize, path: &Path) -> anyhow::Result<()> {
         std::os::unix::fs::chown(path, Some(uid(node)), Some(uid(node))).with_context(|| path.display().to_string())
     }
 
-    /// A disk of its own for a node, at a folder that is there. It is gone with the lab.
+    /// Mounts a private disk for a node on an existing directory. The mount disappears with the lab.
     pub fn mount_disk(&self, node: usize, path: &Path, disk: Disk) -> anyhow::Result<()> {
         let mounts = format!("--mount=/proc/{}/ns/mnt", self.holder.id());
         let at = path.display().to_string();
@@ -134,13 +134,13 @@ impl Lab {
         Ok(())
     }
 
-    /// The same path as seen from outside.
+    /// Translates a path in the lab's mount namespace into a path that the test process can open.
     pub fn outside(&self, path: &Path) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.holder.id()));
         root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// Drops packets in these directions from now on, besides those that are dropped already.
+    /// Starts dropping packets in these directions, in addition to the directions that are already cut.
     pub fn cut(&self, directions: &[Direction]) -> anyhow::Result<()> {
         ensure!(!directions.is_empty(), "a cut between nobody");
         let pairs: Vec<String> =
@@ -148,7 +148,7 @@ impl Lab {
         nft(&format!("add element ip {TABLE} cut {{ {} }}", pairs.join(", ")))
     }
 
-    /// Lets everything pass again.
+    /// Removes all partitions, so that every packet passes again.
     pub fn heal(&self) -> anyhow::Result<()> {
         nft(&format!("flush set ip {TABLE} cut"))
     }
@@ -161,7 +161,7 @@ impl Drop for Lab {
     }
 }
 
-/// Both directions between `nodes` and each of `others`.
+/// Returns both directions of traffic between each of `nodes` and each of `others`.
 pub fn between(nodes: &[usize], others: &[usize]) -> Vec<Direction> {
     let pairs = nodes.iter().flat_map(|one| others.iter().map(move |other| (*one, *other)));
     pairs.flat_map(|(one, other)| [(one, other), (other, one)]).collect()
@@ -176,7 +176,7 @@ fn nft(command: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What the holder does in the new namespaces before it says `ready`.
+/// Returns the shell script that sets up the new namespaces and then prints `ready`.
 fn script(nodes: usize, users: &Path) -> String {
     let mut lines = vec!["ip link set lo up".to_string()];
     for node in 1..=nodes {
@@ -184,7 +184,7 @@ fn script(nodes: usize, users: &Path) -> String {
         lines.push(format!("ip rule add pref 10 uidrange {uid}-{uid} lookup {table}"));
         lines.push(format!("ip route add local 127.0.0.0/8 dev lo src {address} table {table}"));
     }
-    // The kernel's own rule comes first otherwise, and would decide.
+    // Move the kernel's rule for the `local` table behind the per-user rules. Otherwise it would match first and choose the source address.
     lines.push("ip rule add pref 100 lookup local".to_string());
     lines.push("ip rule del pref 0".to_string());
     lines.push(format!(
@@ -197,7 +197,7 @@ fn script(nodes: usize, users: &Path) -> String {
         }}'"
     ));
     lines.push(format!("mount --bind {} /etc/passwd", users.display()));
-    // Until this process is killed, or the one that holds the other end of its input is gone.
+    // `cat` keeps the namespaces alive until it is killed, or until the test process exits and closes its stdin.
     lines.push("echo ready".to_string());
     lines.push("exec cat >/dev/null".to_string());
     lines.join("\n")

@@ -1,6 +1,5 @@
-//! A folder and ports that nobody else uses. Each place has a lock file that its owner holds open and locked for as long as
-//! it lives, so the kernel says who is gone; the file names the folder, so whoever takes the lock next cleans up after one
-//! that was killed.
+//! Reserves a directory and a block of ports (a `Place`) for one testbed. The owner holds a lock on a file, and the kernel releases that
+//! lock when the owner dies. The lock file names the directory, so the next owner can clean up after a killed test.
 
 use crate::command::run_blocking;
 use crate::processes::{signal_all_below, wait_until_gone};
@@ -13,16 +12,16 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Names the folder for all of them, where the one for temporary files is not meant: `scripts/test.sh` has them in memory.
+/// The environment variable that overrides the parent directory of all testbeds. `scripts/test.sh` uses it to keep them in memory.
 const FOLDERS_IN: &str = "PGSTEAD_NODES_IN";
-/// Blocks of ports begin here: below the range from which the kernel takes ports for outgoing connections.
+/// The first port of the first block. All blocks lie below the kernel's ephemeral ports.
 const FIRST_PORT: u16 = 20_000;
-/// One for the daemons, the others for clusters, three each.
+/// Ports per block: one for the daemons, and the rest for clusters, which need three each.
 const BLOCK_PORTS: u16 = 40;
 const BLOCKS: u16 = 250;
-/// For killed processes to be gone: one that waits for its disk ends when that has answered.
+/// Deadline for killed processes to exit. A process that waits for disk I/O exits only when that I/O completes.
 pub(crate) const END_TIME: Duration = Duration::from_secs(60);
-/// For Postgres to end by itself before it is killed.
+/// How long Postgres may take to exit after SIGQUIT before it gets SIGKILL.
 const QUIT_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
@@ -39,26 +38,26 @@ pub enum PlaceError {
     Io { path: PathBuf, source: io::Error },
 }
 
-/// Held until dropped, when the folder is removed. Whoever started processes in it ends them before.
+/// A reserved directory and block of ports. Dropping it removes the directory, so the owner must stop its processes first.
 pub struct Place {
     pub folder: PathBuf,
     pub node_port: u16,
-    /// First and last port for clusters.
+    /// The first and the last port that clusters may use.
     pub cluster_ports: (u16, u16),
     lock: File,
     keep: bool,
 }
 
-/// Node `n` listens on this address.
+/// Returns the loopback address on which node `n` listens.
 pub fn address(n: usize) -> String {
     format!("127.0.{n}.1")
 }
 
 impl Place {
-    /// A new folder and a block of ports that are free on the addresses of `nodes` nodes.
+    /// Reserves a new directory and a block of ports that are free on the addresses of `nodes` nodes.
     pub fn fresh(nodes: usize) -> Result<Self, PlaceError> {
         let root = std::env::temp_dir();
-        // Sockets of guards live in the folders, and paths of sockets are short.
+        // The guards' Unix sockets are in these directories, and a socket path has a short maximum length.
         let root = if root.as_os_str().len() > 30 { PathBuf::from("/tmp") } else { root };
         let locks = root.join(format!("pgstead-tests-{}", geteuid().as_raw()));
         let io = |path: &Path| {
@@ -71,7 +70,7 @@ impl Place {
             let first = FIRST_PORT + block * BLOCK_PORTS;
             let path = locks.join(format!("{first}.lock"));
             let Some(mut lock) = take_lock(&path)? else { continue };
-            // What cannot be cleaned up keeps its block.
+            // Skip a block whose previous owner's processes or files cannot be removed.
             if clean_up(&mut lock, &path).is_err() {
                 continue;
             }
@@ -88,7 +87,7 @@ impl Place {
         Err(PlaceError::NoPorts)
     }
 
-    /// This folder and these ports; what a killed owner has left there goes.
+    /// Reserves the given directory and ports, after removing the processes and files of a killed previous owner.
     pub fn fixed(folder: &Path, nodes: usize, node_port: u16, cluster_ports: (u16, u16)) -> Result<Self, PlaceError> {
         let path = folder.with_extension("lock");
         let Some(mut lock) = take_lock(&path)? else { return Err(PlaceError::InUse(folder.to_path_buf())) };
@@ -101,7 +100,7 @@ impl Place {
         Self { folder: folder.to_path_buf(), node_port, cluster_ports, lock, keep: false }.open()
     }
 
-    /// Notes the folder in the lock, and lets Postgres' user pass through it.
+    /// Writes the directory's path into the lock file, and lets the Postgres user traverse the directory.
     fn open(mut self) -> Result<Self, PlaceError> {
         let note = |lock: &mut File, text: &str| {
             lock.set_len(0)?;
@@ -126,7 +125,7 @@ impl Drop for Place {
     }
 }
 
-/// `None` when another process holds it.
+/// Opens and locks a lock file. Returns `None` if another process holds the lock.
 fn take_lock(path: &Path) -> Result<Option<File>, PlaceError> {
     let io = |source| PlaceError::Io { path: path.to_path_buf(), source };
     let lock = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map_err(io)?;
@@ -137,7 +136,7 @@ fn take_lock(path: &Path) -> Result<Option<File>, PlaceError> {
     }
 }
 
-/// Cleans up after every owner that is gone. What cannot be cleaned up is told, and fails nobody who comes later.
+/// Cleans up after every dead owner of a lock. A failed cleanup is only printed, so that it fails no later test.
 fn sweep(locks: &Path) {
     for entry in fs::read_dir(locks).into_iter().flatten().flatten() {
         let path = entry.path();
@@ -148,7 +147,8 @@ fn sweep(locks: &Path) {
     }
 }
 
-/// The lock is ours, so whoever wrote the folder's name into it is gone.
+/// Kills the processes in the directory that the lock file names, and removes that directory. The caller holds the lock, so the previous
+/// owner is dead.
 fn clean_up(lock: &mut File, path: &Path) -> Result<(), PlaceError> {
     let io = |source| PlaceError::Io { path: path.to_path_buf(), source };
     let mut folder = String::new();
@@ -165,20 +165,20 @@ fn clean_up(lock: &mut File, path: &Path) -> Result<(), PlaceError> {
     }
 }
 
-/// Takes away what is mounted in the folder, the innermost first. Lazily: nobody is left who works there.
+/// Unmounts everything below the directory, innermost first. A lazy unmount is safe, because no process is left there.
 fn unmount_below(folder: &Path) -> io::Result<()> {
-    // `36 35 98:0 /root /where/it/is rw,noatime - tmpfs name rw`
+    // The fifth field of a line is the mount point: `36 35 98:0 /root /where/it/is rw,noatime - tmpfs name rw`.
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
     let places = mounts.lines().filter_map(|line| line.split(' ').nth(4)).map(Path::new);
     let below: Vec<&Path> = places.filter(|place| place.starts_with(folder)).collect();
     for place in below.into_iter().rev() {
-        // What stays mounted is told by whoever then removes the folder.
+        // Ignore a failed unmount here, because removing the directory then fails and reports it.
         let _ = run_blocking(Path::new("umount"), &["--lazy", &place.display().to_string()]);
     }
     Ok(())
 }
 
-/// SIGKILL to everything that works in the folder. Stopped first, so that nobody starts another one meanwhile.
+/// Kills every process that belongs to the directory. All get SIGSTOP first, so that no process can start another meanwhile.
 pub fn end_all_below(folder: &Path) -> Result<Vec<crate::Process>, PlaceError> {
     let all = signal_all_below(folder, Signal::STOP);
     for process in &all {
@@ -193,8 +193,8 @@ pub fn end_all_below(folder: &Path) -> Result<Vec<crate::Process>, PlaceError> {
     Err(PlaceError::LeftOver { folder: folder.to_path_buf(), left })
 }
 
-/// Ends what works in the folder for good. Postgres gets to do it itself, at once: one that is killed leaves its shared memory to the
-/// next start in its folder, and here there will be none.
+/// Stops all processes of the directory for good. Postgres gets SIGQUIT first: after SIGKILL its shared memory would stay until the next
+/// start in that data directory, which never comes.
 pub fn clear(folder: &Path) -> Result<(), PlaceError> {
     let (servers, others): (Vec<_>, Vec<_>) =
         signal_all_below(folder, Signal::STOP).into_iter().partition(|process| process.program == "postgres");
@@ -210,7 +210,7 @@ pub fn clear(folder: &Path) -> Result<(), PlaceError> {
     end_all_below(folder).map(drop)
 }
 
-/// The first port that cannot be had, on the addresses of the nodes.
+/// Returns the first address and port that cannot be bound, among the ports needed on the nodes' addresses.
 fn first_taken(nodes: usize, node_port: u16, cluster_ports: (u16, u16)) -> Option<(String, u16)> {
     let ports = || std::iter::once(node_port).chain(cluster_ports.0..=cluster_ports.1);
     let mut all = (1..=nodes).flat_map(|n| ports().map(move |port| (address(n), port)));
@@ -249,7 +249,7 @@ mod tests {
         let (port, folder) = (somewhere.node_port, somewhere.folder.join("demo"));
         fs::create_dir(&folder).unwrap();
         fs::write(folder.join("old"), "").unwrap();
-        // A disk with something on it, where it may be mounted.
+        // As root, also leave a mounted file system with a file in it.
         if geteuid().is_root() {
             let disk = folder.join("disk");
             fs::create_dir(&disk).unwrap();

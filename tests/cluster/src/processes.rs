@@ -1,5 +1,5 @@
-//! Processes as `/proc` shows them, read without the product's own code: what the tests claim about processes must not
-//! rest on what is tested. A process belongs to a folder when it works there or was started on something in it.
+//! Finds and signals processes through `/proc`. It does not use the product's code, so that assertions about processes do not depend on the
+//! code under test. A process belongs to a directory if its working directory or one of its arguments is a path below it.
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -10,20 +10,20 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// Programs that may be running on behalf of a node. Anything else that names the folder (an editor, `tail`) is not ours.
+/// Programs that can belong to a node. Other programs that name the node's directory, such as an editor or `tail`, are ignored.
 const PROGRAMS: [&str; 9] =
     ["pgstead", "setsid", "nsenter", "setpriv", "postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_ctl"];
 
-/// One process, known by pid and start time together: pids are used again.
+/// A process, identified by its pid and its start time together, because pids are reused.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Process {
     pub pid: i32,
     pub parent: i32,
-    /// Clock ticks from boot to its start.
+    /// The process's start time, in clock ticks since boot.
     start_time: u64,
-    /// As `ps` shows it: `R`, `S`, `T` (stopped), `Z` (dead and not reaped).
+    /// The process state as `ps` shows it: `R`, `S`, `T` (stopped) or `Z` (zombie).
     pub state: char,
-    /// The program, cut at 15 bytes.
+    /// The program's name, which the kernel truncates to 15 bytes.
     pub program: String,
     pub words: Vec<String>,
 }
@@ -31,7 +31,7 @@ pub struct Process {
 impl Process {
     pub fn read(pid: i32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // The name stands in parentheses and may itself hold spaces and parentheses.
+        // In `/proc/<pid>/stat` the program's name is in parentheses, and may itself contain spaces and parentheses.
         let (head, rest) = stat.rsplit_once(") ")?;
         let fields: Vec<&str> = rest.split(' ').collect();
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -46,18 +46,18 @@ impl Process {
         })
     }
 
-    /// Whether this very process is more than a zombie.
+    /// Returns whether this process still exists with the same start time and is not a zombie.
     pub fn is_alive(&self) -> bool {
         Self::read(self.pid).is_some_and(|now| now.start_time == self.start_time && now.state != 'Z')
     }
 
     fn open(&self) -> Option<std::os::fd::OwnedFd> {
         let fd = pidfd_open(Pid::from_raw(self.pid)?, PidfdFlags::empty()).ok()?;
-        // The pid may have changed hands before it was opened.
+        // Another process may have reused the pid before the pidfd was opened, so check the start time afterwards.
         self.is_alive().then_some(fd)
     }
 
-    /// Sends a signal to this very process; false when it is gone.
+    /// Sends a signal to this process, and never to another process that reuses its pid. Returns false if it has exited.
     pub fn signal(&self, signal: Signal) -> bool {
         self.open().is_some_and(|fd| pidfd_send_signal(&fd, signal).is_ok())
     }
@@ -72,14 +72,14 @@ impl Process {
                 || fs::read_link(format!("/proc/{}/cwd", self.pid)).is_ok_and(|cwd| cwd.starts_with(folder)))
     }
 
-    /// What it is in a node: `daemon`, `guard`, `gateway`, `postmaster`, or Postgres' own word, such as `checkpointer`.
+    /// Returns the process's role in a node: `daemon`, `guard`, `gateway`, `postmaster`, or Postgres' own name, such as `checkpointer`.
     pub fn role(&self) -> String {
         let word = |at: usize| self.words.get(at).map_or("", String::as_str);
         match (self.program.as_str(), word(1)) {
             ("pgstead", "node") => "daemon".to_string(),
             ("pgstead", other) => other.to_string(),
             ("postgres", "-D") => "postmaster".to_string(),
-            // `postgres: <cluster_name>: walsender pgstead_replication 127.0.0.1(5) streaming 0/1`
+            // A process title looks like `postgres: <cluster_name>: walsender pgstead_replication 127.0.0.1(5) streaming 0/1`.
             ("postgres", _) => {
                 let title = word(0).rsplit_once(": ").map_or(word(0), |(_, title)| title);
                 let known =
@@ -101,13 +101,13 @@ impl fmt::Display for Process {
     }
 }
 
-/// Every process that could be read.
+/// Lists every process whose entry in `/proc` can be read.
 pub fn all_processes() -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| Process::read(entry.file_name().to_str()?.parse().ok()?)).collect()
 }
 
-/// The living processes of the node (or testbed) in `folder`, and all their descendants.
+/// Lists the live processes of the node or testbed in the directory `folder`, with all their descendants.
 pub fn below_folder(folder: &Path) -> Vec<Process> {
     let me = rustix::process::getpid().as_raw_nonzero().get();
     let all = all_processes();
@@ -122,7 +122,7 @@ pub fn below_folder(folder: &Path) -> Vec<Process> {
     all.into_iter().filter(|one| found.contains(&one.pid) && one.pid != me && one.state != 'Z').collect()
 }
 
-/// Sends a signal to everything below `folder` until a look finds nobody who has not had it; returns who got it.
+/// Signals every process that belongs to the directory, and repeats until a scan finds no new process. Returns the signalled processes.
 pub fn signal_all_below(folder: &Path, signal: Signal) -> Vec<Process> {
     let mut told: Vec<Process> = Vec::new();
     loop {
@@ -138,14 +138,14 @@ pub fn signal_all_below(folder: &Path, signal: Signal) -> Vec<Process> {
     }
 }
 
-/// Waits until none of these is alive; returns those that still are when the time is over.
+/// Waits until the processes have exited. Returns the processes that are still alive at the deadline.
 pub fn wait_until_gone(processes: &[Process], patience: Duration) -> Vec<Process> {
     let until = pgstead_types::Tick::now() + patience;
     for process in processes {
         let Some(fd) = process.open() else { continue };
         let left = until.since(pgstead_types::Tick::now());
         let timeout = Timespec { tv_sec: left.as_secs() as i64, tv_nsec: i64::from(left.subsec_nanos()) };
-        // A signal that interrupts it only makes the look below come early.
+        // Ignore an error from `poll`: an interrupting signal only makes the final check happen early.
         let _ = poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&timeout));
     }
     processes.iter().filter(|process| process.is_alive()).cloned().collect()

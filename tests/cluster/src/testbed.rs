@@ -1,5 +1,5 @@
-//! A deployment for one test: nodes that are started, joined, killed, frozen and brought back, and what they say meanwhile.
-//! Whatever happens to the test, none of its processes outlives it for longer than until the next testbed is made.
+//! A pgstead deployment for one test, whose nodes the test starts, joins, kills, freezes and restarts.
+//! If the test itself is killed, the next testbed kills the processes that it left behind.
 
 use crate::command::{self, Said};
 use crate::lab::{Disk, Lab};
@@ -21,40 +21,40 @@ use std::process::Child;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Starting a node on a busy machine, in a debug build.
+/// Deadline for starting a node, with a debug build on a busy machine.
 const START_TIME: Duration = Duration::from_secs(120);
-/// Creating a cluster with three members there.
+/// Deadline for creating a cluster of three members, with a debug build on a busy machine.
 const CREATE_TIME: Duration = Duration::from_secs(240);
 /// The extra pause between two polls, as a multiple of the time that the last poll took.
 const PAUSE_PER_POLL_TIME: u32 = 8;
 /// A longer pause would miss states that last half a second, such as an election.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// Lines of each log in a complaint.
+/// How many of the last lines of each log appear in the message of a failed wait.
 const LOG_TAIL: usize = 25;
 
-/// How a testbed is to be.
+/// Options for the nodes of a testbed.
 #[derive(Clone, Default)]
 pub struct Setup {
     pub nodes: usize,
-    /// So many zones, taken in turn; 0 for one each.
+    /// The number of zones, which are assigned to the nodes in turn. 0 gives each node its own zone.
     pub zones: usize,
-    /// For the environment of every daemon.
+    /// Extra environment variables for every daemon.
     pub env: Vec<(String, String)>,
-    /// Added to every node's configuration, such as `[timing]\nheartbeat_ms = 200`.
+    /// Text that is appended to every `node.toml`, such as `[timing]\nheartbeat_ms = 200`.
     pub config: String,
-    /// Where the nodes run, each under its own user; otherwise on this machine as it is.
+    /// The namespaces in which the nodes run, each as its own user. With `None` they run directly on this machine.
     pub lab: Option<Arc<Lab>>,
-    /// What every node's pool is on, in a lab.
+    /// A private disk for each node's storage pool. It needs a lab.
     pub disk: Option<Disk>,
 }
 
-/// One node; they are numbered from 1.
+/// One node of a testbed. Nodes are numbered from 1.
 pub struct Node {
     pub number: usize,
-    /// `n1`, `n2` and so on.
+    /// The node's name: `n1`, `n2` and so on.
     pub name: String,
     pub host: String,
-    /// Everything of this node is in here.
+    /// The directory with the node's configuration, data and log.
     pub folder: PathBuf,
     daemon: Option<Child>,
 }
@@ -66,7 +66,7 @@ impl Node {
     pub fn data_dir(&self) -> PathBuf {
         self.folder.join("d")
     }
-    /// Where its volumes are, when they have a disk of their own.
+    /// Returns the mount point of the node's private disk, which holds its volumes if `Setup::disk` is set.
     pub fn disk(&self) -> PathBuf {
         self.folder.join("disk")
     }
@@ -75,17 +75,17 @@ impl Node {
     }
 }
 
-/// Ended and removed when dropped; `PGSTEAD_KEEP=1` keeps the folder with its logs.
+/// A running deployment. Dropping it kills its processes and removes its directory. `PGSTEAD_KEEP=1` keeps the directory with the logs.
 pub struct Testbed {
     nodes: Vec<Node>,
     setup: Setup,
     binary: PathBuf,
-    // Last: it removes the folder when all else is gone.
+    // This field is dropped last, because dropping it removes the testbed's directory.
     place: Place,
 }
 
 impl Testbed {
-    /// Nodes that have all joined, in a zone each.
+    /// Starts `nodes` nodes, each in its own zone, and waits until all have joined.
     pub async fn start(nodes: usize) -> anyhow::Result<Self> {
         Self::start_with(Setup { nodes, ..Setup::default() }).await
     }
@@ -100,7 +100,7 @@ impl Testbed {
         Ok(bed)
     }
 
-    /// Writes the configurations; nothing runs yet. For callers that show each step: then `found`, `join`, and
+    /// Writes the nodes' configuration files and starts nothing. A caller that needs the single steps continues with `found`, `join` and
     /// `wait_until_joined`.
     pub fn prepare(place: Place, setup: Setup) -> anyhow::Result<Self> {
         let binary = command::pgstead_binary()?;
@@ -109,7 +109,7 @@ impl Testbed {
             let folder = place.folder.join(format!("n{number}"));
             let node = Node { number, name: format!("n{number}"), host: address(number), folder, daemon: None };
             fs::create_dir(&node.folder)?;
-            // Postgres runs as another user and has to get to its data.
+            // Postgres runs as another user, which must be able to traverse the node's directory.
             fs::set_permissions(&node.folder, fs::Permissions::from_mode(0o755))?;
             let own_user = setup.lab.is_some() || !rustix::process::geteuid().is_root();
             let run_as = if own_user { "" } else { "run_as = \"postgres\"\n" };
@@ -140,18 +140,18 @@ impl Testbed {
         Ok(Self { nodes, setup, binary, place })
     }
 
-    /// Where the nodes run.
+    /// Returns the lab in which the nodes run, or an error if the testbed has no lab.
     pub fn lab(&self) -> anyhow::Result<&Lab> {
         self.setup.lab.as_deref().context("this testbed is in no lab")
     }
     pub fn folder(&self) -> &Path {
         &self.place.folder
     }
-    /// The program under test.
+    /// Returns the path of the `pgstead` binary under test.
     pub fn binary(&self) -> &Path {
         &self.binary
     }
-    /// For daemons and commands that are started from now on.
+    /// Uses another `pgstead` binary for all daemons and commands that start from now on.
     pub fn use_binary(&mut self, binary: &Path) {
         self.binary = binary.to_path_buf();
     }
@@ -165,15 +165,15 @@ impl Testbed {
         self.nodes.iter().find(|node| node.name == name).map(|node| node.number).context("a node of another testbed")
     }
 
-    // Beginning. ------------------------------------------------------------------------------------------------------
+    // Starting nodes. -------------------------------------------------------------------------------------------------
 
-    /// Makes node 1 the first of a deployment, and starts it.
+    /// Runs `pgstead init` on node 1, starts its daemon, and waits until its API answers.
     pub async fn found(&mut self) -> anyhow::Result<()> {
         let config = self.node(1).config();
         let said = self.pgstead_as(1, &["init", "--config", &config.display().to_string()], &[]).await?;
         said.output().context("pgstead init")?;
         self.start_daemon(1)?;
-        // The one that init has written knows this node alone.
+        // The profile from `pgstead init` lists only node 1, so add the other nodes as servers.
         let mut profile = Profile::load(&self.node(1).data_dir().join("secrets/admin.json"))?;
         let server = |node: &Node| format!("https://{}:{}", node.host, self.place.node_port);
         profile.servers = self.nodes.iter().map(server).collect();
@@ -183,7 +183,7 @@ impl Testbed {
         self.wait_for("the first node answers", START_TIME, answers).await
     }
 
-    /// Lets a node join, and starts it.
+    /// Joins a node to the deployment with a new token, and starts its daemon.
     pub async fn join(&mut self, number: usize) -> anyhow::Result<()> {
         let client = self.client()?;
         let make = async || client.create_token(None).await.map_err(|error| error.to_string());
@@ -192,7 +192,7 @@ impl Testbed {
         self.start_daemon(number)
     }
 
-    /// `pgstead node join` with this token; the node does not run yet.
+    /// Runs `pgstead node join` with this token, and does not start the daemon.
     pub async fn join_with(&self, number: usize, token: &str) -> anyhow::Result<()> {
         let config = self.node(number).config().display().to_string();
         let args = ["node", "join", "--config", &config];
@@ -201,7 +201,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// Waits until every node has joined and reports.
+    /// Waits until every node is reachable and no node has a finding.
     pub async fn wait_until_joined(&self) -> anyhow::Result<()> {
         let client = self.client()?;
         let all = async || {
@@ -217,21 +217,21 @@ impl Testbed {
         self.wait_for("every node has joined", START_TIME, all).await
     }
 
-    // Asking. ---------------------------------------------------------------------------------------------------------
+    // The API and the command line. -----------------------------------------------------------------------------------
 
-    /// The operator's credentials, with every node as a server.
+    /// Returns the path of the operator's profile, which lists every node as a server.
     pub fn profile(&self) -> PathBuf {
         self.folder().join("profile.json")
     }
-    /// A client of the API that asks the nodes in turn.
+    /// Returns an API client that tries all nodes in turn.
     pub fn client(&self) -> anyhow::Result<Client> {
         Ok(Client::new(&Profile::load(&self.profile())?)?)
     }
-    /// A client that asks one node only.
+    /// Returns an API client that uses only one node.
     pub fn client_of(&self, number: usize) -> anyhow::Result<Client> {
         self.client_of_any(&[number])
     }
-    /// A client that asks some of the nodes, such as those on one side of a cut.
+    /// Returns an API client that uses only the given nodes, such as the nodes on one side of a network partition.
     pub fn client_of_any(&self, numbers: &[usize]) -> anyhow::Result<Client> {
         let mut profile = Profile::load(&self.profile())?;
         let server = |number: &usize| format!("https://{}:{}", self.node(*number).host, self.place.node_port);
@@ -245,13 +245,13 @@ impl Testbed {
         command::run(&self.binary, args, &[("PGSTEAD_PROFILE", &profile)]).await
     }
 
-    /// The same with something on its standard input.
+    /// Runs `pgstead` with the operator's profile and `input` on its stdin.
     pub async fn pgstead_with(&self, args: &[&str], input: &str) -> anyhow::Result<Said> {
         let profile = self.profile().display().to_string();
         command::run_with(&self.binary, args, &[("PGSTEAD_PROFILE", &profile)], input).await
     }
 
-    /// The same, handing over each line as it is printed.
+    /// Runs `pgstead` with the operator's profile, and calls `line` for each line of output as it is printed.
     pub async fn pgstead_showing(&self, args: &[&str], line: impl FnMut(&str)) -> anyhow::Result<Option<i32>> {
         let profile = self.profile().display().to_string();
         command::run_showing(&self.binary, args, &[("PGSTEAD_PROFILE", &profile)], line).await
@@ -273,7 +273,7 @@ impl Testbed {
     /// Creates a cluster and waits until it is healthy.
     pub async fn create_cluster(&self, spec: &ClusterSpec) -> anyhow::Result<ClusterView> {
         let client = self.client()?;
-        // Who has no controller, or cannot be reached, has done nothing.
+        // Retrying is safe after these errors: a node that is unreachable or has no controller has created nothing.
         let asked = async || match client.create_cluster(spec).await {
             Err(error @ ClientError::Unreachable { .. }) => Err(error.to_string()),
             Err(error) if matches!(error.code(), Some(Code::NoController | Code::ControllerUnreachable)) => {
@@ -298,7 +298,7 @@ impl Testbed {
         self.wait_healthy(&spec.name, CREATE_TIME).await
     }
 
-    /// Waits until the leader leads, every standby streams and counts, and no member is at work.
+    /// Waits until the cluster is healthy, every expected standby is in the sync set, and no member has a step in progress.
     pub async fn wait_healthy(&self, cluster: &str, deadline: Duration) -> anyhow::Result<ClusterView> {
         let client = self.client()?;
         let healthy = async || {
@@ -306,8 +306,8 @@ impl Testbed {
             let counts = view.members.iter().filter(|member| member.in_sync_set).count();
             let seen = view.members.iter().filter_map(|member| member.observed.as_ref());
             let works: Vec<_> = seen.filter_map(|seen| seen.working.as_ref()).map(|working| &working.step).collect();
-            // In an asynchronous cluster nobody counts, and a healthy one streams.
-            // Nor does one that another standby feeds.
+            // The standbys of an asynchronous cluster are in no sync set, and its health already says that they stream. Cascaded standbys
+            // are in no sync set either.
             let leader = view.leader.as_ref().map(|leader| &leader.name);
             let fed =
                 view.members.iter().filter(|member| member.upstream.is_some() && member.upstream.as_ref() != leader);
@@ -321,7 +321,7 @@ impl Testbed {
         self.wait_for(&format!("{cluster} is healthy"), deadline, healthy).await
     }
 
-    /// The node of the leader that is confirmed now, in whatever epoch.
+    /// Waits until the cluster has a confirmed leader in any epoch, and returns the leader's node.
     pub async fn leader_node(&self, cluster: &str) -> anyhow::Result<usize> {
         let client = self.client()?;
         let leads = async || {
@@ -358,17 +358,17 @@ impl Testbed {
     pub async fn connection(&self, cluster: &str) -> anyhow::Result<ConnectionView> {
         Ok(self.client()?.connection(cluster).await?)
     }
-    /// Through the gateways to the leader.
+    /// Returns the connection target that reaches the leader through the gateways.
     pub async fn read_write(&self, cluster: &str) -> anyhow::Result<Target> {
         let view = self.connection(cluster).await?;
         Ok(Target::of(&view, &view.read_write)?)
     }
-    /// Through the gateways to a standby.
+    /// Returns the connection target that reaches a standby through the gateways.
     pub async fn read_only(&self, cluster: &str) -> anyhow::Result<Target> {
         let view = self.connection(cluster).await?;
         Ok(Target::of(&view, &view.read_only)?)
     }
-    /// Straight to the members, looking for the leader.
+    /// Returns the connection target that bypasses the gateways and tries the members until it finds the primary.
     pub async fn direct(&self, cluster: &str) -> anyhow::Result<Target> {
         let view = self.connection(cluster).await?;
         Ok(Target::of(&view, &view.direct)?)
@@ -380,7 +380,7 @@ impl Testbed {
         self.start_daemon_with(number, &[])
     }
 
-    /// With more in its environment than the testbed's daemons have.
+    /// Starts a node's daemon with environment variables in addition to `Setup::env`.
     pub fn start_daemon_with(&mut self, number: usize, env: &[(String, String)]) -> anyhow::Result<()> {
         let env = [&self.setup.env, env].concat();
         let launcher = self.launcher(number);
@@ -396,7 +396,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// Gives a node another address; its daemon must not run.
+    /// Changes a node's address in its configuration and in the operator's profile. The node's daemon must be stopped.
     pub fn move_to(&mut self, number: usize, host: &str) -> anyhow::Result<()> {
         let node = &mut self.nodes[number - 1];
         let text = fs::read_to_string(node.config())?;
@@ -411,13 +411,13 @@ impl Testbed {
         Ok(profile.save(&self.profile())?)
     }
 
-    /// Whether the daemon runs; one that has ended by itself is noticed.
+    /// Returns whether the node's daemon runs. It also detects a daemon that has exited or aborted.
     pub fn daemon_runs(&mut self, number: usize) -> bool {
         let daemon = &mut self.nodes[number - 1].daemon;
         daemon.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
-    /// SIGKILL to the daemon alone; its guards, Postgres and gateway go on.
+    /// Sends SIGKILL to the daemon only. The node's guards, Postgres and gateway keep running.
     pub fn kill_daemon(&mut self, number: usize) -> anyhow::Result<()> {
         let Some(mut daemon) = self.nodes[number - 1].daemon.take() else {
             bail!("the daemon of node {number} does not run");
@@ -427,12 +427,12 @@ impl Testbed {
         Ok(())
     }
 
-    /// Every living process of a node: daemon, guards, gateway, postmasters and all that they have started.
+    /// Lists every live process of a node: daemon, guards, gateway, postmasters and their descendants.
     pub fn processes(&self, number: usize) -> Vec<Process> {
         below_folder(&self.node(number).folder)
     }
 
-    /// SIGKILL to every process of a node, which none of them can answer to. Returns them; none is left.
+    /// Sends SIGKILL to every process of a node, so that no process can react. Returns the processes after they have all exited.
     pub fn kill_node(&mut self, number: usize) -> anyhow::Result<Vec<Process>> {
         let killed = end_all_below(&self.node(number).folder)?;
         if let Some(mut daemon) = self.nodes[number - 1].daemon.take() {
@@ -441,7 +441,7 @@ impl Testbed {
         Ok(killed)
     }
 
-    /// The postmaster of a cluster's member on a node.
+    /// Returns the postmaster of the cluster's member on node `number`.
     pub async fn postmaster(&self, cluster: &str, number: usize) -> anyhow::Result<Process> {
         let member = self.member_on(cluster, number).await?;
         let run_dir = self.node(number).data_dir().join("run").join(member.id.short());
@@ -453,7 +453,7 @@ impl Testbed {
         postmaster.cloned().with_context(|| format!("{} has no postmaster", member.name))
     }
 
-    /// SIGKILL to the postmaster alone, as the kernel does when memory runs out.
+    /// Sends SIGKILL to the postmaster only, as the kernel's OOM killer might.
     pub async fn kill_postmaster(&self, cluster: &str, number: usize) -> anyhow::Result<Process> {
         let postmaster = self.postmaster(cluster, number).await?;
         if !postmaster.signal(Signal::KILL) {
@@ -463,7 +463,7 @@ impl Testbed {
         if left.is_empty() { Ok(postmaster) } else { bail!("{postmaster} cannot be killed") }
     }
 
-    /// SIGSTOP to every process of a node: its connections stay open and nobody answers.
+    /// Sends SIGSTOP to every process of a node. Its connections stay open but never answer.
     pub fn freeze_node(&self, number: usize) -> Vec<Process> {
         signal_all_below(&self.node(number).folder, Signal::STOP)
     }
@@ -473,8 +473,8 @@ impl Testbed {
 
     // Waiting. --------------------------------------------------------------------------------------------------------
 
-    /// Asks until the answer is `Ok`; `Err` says what was seen instead. Past the deadline: the last of that, and what the
-    /// nodes say.
+    /// Polls `condition` until it returns `Ok`. An `Err` describes the state that was seen instead. After the deadline, the error has the
+    /// last such state and the output of `describe`.
     pub async fn wait_for<T>(
         &self,
         what: &str,
@@ -499,7 +499,7 @@ impl Testbed {
         }
     }
 
-    /// What the nodes say of themselves: every cluster, and the ends of the logs.
+    /// Collects diagnostics for a failed test: the state of every cluster, and the last lines of every log.
     pub async fn describe(&self) -> String {
         let mut text = String::new();
         let mut whole = String::new();
@@ -538,7 +538,7 @@ impl Testbed {
     }
 }
 
-/// What matters most of a cluster, for where only the beginning of a text is kept.
+/// Summarizes a cluster and its members in a few lines, for CI output that keeps only the start of a message.
 fn in_short(name: &str, show: &str) -> String {
     let Ok(view) = serde_json::from_str::<serde_json::Value>(show) else { return String::new() };
     let mut text = format!("--- in short: {name}, epoch {}, {}: {}\n", view["epoch"], view["phase"], view["findings"]);
@@ -565,7 +565,7 @@ impl Drop for Testbed {
         }
         for node in &mut self.nodes {
             if let Some(mut daemon) = node.daemon.take() {
-                // It is dead or was never alive; this only takes it off the list of processes.
+                // The daemon is already dead or never started, so this only reaps the child process.
                 let _ = daemon.kill();
                 let _ = daemon.wait();
             }
