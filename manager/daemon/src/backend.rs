@@ -3,10 +3,10 @@
 use crate::backups::status;
 use crate::controller::raft_membership;
 use crate::network::peers::{Lane, PeerAddress, PeerError};
-use crate::operator::context::{FORWARD_TIMEOUT, NodeBackend, node_of};
-use crate::operator::forking::Becomes;
-use crate::operator::memory::drains;
-use crate::operator::new_cluster;
+use crate::admin_requests::context::{FORWARD_TIMEOUT, NodeBackend, node_of};
+use crate::admin_requests::forking::Becomes;
+use crate::admin_requests::in_progress::drains;
+use crate::admin_requests::new_cluster;
 use crate::pki;
 use crate::storage::{RemoveError, SnapshotRequest};
 use async_trait::async_trait;
@@ -100,7 +100,7 @@ impl Backend for NodeBackend {
     }
 
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
-        crate::operator::settings_change::refuse_apply_delay(&Default::default(), &spec.settings)?;
+        crate::admin_requests::settings_change::refuse_apply_delay(&Default::default(), &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, PlacementRequest::New).refused.is_none()).await;
         let mut new = self.new_cluster(spec, PlacementRequest::New)?;
         // Only settings and memory that the user gave are checked. The check takes a second, and pgstead's own default needs none.

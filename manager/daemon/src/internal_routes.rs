@@ -1,7 +1,7 @@
 //! The HTTP routes under `/internal` that nodes call on each other: Raft messages, reports, and requests about members, volumes and
 //! backups. The caller must present a node's certificate.
 
-use crate::backups::{self, Backups, calls};
+use crate::backups::{self, Backups, peer_requests};
 use crate::controller::lease_grants::GRANT_TIME_MAX;
 use crate::controller::{Arrived, ControllerHandle, lease_grants};
 use crate::lease::RefusalQueues;
@@ -60,7 +60,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/snapshots", post(snapshot))
         .route("/internal/snapshots/{snapshot}/remove", post(remove_snapshot))
         .route("/internal/settings", post(check_settings))
-        .route(calls::PATH, post(backup_call))
+        .route(peer_requests::PATH, post(backup_call))
         .route_layer(axum::middleware::from_fn_with_state(internal.consensus.clone(), nodes_only))
         .with_state(internal)
 }
@@ -228,7 +228,7 @@ async fn check_settings(State(internal): State<Internal>, Json(asked): Json<Sett
     }
 }
 
-async fn backup_call(State(internal): State<Internal>, Json(call): Json<calls::Call>) -> Response {
+async fn backup_call(State(internal): State<Internal>, Json(call): Json<peer_requests::Call>) -> Response {
     backups::serve(&internal.backups, call)
         .await
         .map_err(|why| (StatusCode::CONFLICT, format!("{why:#}")))

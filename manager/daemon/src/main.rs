@@ -17,15 +17,15 @@ mod member;
 mod member_state;
 mod network;
 mod node;
-mod operator;
+mod admin_requests;
 mod pki;
-mod programs;
+mod local_commands;
 #[cfg(test)]
 mod reference_pages;
 #[cfg(test)]
 mod released;
 mod reporting;
-mod stop;
+mod stop_signal;
 mod storage;
 
 use anyhow::Context;
@@ -34,7 +34,7 @@ use host::{command, config};
 use network::{address_check, tls};
 use pgstead_cli::{Failure, Output};
 use pgstead_types::Secret;
-use programs::{backup, init_and_join, inject, make_pool, recover, reference};
+use local_commands::{backup, init_and_join, inject_fault, make_pool, recover_quorum, man_pages};
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -95,7 +95,7 @@ enum NodeCommand {
         token: String,
     },
     /// Recover the quorum from this node alone after most voters are permanently lost. Stop its daemon first
-    RecoverQuorum(recover::RecoverArgs),
+    RecoverQuorum(recover_quorum::RecoverArgs),
     #[command(flatten)]
     Operator(pgstead_cli::NodeCommands),
 }
@@ -169,13 +169,13 @@ fn main() -> ExitCode {
         },
         Top::Backup(BackupCommand::Expire(args)) => backup::expire::run(&args, cli.global.output),
         Top::Drill(DrillCommand::Operator(command)) => return pgstead_drills::run(&command, &cli.global),
-        Top::Drill(DrillCommand::Inject(args)) => inject::run(&args.config),
-        Top::Completions { shell } => reference::print_completions(Cli::command(), shell),
-        Top::Manual { directory } => reference::write_manual(Cli::command(), &directory),
+        Top::Drill(DrillCommand::Inject(args)) => inject_fault::run(&args.config),
+        Top::Completions { shell } => man_pages::print_completions(Cli::command(), shell),
+        Top::Manual { directory } => man_pages::write_manual(Cli::command(), &directory),
         Top::Init(args) => init(&args),
         Top::Pool(command) => make_pool::run(command),
         Top::Node(NodeCommand::Run(args)) => run_node(&args),
-        Top::Node(NodeCommand::RecoverQuorum(args)) => recover::run(&args),
+        Top::Node(NodeCommand::RecoverQuorum(args)) => recover_quorum::run(&args),
         Top::Node(NodeCommand::Join { config, token }) => join(&config, token),
     };
     match result {

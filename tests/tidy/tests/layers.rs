@@ -14,15 +14,15 @@ const CORE: &[&[&str]] = &[
 ];
 
 const DAEMON: &[&[&str]] = &[
-    &["error_chain", "printing", "stop", "pki"],
+    &["error_chain", "printing", "stop_signal", "pki"],
     &["host"],
     &["network", "member_state"],
     &["lease", "storage", "io_limits", "backups", "gateway"],
     &["controller", "member"],
     &["reporting"],
-    &["operator"],
+    &["admin_requests"],
     &["backend", "internal_routes"],
-    &["node", "programs"],
+    &["node", "local_commands"],
 ];
 
 fn imports_of(folder: &Path) -> Imports {

@@ -13,7 +13,7 @@ const COVERED: &[&str] = &[
     "manager/daemon/src/backups/",
     "manager/daemon/src/member/",
     "manager/daemon/src/member_state/",
-    "manager/daemon/src/operator/",
+    "manager/daemon/src/admin_requests/",
 ];
 const EXEMPT: &[&str] = &[
     // The guard runs as Postgres' user.
@@ -23,7 +23,7 @@ const EXEMPT: &[&str] = &[
     // These use only the kernel's files, Postgres' programs, or the daemon's own directory.
     "replication/src/cgroup.rs",
     "manager/daemon/src/member/killpoint.rs",
-    "manager/daemon/src/member_state/notes.rs",
+    "manager/daemon/src/member_state/durable_notes.rs",
     "manager/daemon/src/member/checks/postgres_versions.rs",
 ];
 /// Each of these resolves a path in the kernel, which follows links.

@@ -1,6 +1,6 @@
 //! Runs the test bodies inside the virtual machine one after another, and prints each result and duration.
 
-pub mod lvm_bench;
+pub mod lvm_fixture;
 pub mod lvm_driver;
 pub mod lvm_encrypted;
 pub mod lvm_faults;

@@ -2,10 +2,10 @@
 
 use super::filesystem::FileSystemKind;
 use super::part_id::PartId;
-use super::parts::FoundVolume;
+use super::data_and_wal_parts::FoundVolume;
 use super::tags::{Layout, WalLocation};
 use super::tasks::blocking;
-use super::{ADMISSION_LIMIT, Inner, Pool, create_dir, filesystem, parts, tags, unusable};
+use super::{ADMISSION_LIMIT, Inner, Pool, create_dir, filesystem, data_and_wal_parts, tags, unusable};
 use crate::directory_access;
 use crate::driver::{Creation, VolumeError};
 use crate::keys::Key;
@@ -84,8 +84,8 @@ impl Inner {
         // Use a temporary mount point. The rename changes the device's name, and some hosts then unmount the device.
         let (target, owner) = (self.scratch(of), new.owner);
         let has_wal_mount = of.part == Part::Data && new.wal_size.is_some();
-        let within = has_wal_mount.then_some(parts::WAL);
-        blocking(move || prepare(kind, &device, &target, parts::dir_name(of.part), within, owner)).await
+        let within = has_wal_mount.then_some(data_and_wal_parts::WAL);
+        blocking(move || prepare(kind, &device, &target, data_and_wal_parts::dir_name(of.part), within, owner)).await
     }
 
     /// Renames an unfinished volume to its final name. This is the commit point of the creation.

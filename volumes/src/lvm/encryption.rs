@@ -2,7 +2,7 @@
 //! The driver asks the kernel whether a mapping exists and on which device, so it reuses a mapping that a dead daemon left open.
 
 use super::part_id::PartId;
-use super::parts::VolumePart;
+use super::data_and_wal_parts::VolumePart;
 use super::tags::Layout;
 use super::tasks::blocking;
 use super::{Inner, LvmPoolError, filesystem, luks, tags, unusable};

@@ -1,7 +1,7 @@
 //! Extends a volume while it is in use: first the logical volume, then its file system. A file system that is smaller than its device shows
 //! that an extension was interrupted, and the driver then finishes the extension.
 
-use super::parts::VolumePart;
+use super::data_and_wal_parts::VolumePart;
 use super::tasks::blocking;
 use super::{Inner, filesystem};
 use crate::driver::{Extension, VolumeError};

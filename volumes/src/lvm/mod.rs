@@ -28,7 +28,7 @@ mod luks_header_backups;
 mod metadata_backup;
 mod mounting;
 mod part_id;
-mod parts;
+mod data_and_wal_parts;
 mod snapshots;
 mod tags;
 mod tasks;

@@ -4,7 +4,7 @@
 use super::encryption::Attached;
 use super::filesystem::{Check, FileSystemKind};
 use super::part_id::PartId;
-use super::parts::VolumePart;
+use super::data_and_wal_parts::VolumePart;
 use super::tasks::blocking;
 use super::{Inner, create_dir, filesystem, luks, unusable};
 use crate::driver::VolumeError;

@@ -3,7 +3,7 @@
 
 use super::new_epoch::{begin, hold};
 use super::{fetch_wal, forced_failover};
-use crate::assessments::candidate::{choice, rank};
+use crate::assessments::candidate_ranking::{choice, rank};
 use crate::assessments::promises::{Promises, could_promise, has_lost_data};
 use crate::assessments::{health, lease, missing_software, recovered_record};
 use crate::memory::Memory;

@@ -2,23 +2,23 @@
 //! backups (`take_backup`) and expire them (`schedule`). Every member keeps WAL for the repositories (`slots`).
 
 mod build_standby;
-pub mod calls;
+pub mod peer_requests;
 mod copy_files;
 mod fill_wal_gap;
 pub mod jobs;
-mod keeper;
+mod shared_task_state;
 mod restoring;
 mod schedule;
 mod send_wal;
-mod serve_calls;
+mod serve_peer_requests;
 mod slots;
 mod spec_copy;
 mod state;
 pub mod status;
 mod supervise;
 mod take_backup;
-pub mod thread;
+pub mod detached_threads;
 
-pub use serve_calls::serve;
+pub use serve_peer_requests::serve;
 pub use state::Backups;
 pub use supervise::supervise;

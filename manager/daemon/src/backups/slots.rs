@@ -1,6 +1,6 @@
 //! Keeps a replication slot for each repository on every member, so that any member can send the unsent WAL after a failover.
 
-use super::calls::Call;
+use super::peer_requests::Call;
 use super::state::Backups;
 use pgstead_replication::InstanceError;
 use pgstead_types::{ClusterId, Finding, Lsn, MemberId, RepositoryId};

@@ -1,9 +1,9 @@
 //! This node's in-memory state for backups. None of it is needed after a restart.
 
 use super::build_standby::Builds;
-use super::calls::{Copied, Nodes};
+use super::peer_requests::{Copied, Nodes};
 use super::jobs::Jobs;
-use super::keeper::Keeper;
+use super::shared_task_state::Keeper;
 use super::restoring::Restores;
 use crate::member_state::instances::Instances;
 use anyhow::Context;

@@ -1,6 +1,6 @@
 //! Reports the state of backups to operators: in a node's report, as findings, and as the API's view of an archive.
 
-use super::keeper::Keeper;
+use super::shared_task_state::Keeper;
 use super::state::Backups;
 use pgstead_api::view::{ArchiveView, BackupView};
 use pgstead_backups::{Backup, Catalog};

@@ -1,7 +1,7 @@
 //! Starts and stops this node's backup tasks according to the record. No task outlives the epoch in which it was started.
 
 use super::jobs::Jobs;
-use super::keeper::Keeper;
+use super::shared_task_state::Keeper;
 use super::state::{Backups, Running};
 use super::{schedule, send_wal, slots};
 use pgstead_types::record::{ClusterRecord, Lifecycle, MemberRecord, Record};
@@ -33,7 +33,7 @@ pub async fn supervise(backups: Backups, mut stop: watch::Receiver<bool>) {
         backups.copies.forget_idle(ORPHANED_AFTER);
         backups.fills.forget_idle(ORPHANED_AFTER);
         tokio::select! {
-            () = crate::stop::stopped(&mut stop) => break,
+            () = crate::stop_signal::stopped(&mut stop) => break,
             changed = watched.changed() => if changed.is_err() { break },
             () = tokio::time::sleep(CHECK_EVERY), if !record.repositories.is_empty() => {}
         }

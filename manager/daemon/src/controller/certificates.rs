@@ -23,7 +23,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
             }
         }
         tokio::select! {
-            () = crate::stop::stopped(&mut stop) => return,
+            () = crate::stop_signal::stopped(&mut stop) => return,
             // Renew at once when a node's address changes: other members cannot connect to it until the certificate has the new name.
             changed = changes.wait_until(|next| server_hosts(next) != server_hosts(&record)) => if changed.is_err() { return },
             () = tokio::time::sleep(CHECK_EVERY) => {}

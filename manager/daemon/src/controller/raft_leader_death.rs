@@ -49,7 +49,7 @@ pub async fn run(
 ) {
     loop {
         let closed = tokio::select! {
-            () = crate::stop::stopped(&mut stop) => return,
+            () = crate::stop_signal::stopped(&mut stop) => return,
             closed = closed.recv() => match closed { Some(closed) => closed, None => return },
         };
         let limit = PROBE_TIMEOUT + 2 * round_trips.to(closed.node).unwrap_or_default();

@@ -96,7 +96,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
         }
         let settled = not_voting(&record.get(), &consensus.membership().voters).is_empty();
         tokio::select! {
-            () = crate::stop::stopped(&mut stop) => return,
+            () = crate::stop_signal::stopped(&mut stop) => return,
             changed = record.wait_until(|record| record.nodes != nodes || record.survives() != survives) => if changed.is_err() { return },
             () = tokio::time::sleep(if settled { CHECK_EVERY } else { CHECK_SOON }) => {}
         }

@@ -105,7 +105,7 @@ impl Controller {
             let (mut reports, mut just_closed) = (Vec::new(), None);
             tokio::select! {
                 biased;
-                () = crate::stop::stopped(&mut stop) => return,
+                () = crate::stop_signal::stopped(&mut stop) => return,
                 changed = leadership.changed() => if changed.is_err() { return },
                 Some(closed) = closed.recv() => just_closed = Some(closed),
                 Some(cluster) = finished.recv() => {

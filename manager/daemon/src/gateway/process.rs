@@ -95,13 +95,13 @@ impl GatewayFeed {
         let mut connect_timeout = if survives { CONNECT_TIME } else { Duration::ZERO };
         loop {
             let accepted = tokio::select! {
-                () = crate::stop::stopped(&mut stop) => return,
+                () = crate::stop_signal::stopped(&mut stop) => return,
                 accepted = tokio::time::timeout(connect_timeout, listener.accept()) => accepted,
             };
             match accepted {
                 Ok(Ok((stream, _))) => {
                     tokio::select! {
-                        () = crate::stop::stopped(&mut stop) => return,
+                        () = crate::stop_signal::stopped(&mut stop) => return,
                         why = self.feed(stream) => tracing::warn!(why, "the gateway's connection ended"),
                     }
                     // The gateway may have been killed. If it is alive, it reconnects within this time.

@@ -4,7 +4,7 @@
 use super::cgroups::{GroupError, Groups};
 use super::memory_high::{self, Pressure};
 use crate::error_chain::chain;
-use crate::stop::stopped;
+use crate::stop_signal::stopped;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::Instance;
 use pgstead_types::{Bytes, ClusterId, Finding, MemberId, Tick};

@@ -3,7 +3,7 @@
 use super::is_steady;
 use super::steps::abandoned_data;
 use super::upkeep::setting_overrides;
-use crate::member_state::notes::Notes;
+use crate::member_state::durable_notes::Notes;
 use pgstead_replication::Instance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{DataSeen, LeaseSeen, MemberReport, PostgresSeen};

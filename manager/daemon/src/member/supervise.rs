@@ -10,8 +10,8 @@ use super::upkeep::volume_growth::{Grower, Growth};
 use super::{MemberTask, instance_config};
 use crate::io_limits::{Groups, Limiter, MemoryKeeper, MemoryStatus};
 use crate::lease::{LeaseKeeper, Refusing};
-use crate::member_state::notes::Notes;
-use crate::member_state::reports::Reports;
+use crate::member_state::durable_notes::Notes;
+use crate::member_state::latest_reports::Reports;
 use anyhow::Context as _;
 use pgstead_replication::Instance;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
@@ -79,7 +79,7 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
         let retry = if all_started { Duration::from_secs(3600) } else { RETRY };
         let revision = now.revision;
         tokio::select! {
-            () = crate::stop::stopped(&mut stop) => return,
+            () = crate::stop_signal::stopped(&mut stop) => return,
             changed = record.wait_until(|next| next.revision != revision) => if changed.is_err() { return },
             () = tokio::time::sleep(retry) => {}
         }

@@ -13,8 +13,8 @@ use crate::error_chain::chain;
 use crate::io_limits::{Limiter, MemoryStatus, Wanted};
 use crate::lease;
 use crate::lease::{PendingRefusal, Refusing};
-use crate::member_state::notes::Notes;
-use crate::member_state::reports::Reports;
+use crate::member_state::durable_notes::Notes;
+use crate::member_state::latest_reports::Reports;
 use pgstead_agent::{Action, Next, decide};
 use pgstead_replication::{GuardEvent, Instance};
 use pgstead_types::lease::RefusalAnswer;
@@ -85,7 +85,7 @@ impl MemberTask {
             self.ensure_upstream_address(cluster).await;
             self.ensure_limited(cluster).await;
             let acted = tokio::select! {
-                () = crate::stop::stopped(&mut stop) => return,
+                () = crate::stop_signal::stopped(&mut stop) => return,
                 acted = self.step(cluster) => acted,
             };
             if acted {
@@ -96,7 +96,7 @@ impl MemberTask {
             let revision = cluster.revision;
             let (id, receiver) = (self.cluster, self.observer.receiver_pid());
             tokio::select! {
-                () = crate::stop::stopped(&mut stop) => return,
+                () = crate::stop_signal::stopped(&mut stop) => return,
                 changed = record.wait_until(|next| next.clusters.get(&id).is_none_or(|c| c.revision != revision)) => {
                     if changed.is_err() {
                         return;

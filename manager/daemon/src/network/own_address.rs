@@ -54,7 +54,7 @@ impl OwnAddress {
             }
             logged_reason = why;
             tokio::select! {
-                () = crate::stop::stopped(&mut stop) => return,
+                () = crate::stop_signal::stopped(&mut stop) => return,
                 () = tokio::time::sleep(CHECK_EVERY) => {}
             }
         }

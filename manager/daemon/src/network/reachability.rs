@@ -63,7 +63,7 @@ impl Reachability {
                 false => self.check_as_follower(&consensus, &peers, &record, &mut silence).await,
             }
             tokio::select! {
-                () = crate::stop::stopped(&mut stop) => return,
+                () = crate::stop_signal::stopped(&mut stop) => return,
                 () = tokio::time::sleep(CHECK_EVERY) => {}
             }
         }

@@ -21,7 +21,7 @@ pub async fn keep_open(consensus: Consensus<TokioRuntime>, peers: Peers, mut sto
         let needed = needed_lanes(&record, consensus.node(), &consensus.membership().voters);
         let pings = join_all(needed.iter().map(|(to, lane)| peers.ping(to, *lane)));
         tokio::select! {
-            () = crate::stop::stopped(&mut stop) => return,
+            () = crate::stop_signal::stopped(&mut stop) => return,
             _ = futures::future::join(pings, tokio::time::sleep(PING_EVERY)) => {}
         }
     }

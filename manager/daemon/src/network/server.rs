@@ -2,7 +2,7 @@
 //! HTTP/2. Each request knows which node sent it. The controller is told when a node's report connection closes.
 
 use crate::pki;
-use crate::stop::stopped;
+use crate::stop_signal::stopped;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};

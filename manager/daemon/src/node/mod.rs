@@ -1,18 +1,18 @@
 //! `pgstead node run`: starts the parts of the daemon in the order in which they need each other, and stops them again.
 
-mod local_host;
-mod pools;
-mod record;
-mod services;
+mod prepare_host;
+mod open_pools;
+mod open_raft_store;
+mod start_services;
 
 use crate::gateway::process::GatewayHealth;
 use crate::host::config::NodeConfig;
 use crate::member_state::instances::Instances;
 use crate::network::reachability::Reachability;
 use anyhow::bail;
-use local_host::LocalHost;
+use prepare_host::LocalHost;
 use pgstead_consensus::{Consensus, TokioRuntime};
-use services::Services;
+use start_services::Services;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -25,37 +25,37 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     // `host` holds the lock on the data directory. It comes first, so that it is dropped last.
     let host = LocalHost::open(config).await?;
     let listener = host.listen().await?;
-    let drivers = pools::open_drivers(&host).await?;
+    let drivers = open_pools::open_drivers(&host).await?;
 
     let peers = host.peers()?;
-    let consensus = record::open(&host, peers.clone()).await?;
+    let consensus = open_raft_store::open(&host, peers.clone()).await?;
     if consensus.record().removed_nodes.contains(&host.identity.node) {
         bail!(Removed);
     }
     let reachability = Reachability::default();
-    let address = services::certify_address(&host, &consensus, &peers, &reachability)?;
+    let address = start_services::certify_address(&host, &consensus, &peers, &reachability)?;
     let (stopping, stop) = watch::channel(false);
-    let (controller, close_listeners) = services::start_controller(&host, &consensus, &peers, &stop);
+    let (controller, close_listeners) = start_services::start_controller(&host, &consensus, &peers, &stop);
 
     let instances = Instances::default();
-    let revision = record::publish_revision(&consensus);
-    let storage = pools::assemble(&host, drivers, &consensus, &instances);
+    let revision = open_raft_store::publish_revision(&consensus);
+    let storage = open_pools::assemble(&host, drivers, &consensus, &instances);
     let services = Services::new(&host, &consensus, peers, reachability, controller, instances, &storage);
     let backend = services.backend(revision);
     let serving = services.start_server(listener, &address, &backend, close_listeners, &stop)?;
 
-    record::found_deployment(&host, &consensus).await?;
+    open_raft_store::found_deployment(&host, &consensus).await?;
     services.start_network_tasks(address, &stop);
     services.start_controller_tasks(&stop);
     services.start_operations_and_backups(backend, &stop);
 
     let gateway = GatewayHealth::default();
-    let session = services::new_session()?;
+    let session = start_services::new_session()?;
     services.start_software_listing(&stop);
     let members = services.start_pools_and_members(session, &stop)?;
     let removed = services.peers.removed();
     services.start_reporter(session, &gateway, &stop);
-    services::start_gateway(&host, &consensus, &gateway, &stop);
+    start_services::start_gateway(&host, &consensus, &gateway, &stop);
 
     announce_ready(&host);
     let outcome = wait_for_stop(&consensus, removed).await;

@@ -7,7 +7,7 @@ use crate::gateway::process::GatewayHealth;
 use crate::host::command;
 use crate::lease::{HeldLease, Leases};
 use crate::member_state::instances::Instances;
-use crate::member_state::reports::Reports;
+use crate::member_state::latest_reports::Reports;
 use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
 use crate::network::reachability::Reachability;
 use crate::network::region_links;
@@ -85,7 +85,7 @@ impl Reporter {
             // sooner.
             let wait = if delivered { (begun + self.timing.heartbeat()).since(Tick::now()) } else { RETRY };
             tokio::select! {
-                () = crate::stop::stopped(&mut stop) => return,
+                () = crate::stop_signal::stopped(&mut stop) => return,
                 () = self.reports.changed.notified() => {}
                 () = self.storage.news().notified() => {}
                 changed = leadership.changed() => if changed.is_err() { return },

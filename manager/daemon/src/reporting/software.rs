@@ -117,7 +117,7 @@ async fn await_next(
         tokio::time::sleep(LIST_SOON).await;
     };
     tokio::select! {
-        () = crate::stop::stopped(stop) => false,
+        () = crate::stop_signal::stopped(stop) => false,
         () = tokio::time::sleep(wait) => true,
         () = soon => true,
     }

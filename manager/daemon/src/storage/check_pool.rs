@@ -149,7 +149,7 @@ impl Storage {
             let wait =
                 if found && (candidates.len() > told || filling) { CHECK_INTERVAL_SHORT } else { CHECK_INTERVAL };
             tokio::select! {
-                () = crate::stop::stopped(&mut stop) => {
+                () = crate::stop_signal::stopped(&mut stop) => {
                     for task in clearing.into_iter().chain(taking).chain(backing_up).chain(maintaining_keys) {
                         task.abort();
                     }

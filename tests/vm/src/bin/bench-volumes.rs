@@ -3,7 +3,7 @@
 
 use anyhow::{Context, bail, ensure};
 use pgstead_vm::machine::{self, Boot};
-use pgstead_vm::measured::Measured;
+use pgstead_vm::benchmark_results::Measured;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;

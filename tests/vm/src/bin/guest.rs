@@ -2,7 +2,7 @@
 
 use pgstead_vm::promises;
 use pgstead_vm::suite::contract;
-use pgstead_vm::suite::lvm_bench::LvmBench;
+use pgstead_vm::suite::lvm_fixture::LvmFixture;
 use pgstead_vm::suite::{Body, run};
 use pgstead_vm::suite::{
     lvm_driver, lvm_encrypted, lvm_faults, lvm_loop_file, lvm_pools, lvm_thin_delta, lvm_wal, lvm_xfs_and_hangs,
@@ -13,7 +13,7 @@ use std::process::ExitCode;
 macro_rules! bodies {
     ($kind:expr; $($name:ident,)+) => {
         vec![$(Body::new(format!("{}::{}", $kind.as_str(), stringify!($name)), || async {
-            contract::$name(&mut LvmBench::new($kind).await).await;
+            contract::$name(&mut LvmFixture::new($kind).await).await;
         }),)+]
     };
 }
@@ -21,7 +21,7 @@ macro_rules! bodies {
 macro_rules! encrypted {
     ($kind:expr; $($name:ident,)+) => {
         vec![$(Body::new(format!("luks::{}_on_{}", stringify!($name), $kind.as_str()), || async {
-            contract::$name(&mut LvmBench::encrypted($kind).await).await;
+            contract::$name(&mut LvmFixture::encrypted($kind).await).await;
         }),)+]
     };
 }

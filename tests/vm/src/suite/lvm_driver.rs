@@ -2,7 +2,7 @@
 //! state is unexpected.
 
 use super::contract::{Bench, made, new_volume, tags};
-use super::lvm_bench::{LvmBench, close_mappings, group};
+use super::lvm_fixture::{LvmFixture, close_mappings, group};
 use pgstead_lvm::{Kind, LvPath, Lvm, Run, WhenFull};
 use pgstead_types::storage::{PoolState, SnapshotWhy};
 use pgstead_types::{Bytes, SnapshotId, Tick};
@@ -20,8 +20,8 @@ pub async fn run(program: &str, args: &[&str]) -> String {
     run.output().await.expect("the test runs only what succeeds").stdout
 }
 
-async fn bench() -> LvmBench {
-    LvmBench::new(FileSystemKind::Ext4).await
+async fn bench() -> LvmFixture {
+    LvmFixture::new(FileSystemKind::Ext4).await
 }
 
 pub fn path(name: &str) -> LvPath {
@@ -29,12 +29,12 @@ pub fn path(name: &str) -> LvPath {
 }
 
 /// Simulates a reboot: unmounts and deactivates all volumes, and reopens the driver.
-pub async fn reboot(bench: &mut LvmBench) {
+pub async fn reboot(bench: &mut LvmFixture) {
     stop(bench).await;
     bench.reopen().await;
 }
 
-pub async fn stop(bench: &LvmBench) {
+pub async fn stop(bench: &LvmFixture) {
     for entry in fs::read_dir(&bench.config().mounts).expect("it is there").flatten() {
         // `-R` also unmounts a separate WAL volume inside the data volume.
         run("umount", &["-R", &entry.path().to_string_lossy()]).await;
@@ -82,7 +82,7 @@ pub async fn a_creation_that_was_cut_short_is_no_volume_and_leaves_nothing() {
 pub async fn a_growth_that_was_cut_short_is_finished_at_the_next_opening() {
     use FileSystemKind::{Ext4, Xfs};
     for (kind, loses_power) in [(Ext4, true), (Ext4, false), (Xfs, true), (Xfs, false)] {
-        let mut bench = LvmBench::new(kind).await;
+        let mut bench = LvmFixture::new(kind).await;
         let volume = made(bench.driver(), &new_volume(1)).await;
         let room =
             || rustix::fs::statvfs(&volume.path).map(|found| found.f_blocks * found.f_frsize).expect("it is mounted");
@@ -102,7 +102,7 @@ pub async fn a_growth_that_was_cut_short_is_finished_at_the_next_opening() {
 
 pub async fn what_is_deleted_in_a_volume_gives_its_room_back_to_the_pool() {
     for kind in [FileSystemKind::Ext4, FileSystemKind::Xfs] {
-        let bench = LvmBench::new(kind).await;
+        let bench = LvmFixture::new(kind).await;
         let volume = made(bench.driver(), &new_volume(1)).await;
         let used = async || bench.driver().usage().await.expect("LVM answers").used;
         let (file, whole) = (volume.path.join("rows"), || fs::File::open(&volume.path).expect("it is there"));
@@ -264,7 +264,7 @@ pub async fn a_pool_is_made_of_disks_that_hold_nothing_and_goes_on_where_it_stop
 }
 
 /// Simulates a power cut by replacing the volume with a thin snapshot of its current state.
-async fn cut_power(bench: &mut LvmBench, id: pgstead_types::VolumeId) {
+async fn cut_power(bench: &mut LvmFixture, id: pgstead_types::VolumeId) {
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let name = path(&format!("vol-{id}"));
     let tags = lvm.volume(&name).await.expect("LVM answers").expect("it is there").tags;
@@ -278,7 +278,7 @@ async fn cut_power(bench: &mut LvmBench, id: pgstead_types::VolumeId) {
 
 pub async fn a_volume_comes_back_after_a_power_cut_with_what_was_synced() {
     for kind in [FileSystemKind::Ext4, FileSystemKind::Xfs] {
-        let mut bench = LvmBench::new(kind).await;
+        let mut bench = LvmFixture::new(kind).await;
         let volume = made(bench.driver(), &new_volume(1)).await;
         for number in 0..50 {
             let file = volume.path.join(number.to_string());
@@ -308,7 +308,7 @@ pub async fn a_file_system_that_became_read_only_is_mounted_anew_when_nothing_us
 /// In a full thin pool the file system cannot write its journal and stops. The kernel's mount table does not always show that.
 pub async fn a_volume_whose_pool_was_full_can_be_written_to_again_once_it_has_room() {
     for kind in [FileSystemKind::Ext4, FileSystemKind::Xfs] {
-        let bench = LvmBench::soon_full(kind).await;
+        let bench = LvmFixture::soon_full(kind).await;
         let volume = made(bench.driver(), &NewVolume { size: Some(Bytes(1 << 30)), ..new_volume(1) }).await;
         fs::write(volume.path.join("synced"), "x").expect("it can be written to");
         rustix::fs::sync();
@@ -391,7 +391,7 @@ pub async fn damage_that_a_check_cannot_mend_by_itself_is_left_for_a_person() {
 }
 
 pub async fn a_pool_that_is_nearly_full_takes_no_volume_and_keeps_what_it_has() {
-    let mut bench = LvmBench::soon_full(FileSystemKind::Ext4).await;
+    let mut bench = LvmFixture::soon_full(FileSystemKind::Ext4).await;
     let big = NewVolume { size: Some(Bytes(2 << 30)), ..new_volume(1) };
     let volume = made(bench.driver(), &big).await;
     let file = volume.path.join("big");
@@ -418,7 +418,7 @@ pub async fn a_pool_that_is_nearly_full_takes_no_volume_and_keeps_what_it_has() 
 
 pub async fn a_volume_that_is_too_small_is_refused() {
     for (kind, size) in [(FileSystemKind::Ext4, 8 << 20), (FileSystemKind::Xfs, 200 << 20)] {
-        let bench = LvmBench::new(kind).await;
+        let bench = LvmFixture::new(kind).await;
         let small = NewVolume { size: Some(Bytes(size)), ..new_volume(1) };
         let answer = bench.driver().create(small).await.expect("a refusal is no failure");
         assert!(matches!(answer, Creation::Refused(Refusal::TooSmall { .. })), "{answer:?}");

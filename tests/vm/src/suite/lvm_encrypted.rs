@@ -1,7 +1,7 @@
 //! Tests encrypted volumes: key rotation, missing keys, dm-crypt mappings that a dead daemon left open, and that no plaintext is on disk.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_bench::{KEYS, LvmBench, close_mappings, group};
+use super::lvm_fixture::{KEYS, LvmFixture, close_mappings, group};
 use super::lvm_driver::{path, reboot, run};
 use pgstead_lvm::{Lvm, Run};
 use pgstead_types::storage::SnapshotWhy;
@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 const MARKER: &str = "a-row-that-nobody-may-read-on-the-disk";
 const HEADERS: &str = "/run/headers";
 
-async fn bench() -> LvmBench {
+async fn bench() -> LvmFixture {
     let _ = fs::remove_dir_all(HEADERS); // The directory may not exist.
-    LvmBench::encrypted(FileSystemKind::Ext4).await
+    LvmFixture::encrypted(FileSystemKind::Ext4).await
 }
 
 fn keys() -> Vec<Key> {
@@ -50,7 +50,7 @@ async fn is_on(device: &Path, begin: Bytes) -> bool {
 }
 
 /// Searches the start of the pool's data device for the marker. A thin pool allocates from the start, and reading all of it takes a minute.
-async fn is_in_use_on(pool: &Path, bench: &LvmBench) -> bool {
+async fn is_in_use_on(pool: &Path, bench: &LvmFixture) -> bool {
     let Bytes(used) = bench.driver().usage().await.expect("LVM answers").used;
     is_on(pool, Bytes(used + (32 << 20))).await
 }
@@ -60,11 +60,11 @@ async fn opens(device: &Path, key: &Key) -> bool {
     open.arg(device.to_string_lossy()).allow_exit_codes([2]).output().await.expect("it has a header").code == 0
 }
 
-async fn open(bench: &LvmBench, id: VolumeId) -> Volume {
+async fn open(bench: &LvmFixture, id: VolumeId) -> Volume {
     bench.driver().open(id).await.expect("its key is there").expect("it is there")
 }
 
-async fn snapshot(bench: &LvmBench, number: u128, of: VolumeId) -> SnapshotId {
+async fn snapshot(bench: &LvmFixture, number: u128, of: VolumeId) -> SnapshotId {
     let id = SnapshotId::from_u128(number);
     let new = NewSnapshot { id, of, why: SnapshotWhy::Asked, expires: None };
     let taken = bench.driver().snapshot(new).await.expect("the pool has room");
@@ -196,7 +196,7 @@ pub async fn an_encrypted_snapshot_has_what_was_written_before_it_though_nobody_
     assert_eq!((row(&fork), row(&volume), fork.size), ("before".to_string(), "after".to_string(), volume.size));
 }
 
-async fn rotate(bench: &LvmBench) -> KeyStatus {
+async fn rotate(bench: &LvmFixture) -> KeyStatus {
     for _ in 0..20 {
         let seen = bench.driver().maintain_keys(Path::new(HEADERS)).await.expect("LVM answers");
         assert!(seen.fails.is_empty() && seen.headers_fail.is_none(), "{seen:?}");

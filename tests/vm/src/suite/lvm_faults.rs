@@ -2,7 +2,7 @@
 //! say what to do.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_bench::{LvmBench, group};
+use super::lvm_fixture::{LvmFixture, group};
 use super::lvm_driver::{path, reboot, run, stop};
 use pgstead_lvm::{Lvm, Run};
 use pgstead_types::Bytes;
@@ -15,8 +15,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-async fn bench() -> LvmBench {
-    LvmBench::new(FileSystemKind::Ext4).await
+async fn bench() -> LvmFixture {
+    LvmFixture::new(FileSystemKind::Ext4).await
 }
 
 /// Returns a path under `/run`, after deleting any directory at that path.
@@ -142,7 +142,7 @@ fn touch(device: &Path) -> bool {
 }
 
 pub async fn metadata_that_is_full_keeps_what_was_synced_and_goes_on_when_it_was_repaired() {
-    let mut bench = LvmBench::with_metadata(FileSystemKind::Ext4, Bytes(4 << 20)).await;
+    let mut bench = LvmFixture::with_metadata(FileSystemKind::Ext4, Bytes(4 << 20)).await;
     let volume = made(bench.driver(), &new_volume(1)).await;
     let dir = volume.path.join("rows");
     fs::create_dir(&dir).expect("it can be written to");

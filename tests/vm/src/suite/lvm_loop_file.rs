@@ -1,7 +1,7 @@
 //! Tests a trial pool on a loop device, and two pools on one host.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_bench::LvmBench;
+use super::lvm_fixture::LvmFixture;
 use super::lvm_driver::run;
 use pgstead_types::Bytes;
 use pgstead_volumes::{
@@ -16,7 +16,7 @@ const DIR: &str = "/run/loop";
 const GROUP: &str = "try";
 
 pub async fn a_pool_in_a_file_is_back_after_a_reboot_and_keeps_to_itself() {
-    let bench = LvmBench::new(FileSystemKind::Ext4).await;
+    let bench = LvmFixture::new(FileSystemKind::Ext4).await;
     run("mkfs.ext4", &["-q", "-F", DISK]).await;
     fs::create_dir_all(DIR).expect("it can be made");
     run("mount", &[DISK, DIR]).await;

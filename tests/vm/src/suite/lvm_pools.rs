@@ -1,7 +1,7 @@
 //! Tests the creation of pools on disks of different sizes and contents, and volume groups that LVM ignores on this host.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_bench::{LvmBench, group};
+use super::lvm_fixture::{LvmFixture, group};
 use super::lvm_driver::{path, run, stop};
 use pgstead_lvm::{Kind, Lvm};
 use pgstead_types::storage::SnapshotWhy;
@@ -103,7 +103,7 @@ pub async fn disks_that_other_hosts_may_need_are_not_wiped() {
 }
 
 pub async fn a_group_that_lvm_leaves_alone_is_told_as_what_it_is() {
-    let mut bench = LvmBench::new(FileSystemKind::Ext4).await;
+    let mut bench = LvmFixture::new(FileSystemKind::Ext4).await;
     let volume = made(bench.driver(), &new_volume(1)).await;
     stop(&bench).await;
     let open =
@@ -138,7 +138,7 @@ pub async fn a_group_that_lvm_leaves_alone_is_told_as_what_it_is() {
 }
 
 pub async fn a_host_that_starts_activates_no_snapshot() {
-    let mut bench = LvmBench::new(FileSystemKind::Ext4).await;
+    let mut bench = LvmFixture::new(FileSystemKind::Ext4).await;
     let volume = made(bench.driver(), &new_volume(1)).await;
     let id = SnapshotId::from_u128(7);
     let asked = NewSnapshot { id, of: volume.id, why: SnapshotWhy::Asked, expires: None };

@@ -1,7 +1,7 @@
 //! Compares the changed ranges that `thin_delta` reports with the writes that the test made.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_bench::LvmBench;
+use super::lvm_fixture::LvmFixture;
 use super::lvm_driver::{path, run};
 use pgstead_lvm::{Change, ChangedRange, LogicalVolume, Lvm, LvmError, ProgramError, Snapshot, SnapshotUse};
 use pgstead_types::Bytes;
@@ -54,7 +54,7 @@ fn write(file: &File, from: u64, blocks: u64, byte: u8) {
 }
 
 pub async fn what_changed_between_two_snapshots_is_what_was_written_between_them() {
-    let _bench = LvmBench::new(FileSystemKind::Ext4).await;
+    let _bench = LvmFixture::new(FileSystemKind::Ext4).await;
     let file = raw("raw").await;
     write(&file, 0, 64, 1);
     snapshot("raw", "first").await;
@@ -86,7 +86,7 @@ pub async fn what_changed_between_two_snapshots_is_what_was_written_between_them
 }
 
 pub async fn a_comparison_that_cannot_be_made_says_why_and_holds_nothing() {
-    let bench = LvmBench::new(FileSystemKind::Ext4).await;
+    let bench = LvmFixture::new(FileSystemKind::Ext4).await;
     let volume = made(bench.driver(), &new_volume(1)).await;
     drop(raw("raw").await);
     let (lvm, pool) = (lvm().await, path("pool"));

@@ -1,7 +1,7 @@
 //! Tests volumes with a separate WAL volume. After any interruption, either both logical volumes are usable or neither is.
 
 use super::contract::{Bench, forked, made, new_volume, taken};
-use super::lvm_bench::{KEYS, LvmBench};
+use super::lvm_fixture::{KEYS, LvmFixture};
 use super::lvm_driver::{path, reboot, run};
 use pgstead_lvm::{Lvm, SnapshotUse};
 use pgstead_types::storage::SnapshotWhy;
@@ -30,18 +30,18 @@ fn rows(volume: &Volume) -> [String; 2] {
     [volume.path.clone(), wal_dir(volume)].map(|dir| fs::read_to_string(dir.join("row")).expect("it was written"))
 }
 
-async fn open(bench: &LvmBench, id: VolumeId) -> Volume {
+async fn open(bench: &LvmFixture, id: VolumeId) -> Volume {
     bench.driver().open(id).await.expect("it is whole").expect("it is there")
 }
 
 async fn names() -> Vec<String> {
     let lvm = Lvm::find().await.expect("the machine has LVM");
-    let all = lvm.volumes(&super::lvm_bench::group()).await.expect("LVM answers");
+    let all = lvm.volumes(&super::lvm_fixture::group()).await.expect("LVM answers");
     all.into_iter().map(|held| held.name.to_string()).filter(|name| name != "pool").collect()
 }
 
 pub async fn a_creation_cut_short_at_any_step_leaves_nothing() {
-    let mut bench = LvmBench::new(FileSystemKind::Ext4).await;
+    let mut bench = LvmFixture::new(FileSystemKind::Ext4).await;
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let new = new(5);
     let (whole, half, wal) = (format!("vol-{}", new.id), format!("new-{}", new.id), format!("wal-{}", new.id));
@@ -70,7 +70,7 @@ pub async fn a_creation_cut_short_at_any_step_leaves_nothing() {
 }
 
 pub async fn a_removal_cut_short_goes_on_and_takes_the_log_along() {
-    let bench = LvmBench::new(FileSystemKind::Ext4).await;
+    let bench = LvmFixture::new(FileSystemKind::Ext4).await;
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let new = new(1);
     // Move two volumes with the same id into the trash. Each keeps its own WAL volume.
@@ -89,7 +89,7 @@ pub async fn a_removal_cut_short_goes_on_and_takes_the_log_along() {
 }
 
 pub async fn what_has_lost_its_log_is_not_used_and_a_log_alone_is_told_of() {
-    let mut bench = LvmBench::new(FileSystemKind::Ext4).await;
+    let mut bench = LvmFixture::new(FileSystemKind::Ext4).await;
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let volume = made(bench.driver(), &new(1)).await;
     let of = NewSnapshot { id: SnapshotId::from_u128(7), of: volume.id, why: SnapshotWhy::Asked, expires: None };
@@ -122,7 +122,7 @@ pub async fn what_has_lost_its_log_is_not_used_and_a_log_alone_is_told_of() {
 }
 
 /// Simulates a power cut that stops the data disk first, by replacing both volumes with snapshots. The WAL's snapshot is the later one.
-async fn cut_power(bench: &mut LvmBench, id: VolumeId) {
+async fn cut_power(bench: &mut LvmFixture, id: VolumeId) {
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let all = [("cut", path(&format!("vol-{id}"))), ("cut-wal", path(&format!("wal-{id}")))];
     for (cut, of) in &all {
@@ -140,7 +140,7 @@ async fn cut_power(bench: &mut LvmBench, id: VolumeId) {
 
 pub async fn a_log_apart_is_back_after_a_reboot_and_a_power_cut() {
     for kind in [FileSystemKind::Ext4, FileSystemKind::Xfs] {
-        let mut bench = LvmBench::new(kind).await;
+        let mut bench = LvmFixture::new(kind).await;
         let volume = made(bench.driver(), &new(1)).await;
         [volume.path.clone(), wal_dir(&volume)].iter().for_each(|dir| write(dir, "synced"));
         reboot(&mut bench).await;
@@ -160,7 +160,7 @@ pub async fn a_log_apart_is_back_after_a_reboot_and_a_power_cut() {
 }
 
 pub async fn either_file_system_that_has_stopped_is_mounted_anew() {
-    let bench = LvmBench::new(FileSystemKind::Ext4).await;
+    let bench = LvmFixture::new(FileSystemKind::Ext4).await;
     let volume = made(bench.driver(), &new(1)).await;
     for dir in [volume.path.clone(), wal_dir(&volume)] {
         let place = dir.parent().expect("a mount").to_string_lossy().into_owned();
@@ -175,7 +175,7 @@ pub async fn either_file_system_that_has_stopped_is_mounted_anew() {
     }
     drop(bench); // Releases the lock on the mount directory.
     // Shut down each xfs file system in turn, including the data volume with the WAL volume mounted inside it.
-    let bench = LvmBench::new(FileSystemKind::Xfs).await;
+    let bench = LvmFixture::new(FileSystemKind::Xfs).await;
     let volume = made(bench.driver(), &new(1)).await;
     for dir in [volume.path.clone(), wal_dir(&volume)] {
         [volume.path.clone(), wal_dir(&volume)].iter().for_each(|dir| write(dir, "before"));
@@ -186,7 +186,7 @@ pub async fn either_file_system_that_has_stopped_is_mounted_anew() {
 }
 
 pub async fn a_growth_of_the_log_that_was_cut_short_is_finished() {
-    let mut bench = LvmBench::new(FileSystemKind::Ext4).await;
+    let mut bench = LvmFixture::new(FileSystemKind::Ext4).await;
     let volume = made(bench.driver(), &new(1)).await;
     let room =
         |dir: &Path| rustix::fs::statvfs(dir).map(|found| found.f_blocks * found.f_frsize).expect("it is mounted");
@@ -204,7 +204,7 @@ pub async fn a_growth_of_the_log_that_was_cut_short_is_finished() {
 pub async fn an_encrypted_volume_has_its_log_encrypted_with_the_same_keys() {
     let headers = Path::new("/run/headers-wal");
     let _ = fs::remove_dir_all(headers); // An earlier run may have left the directory.
-    let mut bench = LvmBench::encrypted(FileSystemKind::Ext4).await;
+    let mut bench = LvmFixture::encrypted(FileSystemKind::Ext4).await;
     let volume = made(bench.driver(), &new(1)).await;
     [volume.path.clone(), wal_dir(&volume)].iter().for_each(|dir| write(dir, "before"));
     let mapping = PathBuf::from(format!("/dev/mapper/pgstead-{}-wal", volume.id));

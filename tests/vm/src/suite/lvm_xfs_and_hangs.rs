@@ -1,7 +1,7 @@
 //! Tests xfs after a crash and after damage, and a hung device. A fault of one volume must not block the other volumes.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_bench::LvmBench;
+use super::lvm_fixture::LvmFixture;
 use super::lvm_driver::{path, run, stop};
 use pgstead_types::{Tick, VolumeId};
 use pgstead_volumes::{FileSystemKind, VolumeError};
@@ -14,7 +14,7 @@ fn device(id: VolumeId) -> PathBuf {
     path(&format!("vol-{id}")).device()
 }
 
-fn unchecked(bench: &LvmBench, id: VolumeId) -> PathBuf {
+fn unchecked(bench: &LvmFixture, id: VolumeId) -> PathBuf {
     bench.config().mounts.join(format!(".unchecked-{id}"))
 }
 
@@ -28,7 +28,7 @@ fn exchange(id: VolumeId, block: &[u8; 4096]) -> [u8; 4096] {
 }
 
 pub async fn an_xfs_that_was_cut_off_is_replayed_checked_and_goes_on() {
-    let mut bench = LvmBench::new(FileSystemKind::Xfs).await;
+    let mut bench = LvmFixture::new(FileSystemKind::Xfs).await;
     let volume = made(bench.driver(), &new_volume(1)).await;
     let place = bench.config().mounts.join(volume.id.to_string());
     fs::write(volume.path.join("synced"), "x").expect("it can be written to");
@@ -48,7 +48,7 @@ pub async fn an_xfs_that_was_cut_off_is_replayed_checked_and_goes_on() {
 }
 
 pub async fn a_damaged_xfs_is_found_so_again_and_again_and_left_as_it_is() {
-    let mut bench = LvmBench::new(FileSystemKind::Xfs).await;
+    let mut bench = LvmFixture::new(FileSystemKind::Xfs).await;
     let volume = made(bench.driver(), &new_volume(1)).await;
     let place = bench.config().mounts.join(volume.id.to_string());
     stop(&bench).await;
@@ -74,7 +74,7 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 
 pub async fn a_suspended_device_holds_up_no_other_volume_and_is_back_when_it_is_resumed() {
     for kind in [FileSystemKind::Ext4, FileSystemKind::Xfs] {
-        let bench = LvmBench::new(kind).await;
+        let bench = LvmFixture::new(kind).await;
         let hangs = made(bench.driver(), &new_volume(1)).await;
         let works = made(bench.driver(), &new_volume(2)).await;
         let name = device(hangs.id).file_name().expect("it has a name").to_string_lossy().into_owned();

@@ -1,7 +1,7 @@
 //! Reports WAL senders that used a member's `application_name` without its certificate. Their acknowledgements were false, so a commit may
 //! exist only on the leader.
 
-use crate::member_state::notes::{FalseSender, Notes};
+use crate::member_state::durable_notes::{FalseSender, Notes};
 use pgstead_replication::Instance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::{Epoch, Finding};

@@ -1,7 +1,7 @@
 //! Detects problems of a member that a single probe cannot show: replication that the upstream keeps refusing, stuck recovery, a crash
 //! loop, a hung Postgres, checksum failures, and storage that accepts no writes.
 
-use crate::member_state::notes::Notes;
+use crate::member_state::durable_notes::Notes;
 use pgstead_replication::instance::{RecoveryProgress, UpstreamSource};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};

@@ -5,8 +5,8 @@ use super::abandoned_data;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::{self, SetupError};
 use crate::member::killpoint::{self, When};
-use crate::member_state::notes::{Keeping, NotedSnapshot, Notes};
-use crate::member_state::reports::Reports;
+use crate::member_state::durable_notes::{Keeping, NotedSnapshot, Notes};
+use crate::member_state::latest_reports::Reports;
 use pgstead_agent::Action;
 use pgstead_replication::guard::StopMode;
 use pgstead_replication::instance::{Bootstrap, CloneProgress, Divergence, Isolation, SafetyCopy, Seeded, StartAs};
@@ -201,7 +201,7 @@ impl Executor<'_> {
 
     pub(super) fn note(
         &mut self,
-        change: impl FnOnce(&mut crate::member_state::notes::Noted),
+        change: impl FnOnce(&mut crate::member_state::durable_notes::Noted),
     ) -> Result<(), ExecuteError> {
         self.notes.change(change).map_err(ExecuteError::Notes)
     }

@@ -5,7 +5,7 @@
 //! longer prefix of the same WAL.
 
 use super::execute::{ExecuteError, Executor};
-use crate::member_state::notes::NotedFetch;
+use crate::member_state::durable_notes::NotedFetch;
 use crate::network::peers::{Lane, PeerAddress};
 use backon::{ConstantBuilder, Retryable};
 use pgstead_replication::instance::Segment;

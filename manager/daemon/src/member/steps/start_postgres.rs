@@ -4,7 +4,7 @@
 use super::execute::{ExecuteError, Executor};
 use crate::member::checks::postgres_versions::VersionWatch;
 use crate::member::is_steady;
-use crate::member_state::notes::{Notes, RefusedSettings};
+use crate::member_state::durable_notes::{Notes, RefusedSettings};
 use pgstead_replication::instance::{InstanceConfig, StartAs, extract_error_text};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::Tick;

@@ -5,7 +5,7 @@ use crate::member::checks::inherited_prepared::InheritedPrepared;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::{self, SetupError};
 use crate::member::is_steady;
-use crate::member_state::notes::Notes;
+use crate::member_state::durable_notes::Notes;
 use crate::pki::sha256_hex;
 use pgstead_agent::wal_budget::{Space, calc_wal_budget};
 use pgstead_replication::Instance;

@@ -1,7 +1,7 @@
 //! Undoes settings that were made outside the spec, such as with `ALTER SYSTEM`, and reports them until the record has noted them.
 
 use crate::error_chain::chain;
-use crate::member_state::notes::Notes;
+use crate::member_state::durable_notes::Notes;
 use pgstead_replication::Instance;
 use pgstead_replication::instance::Server;
 use pgstead_types::MemberId;

@@ -2,7 +2,7 @@
 //! the volume can grow during a long copy, and no step waits for it.
 
 use crate::error_chain::chain;
-use crate::stop::stopped;
+use crate::stop_signal::stopped;
 use crate::storage::Pools;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::MemberRecord;

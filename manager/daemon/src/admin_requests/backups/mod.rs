@@ -1,0 +1,132 @@
+//! Answers the operator's requests about backups on the controller. `crate::backups` does the work on the members' nodes.
+
+pub mod drills;
+mod last_wal;
+mod list_clusters;
+mod api_errors;
+mod removals;
+mod repositories;
+mod restored_spec;
+mod restores;
+mod show_and_verify;
+mod find_archives;
+
+use super::context::NodeBackend;
+use crate::backups::peer_requests::Call;
+use crate::backups::jobs::{ANSWER_AFTER, JobState};
+use crate::backups::status::archive_view;
+use crate::backups::detached_threads::{blocking, open_in_time};
+use async_trait::async_trait;
+use pgstead_api::backend::Rejected;
+use pgstead_api::backups::{BackupService, JobAsked, RestoreBody};
+use pgstead_api::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
+use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
+use pgstead_types::record::{Command, SAFEGUARDS};
+use pgstead_types::{BackupId, ClusterId, Lsn, WallTime};
+use api_errors::refused;
+
+#[async_trait]
+impl BackupService for NodeBackend {
+    async fn add_repository(&self, name: String, location: Location, key: Option<RecoveryKey>) -> Result<(), Rejected> {
+        self.create_or_open_repository(name, location, key).await
+    }
+
+    async fn remove_repository(&self, name: String) -> Result<(), Rejected> {
+        // Check that the repository exists first. Otherwise a command could be proposed that stops a voter with an older build.
+        self.consensus.record().repository(&name)?;
+        self.propose(Command::RemoveRepository { at: WallTime::now(), name }).await.map(drop)
+    }
+
+    async fn check_repository(&self, name: &str) -> Result<Vec<ReachView>, Rejected> {
+        let record = self.consensus.record();
+        Ok(self.reach(record.nodes.values().collect(), &Call::Check(record.repository(name)?.clone())).await)
+    }
+
+    async fn clusters_in(&self, repository: &str) -> Result<Vec<ClusterRef>, Rejected> {
+        let repository = self.consensus.record().repository(repository)?.clone();
+        let repository = open_in_time(&repository).await.map_err(refused)?;
+        let held = blocking(move || repository.clusters()).await.map_err(refused)?;
+        Ok(held.into_iter().map(|(id, name)| ClusterRef { id, name }).collect())
+    }
+
+    async fn archives(&self, source: &str, repository: Option<&str>) -> Result<Vec<ArchiveView>, Rejected> {
+        let record = self.consensus.record();
+        let view = |(repository, found): (String, anyhow::Result<find_archives::Source>)| match found {
+            Ok(found) => archive_view(&record, found.archive.cluster, &repository, &found.catalog),
+            Err(why) => ArchiveView { repository, failure: Some(format!("{why:#}")), ..ArchiveView::default() },
+        };
+        Ok(find_archives::find(&self.backups.nodes, source, repository).await?.into_iter().map(view).collect())
+    }
+
+    async fn held_clusters(&self, repository: &str) -> Result<Vec<HeldClusterView>, Rejected> {
+        let record = self.consensus.record();
+        list_clusters::list(&record, record.repository(repository)?, None).await.map_err(refused)
+    }
+
+    async fn backup(
+        &self,
+        source: &str,
+        repository: Option<&str>,
+        id: Option<BackupId>,
+    ) -> Result<BackupDetailView, Rejected> {
+        show_and_verify::show(&self.backups.nodes, source, repository, id).await
+    }
+
+    async fn verify_stored(
+        &self,
+        source: String,
+        repository: Option<String>,
+        id: BackupId,
+    ) -> Result<Option<JobView>, Rejected> {
+        repository.as_deref().map(|name| self.consensus.record().repository(name).map(drop)).transpose()?;
+        let verify = |progress| show_and_verify::verify(self.backups.nodes.clone(), source, repository, progress);
+        match self.backups.verifications.follow(id, verify).await {
+            JobState::Running(done) => Ok(Some(JobView { id, progress: done.to_string(), result: None })),
+            JobState::Ended(found) => Ok(found.map(|view| JobView { id, progress: "done".into(), result: Some(view) })),
+            JobState::Failed(why) => Err(refused(why)),
+        }
+    }
+
+    async fn send_last_wal(&self, cluster: ClusterId) -> Vec<BackupNote> {
+        last_wal::send(self, cluster).await
+    }
+
+    async fn record_note(&self, cluster: ClusterId, note: BackupNote) {
+        let record = async {
+            self.check_known(SAFEGUARDS, "this event")?;
+            self.propose(Command::NoteBackups { at: WallTime::now(), cluster, note: note.clone() }).await
+        };
+        if let Err(why) = record.await {
+            tracing::warn!(%cluster, %why, "cannot record that {note}");
+        }
+    }
+
+    async fn run_job(
+        &self,
+        cluster: ClusterId,
+        repository: String,
+        id: BackupId,
+        job: JobAsked,
+    ) -> Result<JobView, Rejected> {
+        let (progress, result) =
+            match self.backups.nodes.ask_leader(cluster, &Call::Job { cluster, repository, id, job }).await {
+                Ok(JobState::Running(done)) => (done.to_string(), None),
+                Ok(JobState::Ended(archive)) => ("done".to_string(), Some(archive)),
+                Ok(JobState::Failed(why)) => return Err(refused(why)),
+                // The leader is unreachable. The client's next poll starts the job again on the next leader.
+                Err(why) => {
+                    tokio::time::sleep(ANSWER_AFTER).await;
+                    (format!("waiting for the leader: {why:#}"), None)
+                }
+            };
+        Ok(JobView { id, progress, result })
+    }
+
+    async fn create_restore_point(&self, cluster: ClusterId, name: String) -> Result<Lsn, Rejected> {
+        self.backups.nodes.ask_leader(cluster, &Call::Mark { cluster, name }).await.map_err(refused)
+    }
+
+    async fn restore(&self, source: &str, target: Option<Target>, asked: RestoreBody) -> Result<RestoreView, Rejected> {
+        self.begin_restore(source, target, asked).await
+    }
+}

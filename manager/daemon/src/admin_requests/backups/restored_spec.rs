@@ -1,0 +1,110 @@
+//! The spec of a restored cluster: the source's newest spec, less the parts that a copy must not have, plus the operator's changes.
+
+use crate::admin_requests::forking::{fork_spec, taker_spec};
+use crate::admin_requests::rollback::free_name;
+use pgstead_api::SpecChange;
+use pgstead_api::backend::Rejected;
+use pgstead_api::backups::{RestoreBody, RestorePurpose};
+use pgstead_backups::Catalog;
+use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::spec::ClusterSpec;
+use serde_json::Value;
+
+const WORKERS: &str = "max_logical_replication_workers";
+
+/// Returns the source's spec from the record, or else from the repository, or else, with a warning, from the newest backup.
+pub fn newest_spec(live: Option<&ClusterRecord>, stored: Option<Value>, catalog: &Catalog) -> (Value, Option<String>) {
+    match (live.and_then(|live| serde_json::to_value(&live.spec).ok()).or(stored), catalog.backups.last()) {
+        (None, Some(last)) => {
+            let warning = format!(
+                "the repository has the source's spec only as it was at {}; repeat any later change",
+                last.manifest.begun
+            );
+            (last.manifest.spec.clone(), Some(warning))
+        }
+        (spec, _) => (spec.unwrap_or_default(), None),
+    }
+}
+
+pub fn parse(spec: Value) -> Result<ClusterSpec, Rejected> {
+    serde_json::from_value(spec).map_err(|why| Rejected::Conflict {
+        why: format!("this backup was taken by a newer pgstead ({why}); upgrade pgstead"),
+    })
+}
+
+/// The spec of the new cluster, and the parts of the source's spec that it lacks although the operator has not changed them.
+pub fn for_restore(
+    record: &Record,
+    live: Option<&ClusterRecord>,
+    source: &ClusterSpec,
+    asked: &RestoreBody,
+) -> Result<(ClusterSpec, Vec<String>), Rejected> {
+    let base = match live {
+        Some(live) => live.spec.clone(),
+        // Drop the source's placement rules, because the hosts that they were chosen for may be lost.
+        None => ClusterSpec {
+            regions: Default::default(),
+            zones_min: None,
+            survive: Default::default(),
+            storage_class: None,
+            ..source.clone()
+        },
+    };
+    let name = |what| asked.name.clone().map_or_else(|| free_name(record, &source.name, what), Ok);
+    let mut change = asked.spec.clone().unwrap_or_default();
+    // Keep logical replication workers off. The restored subscriptions would consume their publishers' changes before they are disabled.
+    change.settings.retain(|name, _| !name.eq_ignore_ascii_case(WORKERS));
+    Ok(match asked.purpose {
+        RestorePurpose::NewCluster => {
+            change.members = asked.members.or(change.members);
+            let spec = change.apply_to(fork_spec(&base, &name("restored")?, change.members.unwrap_or(1)));
+            crate::admin_requests::settings_change::refuse_apply_delay(&base.settings, &spec.settings)?;
+            let left_out = left_out(source, &spec, &change);
+            (spec, left_out)
+        }
+        RestorePurpose::InPlace => (taker_spec(&base, &name("rollback")?), Vec::new()),
+        RestorePurpose::Drill => {
+            // A drill may share a host with its source, so it must not use the source's memory settings.
+            let mut spec = ClusterSpec { memory: None, memory_default: None, ..fork_spec(&base, &name("drill")?, 1) };
+            spec.settings.retain(|name, _| !["shared_buffers", "huge_pages"].contains(&name.to_lowercase().as_str()));
+            (SpecChange { settings: change.settings, ..SpecChange::default() }.apply_to(spec), Vec::new())
+        }
+    })
+}
+
+/// Lists the source's settings that the restore drops unasked. It compares JSON, so keys that specs get later are covered too.
+fn left_out(source: &ClusterSpec, new: &ClusterSpec, change: &SpecChange) -> Vec<String> {
+    let [had, has, changed] = [serde_json::to_value(source), serde_json::to_value(new), serde_json::to_value(change)]
+        .map(Result::unwrap_or_default);
+    let is_left_out = |(key, value): &(&String, &Value)| {
+        !["name", "settings"].contains(&key.as_str()) && has[*key] != **value && changed.get(*key).is_none()
+    };
+    let keys = had.as_object().into_iter().flatten().filter(is_left_out).map(|(key, value)| format!("{key} = {value}"));
+    keys.chain(source.setting(WORKERS).map(|count| format!("settings.{WORKERS} = {count}"))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_parts_that_nobody_asked_to_change_are_named_as_left_out() {
+        let source = ClusterSpec {
+            snapshots: "every 6h keep 7d".parse().unwrap(),
+            repositories: ["far".to_string()].into(),
+            settings: [("jit", "off"), (WORKERS, "4")].map(|(name, value)| (name.into(), value.into())).into(),
+            ..ClusterSpec::named("app")
+        };
+        let change = SpecChange {
+            repositories: Some(["near".to_string()].into()),
+            settings: [("jit".into(), None), (WORKERS.into(), Some("8".into()))].into(),
+            ..SpecChange::default()
+        };
+        let asked = RestoreBody { spec: Some(change), ..RestoreBody::default() };
+        let (spec, mut left_out) = for_restore(&Record::default(), None, &source, &asked).unwrap();
+        left_out.sort();
+        assert!(spec.settings.is_empty() && spec.repositories.contains("near"), "{spec:?}");
+        let workers = format!("settings.{WORKERS} = 4");
+        assert_eq!(left_out, ["members = 3", &workers, "snapshots = \"every 6h keep 7d\""]);
+    }
+}

@@ -1,0 +1,279 @@
+//! Plans a restore, and records the new cluster. All checks run before anything is recorded.
+
+use super::api_errors::refused;
+use super::find_archives::{self, Source};
+use super::{list_clusters, restored_spec};
+use crate::backups::detached_threads::blocking;
+use crate::admin_requests::context::NodeBackend;
+use crate::admin_requests::rollback::free_name;
+use crate::admin_requests::settings_change::refuse_apply_delay;
+use pgstead_api::backend::Rejected;
+use pgstead_api::backups::{RestoreBody, RestorePurpose};
+use pgstead_api::view::{AcceptedView, RestoreView};
+use pgstead_backups::{Catalog, Plan, plan};
+use pgstead_core::{PlacementRequest, place};
+use pgstead_types::backups::{Moment, Target};
+use pgstead_types::placement::Against;
+use pgstead_types::record::{ClusterRecord, Command, Record, Restored, TakesPlace};
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::{BackupId, Bytes, ClusterId, NodeId, OperationId, WallTime};
+use std::collections::BTreeSet;
+use uuid::Uuid;
+
+const CHANGE_SETTINGS: &str = "A restore can change the source's settings with --set, --unset and --memory";
+
+/// A plan to restore from one repository.
+struct Planned {
+    repository: String,
+    cluster: ClusterId,
+    plan: Plan,
+    /// The source's newest spec, and a warning if it may be outdated.
+    spec: (serde_json::Value, Option<String>),
+}
+
+impl NodeBackend {
+    pub(super) async fn begin_restore(
+        &self,
+        source: &str,
+        target: Option<Target>,
+        asked: RestoreBody,
+    ) -> Result<RestoreView, Rejected> {
+        let planned = match self.best_plan(source, target, &asked).await {
+            Err(Rejected::Conflict { why }) => return Err(self.with_namesakes(why, source, &asked).await),
+            planned => planned?,
+        };
+        let Planned { repository, cluster, plan, spec: (source_spec, outdated) } = planned;
+        let record = self.consensus.record();
+        let mut warnings = Vec::from_iter(outdated);
+        if source.parse::<ClusterId>().is_err() {
+            warnings.extend(list_clusters::warn_of_namesakes(record.repository(&repository)?, source, cluster).await);
+        }
+        let live = record.clusters.get(&cluster);
+        let replaced = (asked.purpose == RestorePurpose::InPlace).then(|| self.cluster(cluster)).transpose()?;
+        if let Some(live) = live {
+            check_history(live, &plan)?;
+        }
+        if replaced.as_ref().is_some_and(|replaced| !replaced.is_confirmed()) {
+            return Err(refused(
+                "the cluster has no leader that could hand over its clients; use `pgstead cluster restore` with a new name",
+            ));
+        }
+        let source_spec = restored_spec::parse(source_spec)?;
+        let (spec, left_out) = restored_spec::for_restore(&record, live, &source_spec, &asked)?;
+        let placement = PlacementRequest::Restore { of: cluster, major: plan.backup.postgres_major };
+        spec.check()?;
+        refuse_apply_delay(&source_spec.settings, &spec.settings)?;
+        self.await_nodes(|record, facts| place(record, facts, &spec, placement).refused.is_none()).await;
+        let mut new = self
+            .new_cluster(spec.clone(), placement)
+            .map_err(|why| self.with_lacking_software(why, &spec, placement))?;
+        if live.is_none() {
+            // pgstead chose the default memory for the source's hosts. The new hosts may be smaller.
+            let here = self.default_memory(&new);
+            new.spec.memory_default = new.spec.memory_default.map(|had| here.map_or(had, |here| here.min(had)));
+        }
+        // A drill skips this check. It starts Postgres with the settings, so bad settings fail the drill instead of preventing it.
+        if asked.purpose != RestorePurpose::Drill && (spec.memory.is_some() || !spec.settings.is_empty()) {
+            let checked = self.check_settings(new.members[0].node, None, new.postgres_major, &new.spec).await;
+            checked.map_err(|refusal| match refusal {
+                Rejected::Invalid { why } if asked.purpose == RestorePurpose::NewCluster => {
+                    Rejected::Invalid { why: format!("{why}. {CHANGE_SETTINGS}") }
+                }
+                other => other,
+            })?;
+        }
+        let mut restored = Restored {
+            repository,
+            cluster,
+            name: source_spec.name,
+            backup: plan.backup.id,
+            stop: plan.stop,
+            moment: plan.moment,
+            last_timeline: plan.last_timeline.max(live.map(|live| live.last_timeline).unwrap_or_default()),
+            size: plan.backup.contents.size,
+            wal: plan.wal,
+            keeps_passwords: asked.keep_passwords || replaced.is_some(),
+            verifiers: None,
+            drill: asked.purpose == RestorePurpose::Drill,
+            sql: asked.sql,
+        };
+        self.check_room(&record, &new.spec, new.members.iter().map(|member| member.node), &restored)?;
+        let mut takes_place = None;
+        if let Some(replaced) = replaced {
+            // An in-place restore keeps the replaced cluster's passwords and certificates, so that clients can still connect.
+            restored.verifiers = self.present_passwords(&replaced).await;
+            new.secrets = replaced.secrets;
+            let kept_as = asked.keep_as.map_or_else(|| free_name(&record, &restored.name, "kept"), Ok)?;
+            takes_place = Some(TakesPlace { operation: OperationId::from_uuid(Uuid::now_v7()), of: cluster, kept_as });
+        } else if asked.keep_passwords {
+            new.secrets.roles.known = live.map(|live| live.secrets.roles.known.clone()).unwrap_or_default();
+        }
+        let operation = takes_place.as_ref().map_or(new.operation, |place| place.operation);
+        let view = RestoreView {
+            plan: (&restored).into(),
+            nodes: new
+                .members
+                .iter()
+                .filter_map(|member| record.nodes.get(&member.node))
+                .map(|node| node.name.clone())
+                .collect(),
+            accepted: (!asked.dry_run).then_some(AcceptedView { operation, cluster: new.id, warnings: Vec::new() }),
+            settings: new.spec.effective_settings(),
+            left_out,
+            warnings,
+        };
+        let command = Command::RestoreCluster { at: WallTime::now(), cluster: Box::new(new), restored, takes_place };
+        if asked.dry_run {
+            Record::clone(&record).apply(&command)?;
+        } else {
+            self.propose(command).await?;
+        }
+        Ok(view)
+    }
+
+    /// Adds other clusters of the same name to an error, because the requested time may belong to one of them.
+    async fn with_namesakes(&self, why: String, source: &str, asked: &RestoreBody) -> Rejected {
+        let record = self.consensus.record();
+        let live = find_archives::live(&record, source);
+        let name = live.map_or(source, |live| &live.spec.name);
+        match list_clusters::namesakes(&record, name, asked.repository.as_deref(), live.map(|live| live.id)).await {
+            Some(others) => refused(format!("{why}. {others}")),
+            None => refused(why),
+        }
+    }
+
+    /// Rewrites a refusal if nodes lack software for the restore. `placement explain` cannot show that, as it knows no backup's spec.
+    fn with_lacking_software(
+        &self,
+        refusal: Rejected,
+        spec: &ClusterSpec,
+        placement: PlacementRequest<'_>,
+    ) -> Rejected {
+        let placed = place(&self.consensus.record(), &self.facts().unwrap_or_default(), spec, placement);
+        let lacking = placed.judgement.nodes.iter().filter_map(|node| match &node.against {
+            Some(Against::LacksSoftware { what }) => Some(what.as_str()),
+            _ => None,
+        });
+        let lacking = Vec::from_iter(lacking.collect::<BTreeSet<_>>()).join("; ");
+        match refusal {
+            Rejected::Conflict { .. } if placed.refused.is_some() && !lacking.is_empty() => refused(format!(
+                "too few nodes can take the restored cluster, because some lack software that it uses; install the \
+                 package for {lacking}. {CHANGE_SETTINGS}"
+            )),
+            other => other,
+        }
+    }
+
+    /// Plans the restore from each repository. Prefers the newest timeline, then the latest LSN, then the least WAL to replay.
+    async fn best_plan(&self, source: &str, target: Option<Target>, asked: &RestoreBody) -> Result<Planned, Rejected> {
+        let (mut plans, mut refusals, purpose) = (Vec::new(), Vec::new(), asked.purpose);
+        // The latest state, or the newest restore point of a name, can be found only in a repository that has all WAL.
+        let needs_all = matches!(target, None | Some(Target::Named(_)))
+            && asked.repository.is_none()
+            && purpose != RestorePurpose::Drill;
+        let mut has_all = false;
+        for (repository, found) in find_archives::find(&self.backups.nodes, source, asked.repository.as_deref()).await? {
+            let (target, is_behind) = (target.clone(), found.as_ref().is_ok_and(|source| source.is_behind));
+            let (record, name, from_backup) = (self.consensus.record(), repository.clone(), asked.from_backup);
+            let planned = async {
+                let Source { archive, catalog, .. } = found?;
+                // Fail the drill if `FORMAT` is damaged. The drill would pass with the deployment's key, which is gone after the loss of
+                // all hosts.
+                if let Some(object) = catalog.damaged_format.first().filter(|_| purpose == RestorePurpose::Drill) {
+                    anyhow::bail!(
+                        "{object} is missing or damaged; run `pgstead repository repair {name}` before a drill"
+                    );
+                }
+                blocking(move || {
+                    let target = target.unwrap_or_else(|| default_target(purpose, &catalog, from_backup));
+                    let mut plan = plan(&archive, &catalog, &target)?;
+                    if let Some(backup) = from_backup {
+                        plan = plan.starting_from(&catalog, backup)?;
+                    }
+                    let live = record.clusters.get(&archive.cluster);
+                    let stored = if live.is_some() { None } else { archive.newest_spec()? };
+                    let spec = restored_spec::newest_spec(live, stored, &catalog);
+                    Ok(Planned { repository: name, cluster: archive.cluster, plan, spec })
+                })
+                .await
+            };
+            match planned.await {
+                Ok(planned) => {
+                    has_all |= !is_behind;
+                    plans.push(planned);
+                }
+                Err(why) => refusals.push(format!("repository {repository}: {why:#}")),
+            }
+        }
+
+        let best = plans
+            .into_iter()
+            .max_by_key(|Planned { plan, .. }| (plan.last_timeline, plan.stop, std::cmp::Reverse(plan.wal)));
+        match best {
+            Some(Planned { repository: name, plan, .. }) if needs_all && !(has_all && refusals.is_empty()) => refusals.push(format!(
+                "repository {name} restores the state as of {}, but the leader or another repository may have newer \
+                 commits; to restore without them, pass --repository {name}",
+                plan.moment
+            )),
+            Some(best) => return Ok(best),
+            None => {}
+        }
+        Err(refused(refusals.join("; ")))
+    }
+
+    /// Checks that each node's pool has space for the restore, plus a reserve for the other clusters in that pool.
+    pub(super) fn check_room(
+        &self,
+        record: &Record,
+        spec: &ClusterSpec,
+        nodes: impl Iterator<Item = NodeId>,
+        restored: &Restored,
+    ) -> Result<(), Rejected> {
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        let room = restored.room().0;
+        for node in nodes.filter_map(|node| record.nodes.get(&node)) {
+            let storage = view.observed.nodes.get(&node.id).and_then(|seen| seen.report.storage.as_ref());
+            let Some(pool) = storage.and_then(|storage| storage.pool_for(spec.storage_class.as_deref())) else {
+                continue;
+            };
+            let needed = Bytes(room + room.min(pool.total.0 / 10));
+            if pool.free < needed {
+                let why = format!(
+                    "the restore needs {needed} on {}, and its pool has {} free; make room there, or cordon that node",
+                    node.name, pool.free
+                );
+                return Err(Rejected::Conflict { why });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Refuses a plan that replays WAL which a failover has abandoned. A repository may have such WAL if it has none from the new leader.
+fn check_history(live: &ClusterRecord, plan: &Plan) -> Result<(), Rejected> {
+    let newest = live.history.last().map(|entry| entry.timeline).filter(|newest| *newest > plan.last_timeline);
+    let forks = newest.map(|newest| live.ancestry(newest)).unwrap_or_default();
+    match forks.iter().find(|(timeline, fork)| *timeline == plan.stop.timeline && *fork < plan.stop.lsn) {
+        Some((_, fork)) => Err(refused(format!(
+            "a failover has abandoned the WAL after {fork}, and the repository has nothing from the new leader; choose --position {fork}"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn default_target(purpose: RestorePurpose, catalog: &Catalog, from_backup: Option<BackupId>) -> Target {
+    let mut ranges = catalog.restorable();
+    if let Some(backup) = from_backup.and_then(|id| catalog.backup(id).ok()) {
+        ranges.retain(|range| (range.from..=range.until).contains(&backup.finished));
+        ranges.iter_mut().for_each(|range| range.from = backup.finished);
+    }
+    match ranges.last().filter(|_| purpose == RestorePurpose::Drill) {
+        Some(range) => {
+            let random = Uuid::now_v7().as_u64_pair().1;
+            Target::Time(Moment(
+                range.from.0.saturating_add_unsigned(random % (range.until.0.abs_diff(range.from.0) + 1)),
+            ))
+        }
+        None => Target::Latest,
+    }
+}

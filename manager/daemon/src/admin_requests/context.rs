@@ -1,0 +1,219 @@
+//! `NodeBackend`, which every operator request uses to reach the record, the controller's view, and the other nodes.
+
+use super::in_progress::drains::Draining;
+use super::in_progress::drills::Drills;
+use super::in_progress::forks::Forks;
+use super::in_progress::rollbacks::PendingRollbacks;
+use super::new_cluster::{free_ports, make_secrets};
+use crate::backups::Backups;
+use crate::controller::ControllerHandle;
+use crate::member::settings_check::SettingsCheck;
+use crate::member_state::instances::Instances;
+use crate::network::peers::{Lane, PeerAddress, PeerError, Peers};
+use crate::network::reachability::Reachability;
+use crate::storage::{Pools, SnapshotRequest};
+use bytes::Bytes;
+use pgstead_api::backend::Rejected;
+use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
+use pgstead_core::{Connection, PlacementRequest, Policy, place};
+use pgstead_types::memory::MemorySize;
+use pgstead_types::record::{
+    BACKUPS, ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, SURVIVAL,
+    Standing,
+};
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::storage::SnapshotSeen;
+use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, VolumeId, WallTime};
+use std::time::Duration;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(65);
+pub(crate) const NODES_AGAIN: Duration = Duration::from_millis(100);
+
+#[derive(Clone)]
+pub struct NodeBackend {
+    pub consensus: Consensus<TokioRuntime>,
+    pub controller: ControllerHandle,
+    pub peers: Peers,
+    pub revision: watch::Receiver<u64>,
+    /// The controller's time limits, which decide when a node counts as unreachable.
+    pub policy: Policy,
+    /// The Postgres instances of this node's own members.
+    pub instances: Instances,
+    pub storage: Pools,
+    pub draining: Draining,
+    pub rollbacks: PendingRollbacks,
+    pub forks: Forks,
+    pub backups: Backups,
+    pub drills: Drills,
+    /// Checks Postgres settings with this node's own Postgres programs.
+    pub settings: SettingsCheck,
+    pub reachability: Reachability,
+}
+
+impl NodeBackend {
+    pub(crate) async fn propose(&self, command: Command) -> Result<u64, Rejected> {
+        match self.consensus.propose(command, PROPOSE_TIMEOUT).await {
+            Ok(Ok(applied)) => Ok(applied.revision),
+            Ok(Err(refusal)) => Err(Rejected::Refused(refusal)),
+            Err(ProposeError::NotLeader { .. }) => Err(Rejected::NotController),
+            Err(why @ ProposeError::NoQuorum) => Err(Rejected::NoQuorum { why: why.to_string() }),
+            Err(why @ (ProposeError::OutcomeUnknown { .. } | ProposeError::LeadershipLost)) => {
+                Err(Rejected::Unknown { why: why.to_string() })
+            }
+            Err(why @ ProposeError::Stopped { .. }) => Err(Rejected::Internal { why: why.to_string() }),
+        }
+    }
+
+    /// Proposes an operator's change to a cluster. Without `revision`, a stale proposal is retried with the current revision.
+    /// That is safe, because the controller's changes in between do not alter the meaning of the request.
+    pub(crate) async fn change(
+        &self,
+        cluster: ClusterId,
+        revision: Option<u64>,
+        change: ClusterChange,
+    ) -> Result<(), Rejected> {
+        let mut tries = 0;
+        loop {
+            let record = self.consensus.record();
+            let held =
+                record.clusters.get(&cluster).ok_or(Rejected::NotFound { what: "cluster", id: cluster.to_string() })?;
+            let at = WallTime::now();
+            let command = Command::ChangeCluster {
+                at,
+                cluster,
+                revision: revision.unwrap_or(held.revision),
+                change: change.clone(),
+            };
+            match self.propose(command).await {
+                Err(Rejected::Refused(Refusal::StaleRevision { .. })) if revision.is_none() && tries < 10 => tries += 1,
+                other => return other.map(|_| ()),
+            }
+        }
+    }
+
+    /// Refuses a feature if a connected node runs a build older than record format `form`. The new command would stop that node.
+    pub(crate) fn check_known(&self, form: u32, what: &str) -> Result<(), Rejected> {
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        let record = self.consensus.record();
+        let older = view
+            .observed
+            .nodes
+            .iter()
+            .filter(|(_, seen)| seen.connection == Connection::Open && seen.report.record_form < form);
+        let names: Vec<&str> =
+            older.filter_map(|(node, _)| record.nodes.get(node)).map(|node| node.name.as_str()).collect();
+        match names.is_empty() {
+            true => Ok(()),
+            false => Err(Rejected::Conflict {
+                why: format!("{what} needs this version of pgstead on every host; upgrade {} first", names.join(", ")),
+            }),
+        }
+    }
+
+    /// Refuses a spec that names an unknown repository, or uses a feature that some host's build lacks.
+    pub(crate) fn check_supported(&self, spec: &ClusterSpec) -> Result<(), Rejected> {
+        if !spec.survive.is_host() {
+            self.check_known(SURVIVAL, "a cluster that survives the loss of a zone or region")?;
+        }
+        if spec.has_newer_object_options() {
+            let what =
+                "a spec with postgres, locale, encoding or createdb, or with such a name for its database or owner,";
+            self.check_known(pgstead_types::record::SAFEGUARDS, what)?;
+        }
+        self.consensus.record().check_repositories(spec)?;
+        if spec.names_backups() { self.check_known(BACKUPS, "a cluster with backups") } else { Ok(()) }
+    }
+
+    pub(crate) fn cluster(&self, id: ClusterId) -> Result<ClusterRecord, Rejected> {
+        let record = self.consensus.record();
+        record.clusters.get(&id).cloned().ok_or(Rejected::NotFound { what: "cluster", id: id.to_string() })
+    }
+
+    /// Sends a request to an internal route of another node. Returns `None` if the node answers 404.
+    pub(crate) async fn ask_node(&self, node: NodeId, path: &str, body: Vec<u8>) -> Result<Option<Bytes>, Rejected> {
+        let record = self.consensus.record();
+        let at = record.nodes.get(&node).ok_or(Rejected::NotFound { what: "node", id: node.to_string() })?;
+        let to = PeerAddress { node, host: at.host.clone(), port: at.port };
+        let answer = self.peers.post_json(&to, Lane::Api, path, body, FORWARD_TIMEOUT).await;
+        let answer = answer.map_err(|error| match error {
+            PeerError::Connect { .. } => Rejected::Unreachable { node, why: error.to_string() },
+            PeerError::Timeout(_) | PeerError::Broken(_) => Rejected::Unknown { why: error.to_string() },
+        })?;
+        match answer.status() {
+            status if status.is_success() => Ok(Some(answer.into_body())),
+            http::StatusCode::NOT_FOUND => Ok(None),
+            _ => Err(Rejected::Conflict { why: String::from_utf8_lossy(answer.body()).into_owned() }),
+        }
+    }
+
+    /// Takes a snapshot on the given node, which may be this node.
+    pub(crate) async fn ask_snapshot(&self, node: NodeId, asked: SnapshotRequest) -> Result<SnapshotSeen, Rejected> {
+        if node == self.consensus.node() {
+            let taken = self.storage.snapshot(asked).await;
+            return taken.map_err(|why| Rejected::Conflict { why: crate::error_chain::chain(&why) });
+        }
+        let gone = || Rejected::NotFound { what: "member", id: asked.member.to_string() };
+        let body = serde_json::to_vec(&asked).map_err(internal)?;
+        let answer = self.ask_node(node, "/internal/snapshots", body).await?.ok_or_else(gone)?;
+        serde_json::from_slice(&answer).map_err(internal)
+    }
+
+    /// Calculates a new cluster's memory if its spec sets none: a share of the unassigned memory on its tightest host.
+    pub(crate) fn default_memory(&self, new: &NewCluster) -> Option<MemorySize> {
+        if new.spec.memory.is_some() || self.check_known(SETTINGS_CHANGE, "").is_err() {
+            return None;
+        }
+        let view = self.controller.view()?;
+        let record = self.consensus.record();
+        let left = |member: &MemberRecord| {
+            let memory = view.observed.nodes.get(&member.node)?.report.software.as_ref()?.memory?;
+            Some(pgstead_types::Bytes(memory.0.saturating_sub(record.memory_assigned_on(member.node).0)))
+        };
+        let left: Option<Vec<_>> = new.members.iter().map(left).collect();
+        MemorySize::of_hosts(left?.into_iter().min()?)
+    }
+
+    pub(crate) fn new_cluster(
+        &self,
+        spec: ClusterSpec,
+        placement: PlacementRequest<'_>,
+    ) -> Result<NewCluster, Rejected> {
+        spec.check()?;
+        self.check_supported(&spec)?;
+        let record = self.consensus.record();
+        if record.cluster_named(&spec.name).is_some() {
+            return Err(Rejected::Refused(Refusal::Exists { what: "cluster".into(), name: spec.name.clone() }));
+        }
+        let (nodes, postgres_major) = place(&record, &self.facts()?, &spec, placement)
+            .nodes()
+            .map_err(|error| Rejected::Conflict { why: error.to_string() })?;
+        let ports = free_ports(&record)?;
+        let member = |(index, node): (usize, NodeId)| MemberRecord {
+            id: MemberId::from_uuid(Uuid::now_v7()),
+            name: format!("{}-{}", spec.name, index + 1),
+            node,
+            volume: VolumeId::from_uuid(Uuid::now_v7()),
+            incarnation: 1,
+            restarts: 0,
+            standing: Standing::Settled,
+        };
+        let members = nodes.into_iter().enumerate().map(member).collect();
+        let secrets = make_secrets(&record, &spec).map_err(internal)?;
+        let id = ClusterId::from_uuid(Uuid::now_v7());
+        let operation = OperationId::from_uuid(Uuid::now_v7());
+        Ok(NewCluster { id, operation, spec, postgres_major, ports, secrets, members })
+    }
+}
+
+pub(crate) fn internal(error: impl std::fmt::Display) -> Rejected {
+    Rejected::Internal { why: error.to_string() }
+}
+
+/// Returns the node that a member is on.
+pub(crate) fn node_of(cluster: &ClusterRecord, member: MemberId) -> Result<NodeId, Rejected> {
+    let held = cluster.members.get(&member).ok_or(Rejected::NotFound { what: "member", id: member.to_string() })?;
+    Ok(held.node)
+}

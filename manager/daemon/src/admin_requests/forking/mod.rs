@@ -1,0 +1,250 @@
+//! Creates forks, which are new clusters that begin with another cluster's data. The snapshot is found or taken first, and is recorded with
+//! the fork.
+
+mod seeds;
+
+use super::context::{NODES_AGAIN, NodeBackend, internal, node_of};
+use super::in_progress::forks::{Begun, FORK_TIME_MAX};
+use crate::storage::SnapshotRequest;
+use futures::FutureExt;
+use pgstead_api::backend::{Accepted, Backend, ForkAsked, ForkOf, Rejected};
+use pgstead_core::{PlacementRequest, place};
+use pgstead_types::record::{Command, Forked, OperationKind, OperationRecord, Record, TakesPlace};
+use pgstead_types::snapshot_schedule::SnapshotSchedule;
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::storage::SnapshotSeen;
+use pgstead_types::{ClusterId, NodeId, OperationId, SnapshotId, Tick, WallTime};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// How long a node that is copying a snapshot may be unreachable before the fork fails.
+const SILENCE_MAX: Duration = Duration::from_secs(300);
+
+/// Whether a fork becomes an independent cluster or, in a rollback, replaces its source.
+#[derive(Clone, Debug)]
+pub(crate) enum Becomes {
+    Itself,
+    /// The fork replaces the source cluster, which is then kept aside under the name `kept_as`.
+    Source {
+        operation: OperationId,
+        kept_as: String,
+    },
+}
+
+impl NodeBackend {
+    /// Forks the cluster `of`. The fork gets its spec from `of`, and its data too, unless the snapshot belongs to another cluster.
+    pub(crate) async fn make_fork(
+        &self,
+        of: ClusterId,
+        asked: ForkAsked,
+        becomes: Becomes,
+    ) -> Result<Accepted, Rejected> {
+        let held = self.cluster(of)?;
+        let source = match &asked.of {
+            ForkOf::Member(_) => of,
+            ForkOf::Snapshot(_, snapshot) => snapshot.cluster,
+        };
+        held.check_active()?;
+        self.cluster(source)?.check_active()?;
+        let first_node = match &asked.of {
+            ForkOf::Member(member) => node_of(&held, *member)?,
+            ForkOf::Snapshot(node, _) => *node,
+        };
+        let (spec, secrets) = match becomes {
+            Becomes::Itself => (fork_spec(&held.spec, &asked.name, asked.members), None),
+            // A rollback keeps the replaced cluster's passwords and certificates, so that clients can still connect.
+            Becomes::Source { .. } => (taker_spec(&held.spec, &asked.name), Some(held.secrets.clone())),
+        };
+        let of_now = matches!(asked.of, ForkOf::Member(_));
+        // Seeds need a fork of the leader's current state. Standbys may be ahead of an older snapshot, or of another standby.
+        let of_leader = matches!(&asked.of, ForkOf::Member(member) if held.leadership.leader() == Some(*member));
+        // A standby's snapshot cannot stream from a fork that gets a new system identifier.
+        let seeds_fit = of_leader && !asked.renumbered;
+        let nowhere = BTreeSet::new();
+        let fork =
+            |beside| PlacementRequest::Fork { of: source, first: first_node, major: held.postgres_major, beside };
+        self.await_nodes(|record, facts| place(record, facts, &spec, fork(&nowhere)).refused.is_none()).await;
+        // Check for a repeated request only now, because it may have arrived while the first request waited for nodes.
+        if let Some(id) = asked.id
+            && let Some(made) = self.begun_before(id, &asked.name).await
+        {
+            return made;
+        }
+        // Choose the seeds after waiting for the nodes, because a newly elected controller knows no standbys yet.
+        let beside = match self.controller.view().filter(|_| seeds_fit) {
+            Some(view) => seeds::beside(&held, &view.observed),
+            None => BTreeSet::new(),
+        };
+        // Run all checks before any data is copied.
+        let mut new = self.new_cluster(spec, fork(&beside))?;
+        if asked.keeps_passwords && secrets.is_none() {
+            new.secrets.roles.known.clone_from(&held.secrets.roles.known);
+        }
+        let takes_place = secrets.is_some();
+        new.secrets = secrets.unwrap_or(new.secrets);
+        new.id = asked.id.unwrap_or(new.id);
+        let Some(first) = new.members.first().map(|member| member.id) else {
+            return Err(Rejected::Invalid { why: "a cluster needs a member".into() });
+        };
+        let accepted = Accepted { operation: new.operation, cluster: new.id };
+        let backend = self.clone();
+        let cluster = Box::new(new);
+        let (id, name) = (asked.id, asked.name.clone());
+        let make = async move {
+            let verifiers = if takes_place { backend.present_passwords(&held).await } else { None };
+            let further = cluster.members[1..].to_vec();
+            let seeds = backend.take_seeds(&held, &beside, &further).await;
+            let snapshot = match backend.forked(source, asked.of).await {
+                Ok(snapshot) => snapshot,
+                Err(why) => {
+                    backend.discard_seeds(&further, &seeds).await;
+                    return Err(why);
+                }
+            };
+            let forked = Forked {
+                cluster: source,
+                name: held.spec.name,
+                member: snapshot.member,
+                snapshot: snapshot.id,
+                taken: snapshot.created,
+                first,
+                keeps_passwords: asked.keeps_passwords,
+                renumbered: asked.renumbered,
+                seeds: seeds.clone(),
+                begins_on: None,
+                verifiers,
+            };
+            let at = WallTime::now();
+            let command = match becomes {
+                Becomes::Itself => Command::ForkCluster { at, cluster, forked },
+                Becomes::Source { operation, kept_as } => {
+                    Command::RollBackCluster { at, cluster, forked, takes_place: TakesPlace { operation, of, kept_as } }
+                }
+            };
+            let recorded = backend.propose(command).await.map(drop);
+            // If the fork was certainly not recorded, remove the snapshots taken for it. If the outcome is unknown, they expire later.
+            let is_not_made = |why: &Rejected| {
+                matches!(why, Rejected::Refused(_) | Rejected::NotController | Rejected::NoQuorum { .. })
+            };
+            if of_now && recorded.as_ref().is_err_and(is_not_made) {
+                backend.discard_unused(first_node, snapshot.id).await;
+                backend.discard_seeds(&further, &seeds).await;
+            }
+            recorded.map(|()| accepted)
+        };
+        // Spawn the work, so that it continues if the client disconnects. A snapshot may be a long copy.
+        let begun = async { tokio::spawn(make).await.map_err(internal).and_then(|recorded| recorded) };
+        match id {
+            Some(id) => self.outcome(id, &name, self.forks.first(id, begun.boxed().shared())).await,
+            None => begun.await,
+        }
+    }
+
+    /// Returns the outcome of an earlier request for the same fork, if there was one.
+    pub(crate) async fn begun_before(&self, id: ClusterId, name: &str) -> Option<Result<Accepted, Rejected>> {
+        if let Some(made) = creation_of(&self.consensus.record(), id, name) {
+            return Some(Ok(made));
+        }
+        Some(self.outcome(id, name, self.forks.of(id)?).await)
+    }
+
+    async fn outcome(&self, id: ClusterId, name: &str, begun: Begun) -> Result<Accepted, Rejected> {
+        let why = match begun.await {
+            Err(why) => why,
+            made => return made,
+        };
+        // The fork may have been recorded in spite of the error, or by another controller.
+        if let Some(made) = creation_of(&self.consensus.record(), id, name) {
+            return Ok(made);
+        }
+        let ends = matches!(
+            why,
+            Rejected::Unknown { .. }
+                | Rejected::NotController
+                | Rejected::NoQuorum { .. }
+                | Rejected::Unreachable { .. }
+                | Rejected::Internal { .. }
+        );
+        // Forget a transient failure, so that a repeated request tries the fork again.
+        if ends {
+            self.forks.forget(id);
+        }
+        Err(why)
+    }
+
+    async fn discard_unused(&self, node: NodeId, snapshot: SnapshotId) {
+        if let Err(why) = self.remove_snapshot(node, snapshot).await {
+            tracing::warn!(%snapshot, %why, "cannot remove the snapshot of a fork that was not created");
+        }
+    }
+
+    /// Returns the snapshot to fork. A fork of a member's current state takes a new snapshot first.
+    async fn forked(&self, source: ClusterId, of: ForkOf) -> Result<SnapshotSeen, Rejected> {
+        match of {
+            ForkOf::Snapshot(_, snapshot) => Ok(snapshot),
+            ForkOf::Member(member) => {
+                let asked = SnapshotRequest {
+                    id: SnapshotId::from_uuid(Uuid::now_v7()),
+                    cluster: source,
+                    member,
+                    keep_s: Some(FORK_TIME_MAX.as_secs()),
+                    fork: true,
+                    orphan: None,
+                };
+                let node = node_of(&self.cluster(source)?, member)?;
+                let begun = Tick::now();
+                let mut copying = None;
+                loop {
+                    let now = Tick::now();
+                    let answer = self.ask_snapshot(node, asked).await;
+                    match &answer {
+                        // The copy takes longer than the request's timeout. Repeating the request with the same id waits for the same copy.
+                        Err(Rejected::Unknown { .. }) if now.since(begun) < FORK_TIME_MAX => {
+                            copying = Some(Tick::now())
+                        }
+                        Err(Rejected::Unreachable { .. })
+                            if copying.is_some_and(|last_answer| now.since(last_answer) < SILENCE_MAX) => {}
+                        _ => return answer,
+                    }
+                    tokio::time::sleep(NODES_AGAIN).await;
+                }
+            }
+        }
+    }
+}
+
+/// Finds the operation that created this cluster in the record. Another controller may have recorded it.
+fn creation_of(record: &Record, cluster: ClusterId, name: &str) -> Option<Accepted> {
+    let creates = |held: &&OperationRecord| {
+        held.cluster == cluster && held.cluster_name == name && held.kind == OperationKind::CreateCluster
+    };
+    record.operations.values().find(creates).map(|held| Accepted { operation: held.id, cluster })
+}
+
+/// Returns a fork's spec: the source's spec with the given name and member count, and without scheduled snapshots or backups.
+pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> ClusterSpec {
+    let mut settings = source.settings.clone();
+    // A fork has no logical replication workers until an operator sets some, so that its subscriptions consume no changes.
+    settings.retain(|name, _| !name.eq_ignore_ascii_case("max_logical_replication_workers"));
+    ClusterSpec {
+        name: name.to_string(),
+        members,
+        repositories: BTreeSet::new(),
+        build_from: None,
+        survive: if members == source.members { source.survive } else { Default::default() },
+        sync_replicas: source.sync_replicas.filter(|_| members == source.members),
+        zones_min: source.zones_min.filter(|zones| *zones <= members),
+        snapshots: SnapshotSchedule::Off,
+        settings,
+        ..source.clone()
+    }
+}
+
+/// Returns the spec for a cluster that will replace `source`. It gets the source's snapshot schedule only when it replaces the source.
+pub(crate) fn taker_spec(source: &ClusterSpec, name: &str) -> ClusterSpec {
+    let mut settings = source.settings.clone();
+    // Keep logical replication workers off. The subscriptions would consume their publishers' changes before they are disabled.
+    settings.retain(|name, _| !name.eq_ignore_ascii_case("max_logical_replication_workers"));
+    ClusterSpec { name: name.to_string(), snapshots: SnapshotSchedule::Off, settings, ..source.clone() }
+}

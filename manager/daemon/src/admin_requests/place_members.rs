@@ -1,0 +1,150 @@
+//! Runs placement for operator requests, with the record and the controller's view of the nodes. Waits for missing reports first.
+
+use super::context::{NODES_AGAIN, NodeBackend};
+use super::move_members::new_members;
+use pgstead_api::backend::{PlacementAsked, PlacementExplained, PresentJudged, Rejected};
+use pgstead_core::{Facts, Observed, Placed, PlacementRequest, is_spread_for, place};
+use pgstead_types::placement::Judged;
+use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::{ClusterId, NodeId, SnapshotId, Tick};
+use std::cmp::Reverse;
+use std::time::Duration;
+
+/// How long a request waits for reports from more nodes, if too few are reachable for the placement.
+const NODES_TIMEOUT: Duration = Duration::from_secs(5);
+/// The polling interval for a report that the node has already sent.
+const REPORT_AGAIN: Duration = Duration::from_millis(5);
+
+impl NodeBackend {
+    /// Returns the controller's facts about the nodes. Fails on any other node, where empty facts would make every node seem unreachable.
+    pub(crate) fn facts(&self) -> Result<Facts, Rejected> {
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        Ok(Facts::seen(&view.observed, &self.policy, Tick::now()))
+    }
+
+    /// Waits briefly if the placement needs nodes that have not reported yet, as after a controller's election or on a busy host.
+    pub(crate) async fn await_nodes(&self, can_place: impl Fn(&Record, &Facts) -> bool) {
+        let until = Tick::now() + NODES_TIMEOUT;
+        loop {
+            let (record, facts) = (self.consensus.record(), self.facts().unwrap_or_default());
+            let all = facts.clone().with_all(record.nodes.keys().copied());
+            let may_come = can_place(&record, &all) && !can_place(&record, &facts);
+            if !(may_come || self.begins(&record)) || Tick::now() >= until {
+                return;
+            }
+            tokio::time::sleep(NODES_AGAIN).await;
+        }
+    }
+
+    /// Waits for the nodes' first reports. Without them, a new controller would call healthy members unhealthy and snapshots unknown.
+    pub(crate) async fn await_first_reports(&self) {
+        let is_awaited = |observed: &Observed| {
+            let has_not_reported = |node: &NodeId| !observed.nodes.contains_key(node) && !observed.ended.contains(node);
+            let record = self.consensus.record();
+            Tick::now().since(observed.elected) < self.policy.suspicion.min(NODES_TIMEOUT)
+                && record.nodes.keys().any(has_not_reported)
+        };
+        while self.controller.view().is_some_and(|view| is_awaited(&view.observed)) {
+            tokio::time::sleep(NODES_AGAIN).await;
+        }
+    }
+
+    /// Waits until the node's report lists a new snapshot. Later requests find snapshots in that report, which arrives after the node's
+    /// answer.
+    pub(crate) async fn await_snapshot(&self, node: NodeId, snapshot: SnapshotId) {
+        let until = Tick::now() + NODES_TIMEOUT;
+        let is_listed = |observed: &Observed| {
+            let storage = observed.nodes.get(&node).and_then(|seen| seen.report.storage.as_ref());
+            storage.is_some_and(|storage| storage.snapshots.iter().any(|listed| listed.id == snapshot))
+        };
+        while Tick::now() < until && self.controller.view().is_some_and(|view| !is_listed(&view.observed)) {
+            tokio::time::sleep(REPORT_AGAIN).await;
+        }
+    }
+
+    /// Returns whether this controller was just elected and lacks some nodes' reports. Placement would then favour the first nodes to
+    /// report.
+    fn begins(&self, record: &Record) -> bool {
+        let Some(view) = self.controller.view() else { return self.consensus.leadership().am_leader };
+        let lately = Tick::now().since(view.observed.elected) < self.policy.suspicion;
+        lately && record.nodes.keys().any(|node| !view.observed.nodes.contains_key(node))
+    }
+
+    /// Refuses a change of the spec for which the present members are too close to each other.
+    pub(crate) fn check_spread(&self, cluster: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
+        if spec.survive.is_host() || is_spread_for(&self.consensus.record(), &self.facts()?, cluster, spec) {
+            return Ok(());
+        }
+        let why = format!(
+            "{}, and those of {} are too close to each other, unreachable or still moving; move one with \
+             `pgstead member move` and wait for that, or ask for more --members",
+            spec.spread_in_words(),
+            spec.name
+        );
+        Err(Rejected::Conflict { why })
+    }
+
+    /// PendingRollbacks the members that a cluster needs to reach the spec's count. Each gets its own node and the lowest unused number.
+    pub(crate) async fn placed_more(
+        &self,
+        cluster: ClusterId,
+        spec: &ClusterSpec,
+    ) -> Result<Vec<MemberRecord>, Rejected> {
+        let lacking = |cluster: &ClusterRecord| usize::from(spec.members).saturating_sub(cluster.members.len());
+        if lacking(&self.cluster(cluster)?) == 0 {
+            return Ok(Vec::new());
+        }
+        let more = |record: &Record, facts: &Facts, cluster: &ClusterRecord| {
+            place(record, facts, spec, PlacementRequest::More { cluster, count: lacking(cluster) })
+        };
+        self.await_nodes(|record, facts| {
+            let held = record.clusters.get(&cluster);
+            held.is_none_or(|held| more(record, facts, held).refused.is_none())
+        })
+        .await;
+        let record = self.consensus.record();
+        let held =
+            record.clusters.get(&cluster).ok_or(Rejected::NotFound { what: "cluster", id: cluster.to_string() })?;
+        let placed = more(&record, &self.facts()?, held).nodes();
+        let (nodes, _) = placed.map_err(|error| Rejected::Conflict { why: error.to_string() })?;
+        Ok(new_members(held, nodes))
+    }
+
+    /// Explains a placement. It waits and decides exactly as the real request would.
+    pub(crate) async fn explained(&self, asked: PlacementAsked) -> Result<PlacementExplained, Rejected> {
+        let placed = |record: &Record, facts: &Facts| match &asked {
+            PlacementAsked::New(spec) => Some(place(record, facts, spec, PlacementRequest::New)),
+            PlacementAsked::More(id) => {
+                let cluster = record.clusters.get(id)?;
+                Some(place(record, facts, &cluster.spec, PlacementRequest::More { cluster, count: 1 }))
+            }
+        };
+        self.await_nodes(|record, facts| placed(record, facts).is_none_or(|placed| placed.refused.is_none())).await;
+        // `facts` fails here if the request could not be forwarded to the controller.
+        let (record, facts) = (self.consensus.record(), self.facts()?);
+        let Some(Placed { judgement, refused }) = placed(&record, &facts) else {
+            return Err(Rejected::Conflict { why: "the cluster was deleted meanwhile".into() });
+        };
+        let cluster = match &asked {
+            PlacementAsked::New(_) => None,
+            PlacementAsked::More(id) => record.clusters.get(id),
+        };
+        let present = cluster.map_or_else(Vec::new, |cluster| present(&record, &facts, cluster));
+        Ok(PlacementExplained { judgement, refused: refused.map(|why| why.to_string()), present })
+    }
+}
+
+fn present(record: &Record, facts: &Facts, cluster: &ClusterRecord) -> Vec<PresentJudged> {
+    let one = |member: &MemberRecord| {
+        let again = place(record, facts, &cluster.spec, PlacementRequest::Existing { cluster, member: member.id });
+        let at = again.judgement.of(member.node)?.clone();
+        // Another node counts as better only if it is strictly better. In a tie the member's current node wins.
+        let worth =
+            |judged: &Judged| (judged.against.is_some(), judged.in_zone, judged.in_region, Reverse(judged.score));
+        let best = again.judgement.chosen().next();
+        let better = best.filter(|best| worth(best) < worth(&at)).map(|best| best.node);
+        Some(PresentJudged { member: member.id, at, better })
+    };
+    cluster.members.values().filter_map(one).collect()
+}

@@ -1,0 +1,269 @@
+//! Connects the daemon's services with each other, and starts their tasks. `node::run` decides the order.
+
+use super::prepare_host::LocalHost;
+use crate::backups::peer_requests::Nodes;
+use crate::backups::{self, Backups};
+use crate::controller::raft_leader_death::ExitedDaemons;
+use crate::controller::{self, ControllerHandle, certificates, raft_leader_death, raft_membership};
+use crate::gateway::process::{GatewayFeed, GatewayHealth};
+use crate::host::command;
+use crate::internal_routes::{self, Internal};
+use crate::io_limits::Groups;
+use crate::lease::{Leases, RefusalQueues};
+use crate::member::settings_check::SettingsCheck;
+use crate::member::{NodeContext, supervise};
+use crate::member_state::instances::Instances;
+use crate::member_state::latest_reports::Reports;
+use crate::network::own_address::OwnAddress;
+use crate::network::peers::Peers;
+use crate::network::reachability::Reachability;
+use crate::network::tls::NodeCertificate;
+use crate::network::{region_links, server, tls};
+use crate::admin_requests::context::NodeBackend;
+use crate::admin_requests::in_progress::drains::Draining;
+use crate::admin_requests::in_progress::drills::Drills;
+use crate::admin_requests::in_progress::forks::Forks;
+use crate::admin_requests::in_progress::rollbacks::PendingRollbacks;
+use crate::pki;
+use crate::reporting::report::Reporter;
+use crate::reporting::software::Software;
+use crate::storage::Pools;
+use anyhow::Context;
+use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_core::Policy;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+
+/// The signal that turns true when the daemon's tasks must stop.
+type Stop = watch::Receiver<bool>;
+
+/// Makes sure that the node's certificate names its configured address. The result holds the certificate that the server presents.
+pub fn certify_address(
+    host: &LocalHost,
+    consensus: &Consensus<TokioRuntime>,
+    peers: &Peers,
+    reachability: &Reachability,
+) -> anyhow::Result<OwnAddress> {
+    let LocalHost { config, layout, identity, .. } = host;
+    let mut address = OwnAddress {
+        config: config.clone(),
+        layout: layout.clone(),
+        identity: identity.clone(),
+        consensus: consensus.clone(),
+        peers: peers.clone(),
+        certificate: NodeCertificate::new(&identity.ca_pem, &identity.pair())?,
+        reachability: reachability.clone(),
+    };
+    address.certify()?;
+    Ok(address)
+}
+
+/// Starts the controller and the watch for a dead Raft leader. The server must tell both of closed connections through the listeners.
+pub fn start_controller(
+    host: &LocalHost,
+    consensus: &Consensus<TokioRuntime>,
+    peers: &Peers,
+    stop: &Stop,
+) -> (ControllerHandle, server::CloseListeners) {
+    let (reports, reports_closed) = mpsc::unbounded_channel();
+    let (raft, raft_closed) = mpsc::unbounded_channel();
+    let exited = ExitedDaemons::default();
+    let round_trips = peers.round_trips();
+    tokio::spawn(raft_leader_death::run(
+        consensus.clone(),
+        raft_closed,
+        exited.clone(),
+        round_trips.clone(),
+        stop.clone(),
+    ));
+    let handle =
+        controller::start(consensus.clone(), policy(host), round_trips.clone(), reports_closed, exited, stop.clone());
+    (handle, server::CloseListeners { reports, raft })
+}
+
+fn policy(host: &LocalHost) -> Policy {
+    Policy { suspicion: Duration::from_millis(host.config.timing.suspicion_ms()), ..Policy::default() }
+}
+
+/// A random number that identifies this run of the daemon in its reports.
+pub fn new_session() -> anyhow::Result<u64> {
+    u64::from_str_radix(&pki::random_secret().expose()[..16], 16).context("sixteen hexadecimal digits")
+}
+
+/// Starts the task that keeps a gateway process running and sends it the routes.
+pub fn start_gateway(host: &LocalHost, consensus: &Consensus<TokioRuntime>, gateway: &GatewayHealth, stop: &Stop) {
+    let LocalHost { config, layout, identity, .. } = host;
+    let feed = GatewayFeed {
+        layout: layout.clone(),
+        config: config.gateway,
+        listen: config.listen,
+        node: identity.node,
+        consensus: consensus.clone(),
+        health: gateway.clone(),
+    };
+    tokio::spawn(feed.run(stop.clone()));
+}
+
+/// The handles that several of the daemon's tasks share. Each task gets its own clones.
+pub struct Services<'a> {
+    host: &'a LocalHost,
+    consensus: Consensus<TokioRuntime>,
+    pub peers: Peers,
+    reachability: Reachability,
+    controller: ControllerHandle,
+    instances: Instances,
+    storage: Pools,
+    settings: SettingsCheck,
+    backups: Backups,
+    leases: Leases,
+    refusal_requests: RefusalQueues,
+    reports: Reports,
+    software: Software,
+}
+
+impl<'a> Services<'a> {
+    pub fn new(
+        host: &'a LocalHost,
+        consensus: &Consensus<TokioRuntime>,
+        peers: Peers,
+        reachability: Reachability,
+        controller: ControllerHandle,
+        instances: Instances,
+        storage: &Pools,
+    ) -> Self {
+        let settings = SettingsCheck::new(&host.postgres, host.run_as, &host.layout.run(), instances.clone());
+        let backups = Backups::new(Nodes { consensus: consensus.clone(), peers: peers.clone() }, instances.clone());
+        Self {
+            host,
+            consensus: consensus.clone(),
+            peers,
+            reachability,
+            controller,
+            instances,
+            storage: storage.clone(),
+            settings,
+            backups,
+            leases: Leases::new(),
+            refusal_requests: RefusalQueues::default(),
+            reports: Reports::default(),
+            software: Software::default(),
+        }
+    }
+
+    /// Builds the backend of the public API.
+    pub fn backend(&self, revision: watch::Receiver<u64>) -> NodeBackend {
+        NodeBackend {
+            consensus: self.consensus.clone(),
+            controller: self.controller.clone(),
+            peers: self.peers.clone(),
+            revision,
+            policy: policy(self.host),
+            instances: self.instances.clone(),
+            storage: self.storage.clone(),
+            draining: Draining::default(),
+            rollbacks: PendingRollbacks::default(),
+            forks: Forks::default(),
+            backups: self.backups.clone(),
+            drills: Drills::default(),
+            reachability: self.reachability.clone(),
+            settings: self.settings.clone(),
+        }
+    }
+
+    /// Starts serving the public API and the internal routes on the daemon's port.
+    pub fn start_server(
+        &self,
+        listener: TcpListener,
+        address: &OwnAddress,
+        backend: &NodeBackend,
+        close_listeners: server::CloseListeners,
+        stop: &Stop,
+    ) -> anyhow::Result<JoinHandle<()>> {
+        let router = pgstead_api::router(Arc::new(backend.clone())).merge(internal_routes::router(Internal {
+            consensus: self.consensus.clone(),
+            controller: self.controller.clone(),
+            instances: self.instances.clone(),
+            refusal_requests: self.refusal_requests.clone(),
+            storage: self.storage.clone(),
+            peers: self.peers.clone(),
+            reachability: self.reachability.clone(),
+            backups: self.backups.clone(),
+            settings: self.settings.clone(),
+        }));
+        let tls = tls::server(&self.host.identity.ca_pem, address.certificate.clone())?;
+        Ok(tokio::spawn(server::serve(listener, tls, router, close_listeners, stop.clone())))
+    }
+
+    /// Starts the tasks that announce this node's address, track the other nodes' reachability, and keep links between regions open.
+    pub fn start_network_tasks(&self, address: OwnAddress, stop: &Stop) {
+        tokio::spawn(address.run(stop.clone()));
+        tokio::spawn(self.reachability.clone().run(self.consensus.clone(), self.peers.clone(), stop.clone()));
+        tokio::spawn(region_links::keep_open(self.consensus.clone(), self.peers.clone(), stop.clone()));
+    }
+
+    /// Starts the tasks that adjust Raft's voters and renew the clusters' certificates. They act only on the controller.
+    pub fn start_controller_tasks(&self, stop: &Stop) {
+        tokio::spawn(raft_membership::run(self.consensus.clone(), stop.clone()));
+        tokio::spawn(certificates::run(self.consensus.clone(), stop.clone()));
+    }
+
+    /// Starts the tasks for node drains, restore drills, backups and rollbacks.
+    pub fn start_operations_and_backups(&self, backend: NodeBackend, stop: &Stop) {
+        tokio::spawn(backend.clone().drain(stop.clone()));
+        tokio::spawn(backend.clone().run_drills(stop.clone()));
+        tokio::spawn(backups::supervise(self.backups.clone(), stop.clone()));
+        tokio::spawn(backend.run_rollbacks(stop.clone()));
+    }
+
+    pub fn start_software_listing(&self, stop: &Stop) {
+        let (consensus, instances) = (self.consensus.clone(), self.instances.clone());
+        tokio::spawn(self.software.clone().run(consensus, instances, self.host.postgres.clone(), stop.clone()));
+    }
+
+    /// Starts the pools' maintenance, and the supervisor that starts a task for each member. Returns the supervisor's task.
+    pub fn start_pools_and_members(&self, session: u64, stop: &Stop) -> anyhow::Result<JoinHandle<()>> {
+        let LocalHost { config, layout, identity, .. } = self.host;
+        let context = NodeContext {
+            config: config.clone(),
+            layout: layout.clone(),
+            deployment: identity.deployment,
+            consensus: self.consensus.clone(),
+            storage: self.storage.clone(),
+            postgres: self.host.postgres.clone(),
+            run_as: self.host.run_as,
+            groups: Groups::find(config.cgroup.as_deref()),
+            instances: self.instances.clone(),
+            binary: command::own_binary().context("cannot find this binary's path")?,
+            peers: self.peers.clone(),
+            leases: self.leases.clone(),
+            refusal_requests: self.refusal_requests.clone(),
+            session,
+            backups: self.backups.clone(),
+        };
+        tokio::spawn(self.storage.clone().run(stop.clone()));
+        Ok(tokio::spawn(supervise(Arc::new(context), self.reports.clone(), stop.clone())))
+    }
+
+    /// Starts the task that sends this node's reports. It takes the remaining handles, so that only the tasks hold them from here on.
+    pub fn start_reporter(self, session: u64, gateway: &GatewayHealth, stop: &Stop) {
+        let reporter = Reporter {
+            consensus: self.consensus,
+            controller: self.controller,
+            peers: self.peers,
+            reports: self.reports,
+            gateway: gateway.clone(),
+            storage: self.storage,
+            timing: self.host.config.timing,
+            software: self.software,
+            session,
+            leases: self.leases,
+            instances: self.instances,
+            reachability: self.reachability,
+            backups: self.backups,
+        };
+        tokio::spawn(reporter.run(stop.clone()));
+    }
+}
