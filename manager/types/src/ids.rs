@@ -105,7 +105,7 @@ id!(
     BackupId, "backup"
 );
 
-/// For test suites that number their nodes, as openraft's does.
+/// Builds a node id from a number, for test suites that number their nodes, as openraft's does.
 impl From<u64> for NodeId {
     fn from(number: u64) -> Self {
         Self::from_u128(number.into())

@@ -10,9 +10,9 @@ use std::time::Duration;
 /// The default lease is long, because its expiry stops healthy primaries that merely cannot reach the controller.
 /// A failover in a synchronous cluster never waits for the lease, and failure detection has its own timeouts.
 pub const LEASE_MS_DEFAULT: u64 = 10_000;
-/// A node or a WAL sender is suspected after this much silence. Both use the same time, because a failover waits for both signs.
+/// The default silence after which a node or a WAL sender is suspected to be lost. One time serves both, as a failover waits for both.
 pub const SILENCE_MS_DEFAULT: u64 = 1600;
-/// With a shorter lease, a briefly overloaded host would stop its primaries.
+/// The shortest lease allowed. With a shorter one, a briefly overloaded host would stop its primaries.
 pub const LEASE_MS_MIN: u64 = 2_000;
 pub const LEASE_MS_MAX: u64 = 600_000;
 
@@ -32,7 +32,7 @@ impl LeaseTimes {
     pub fn margin(self) -> Duration {
         (self.lease / 5).max(Duration::from_millis(500))
     }
-    /// A node asks to renew its lease after this time.
+    /// The time after which a node asks the controller to renew its lease.
     pub fn renew_after(self) -> Duration {
         self.lease / 5
     }

@@ -39,7 +39,7 @@ pub struct Judged {
     pub in_zone: usize,
     pub in_region: usize,
     pub terms: Terms,
-    /// The weighted mean of the terms, from 0 to 1000.
+    /// The node's placement score, from 0 to 1000: the weighted mean of its ratings for latency, free space, health and load.
     pub score: u16,
     /// The round-trip time from the node to the controller; `None` if the node has not reported it.
     pub round_trip: Option<Duration>,
@@ -64,7 +64,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// The weighted mean of the terms, from 0 to 1000.
+    /// Calculates a node's placement score, from 0 to 1000: the weighted mean of its ratings for latency, free space, health and load.
     pub fn score(&self, weights: PlacementWeights) -> u16 {
         let weighed = |term: u16, weight: u16| u32::from(term) * u32::from(weight);
         let sum = weighed(self.latency, weights.latency)
@@ -96,7 +96,7 @@ pub enum Against {
     },
     NoPoolOfClass {
         class: String,
-        /// The storage classes that the node does have.
+        /// The storage classes of the node's pools, none of which is the requested class.
         has: Vec<String>,
     },
     NoRoom {

@@ -86,9 +86,9 @@ impl<'de> Deserialize<'de> for Lsn {
 /// The end of a member's WAL on disk. Candidates for leader are compared by timeline first, then by LSN.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Position {
-    /// The timeline that the last valid record on disk belongs to.
+    /// The timeline of the last valid WAL record on the member's disk.
     pub timeline: Timeline,
-    /// End of the valid WAL on disk on that timeline.
+    /// The LSN at which the valid WAL on the member's disk ends.
     pub lsn: Lsn,
 }
 impl fmt::Display for Position {

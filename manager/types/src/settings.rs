@@ -71,7 +71,8 @@ pub struct SettingsSeen {
     /// Changed settings that take effect only when Postgres is restarted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub waiting: BTreeSet<String>,
-    /// The pending settings that this member still runs with a higher value, of those that a standby must not have lower than its primary.
+    /// Lowered settings that this member still runs with the old, higher value. Only settings that a standby must not have lower than its
+    /// primary are listed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub higher: BTreeSet<String>,
     /// Postgres' error message, if it failed to start with the spec's settings and runs with the previous ones.
@@ -94,7 +95,7 @@ pub struct PostgresVersions {
 /// Settings that a node found outside the spec, usually from `ALTER SYSTEM`, and removed.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Overrides {
-    /// Names only, because values may hold secrets. Empty if they were reset again before the node looked.
+    /// The names of the overridden settings, without values, which may hold secrets. Empty if they were reset before the node looked.
     pub names: BTreeSet<String>,
     /// The member may have acknowledged commits that no standby had.
     pub commits_at_risk: bool,
@@ -119,10 +120,10 @@ impl Overrides {
     }
 }
 
-/// The latest overrides of a member. Its node reports them until the record has this number.
+/// The settings that were last found changed outside the spec on a member. The node reports them until the record has their `number`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OverridesSeen {
-    /// Increases each time the node finds overrides on this member.
+    /// A counter that rises each time the node finds settings on this member that were changed outside the spec.
     pub number: u32,
     pub found: Overrides,
 }

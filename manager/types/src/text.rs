@@ -1,6 +1,7 @@
-//! Puts text from outside into messages: as a word of a command to paste, or shortened.
+//! Prepares text from outside for messages: quotes it for a shell command that users can paste, or shortens overlong lines.
 
-/// A parser's error quotes the whole line or value, which may have hundreds of kilobytes. No message of our own is this long.
+/// The length above which a line of a message is shortened. A parser's error quotes the whole line or value, which may have hundreds of
+/// kilobytes. No message of our own is this long.
 const LINE_CHARS_MAX: usize = 2000;
 /// The characters kept at each end of an overlong line. The end usually says what was expected.
 const KEPT_CHARS: usize = 300;

@@ -24,7 +24,7 @@ impl Tick {
         };
         of(rustix::time::ClockId::Realtime).saturating_sub(of(rustix::time::ClockId::Boottime))
     }
-    /// For times that a daemon exchanges with its guards, which run on the same host and share the clock.
+    /// Builds a time from nanoseconds, for times that a daemon exchanges with its guards. They run on the same host and share the clock.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }

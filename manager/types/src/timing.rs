@@ -65,12 +65,12 @@ impl TimingConfig {
     pub fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.heartbeat_ms)
     }
-    /// The longest round trip between two nodes that these times allow for.
+    /// The longest network round trip between two nodes that the configured Raft heartbeat allows for.
     pub fn round_trip_max(&self) -> Duration {
         Duration::from_millis(self.raft_heartbeat_ms.saturating_mul(2))
     }
-    /// Says which keys to raise if `round_trip` is too long for these times. An eighth more than the limit is tolerated: a measurement
-    /// includes the work of both hosts.
+    /// Says which `[timing]` keys to raise if the measured round trip between two nodes is too long for them. An eighth more than the limit
+    /// is tolerated, because a measurement includes the work of both hosts.
     pub fn check_round_trip(&self, round_trip: Duration) -> Result<(), String> {
         let limit = self.round_trip_max();
         if round_trip <= limit.saturating_add(limit / 8) {

@@ -4,11 +4,11 @@ use crate::Secret;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
 
-/// Limits the CA certificates of a store, because they are kept in the replicated record.
+/// The size limit for the CA certificates of an S3 server. They are kept in the replicated record, which must stay small.
 const CA_BYTES_MAX: usize = 64 << 10;
-/// The token goes into a request header. Amazon's have about 1 kB.
+/// The size limit for an S3 session token, which goes into a request header. Amazon's tokens have about 1 kB.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
-/// S3 allows 1,024 bytes for a name, and the names within a repository take some of them.
+/// The size limit for a repository's URL. S3 allows 1,024 bytes for an object's name, and the paths within a repository need some.
 const URL_BYTES_MAX: usize = 512;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -22,13 +22,13 @@ pub struct Location {
     /// The credentials cannot delete objects. Retention must run elsewhere, with other credentials.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub append_only: bool,
-    /// The path of a file on every host that has the current access key, or names a command that prints it. It replaces `credentials`.
+    /// The path of a file on every host that holds the current S3 access key, or a command that prints the key. It replaces `credentials`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_credentials_file: Option<String>,
     /// Requests name the bucket in the host name, and not in the path.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_hosted: bool,
-    /// The only certificates that are trusted for the store: CAs, or the store's own.
+    /// The only certificates that are trusted for the S3 server: those of CAs, or the server's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_pem: Option<String>,
     /// Objects are stored under the prefix as it is written. Version 0.2.0 percent-encoded characters such as `~` and `ä` in it.
@@ -66,7 +66,7 @@ fn is_made_of(text: &str, others: &str) -> bool {
 }
 
 impl Credentials {
-    /// Refuses a key that cannot be put into a request header.
+    /// Refuses an S3 access key that cannot be put into a request header.
     pub fn check(&self) -> Result<(), &'static str> {
         if !is_made_of(&self.access_key_id, ".-_:@+=/$") {
             return Err("the access key id is not valid; expected letters and digits without spaces");
@@ -160,7 +160,7 @@ impl Location {
 impl FromStr for Credentials {
     type Err = String;
 
-    /// Lines of `name = value`, as in TOML, in the credentials file of AWS or in a file for the environment.
+    /// Parses S3 credentials from lines of `name = value`, as in TOML, in the credentials file of AWS or in an environment file.
     fn from_str(text: &str) -> Result<Self, String> {
         let value = |wanted: &str| {
             let pairs = text.trim_start_matches('\u{feff}').lines().filter_map(|line| line.split_once('='));

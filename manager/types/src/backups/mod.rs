@@ -62,7 +62,7 @@ pub struct BackupsSeen {
     pub archives: Vec<ArchiveSeen>,
     /// Finished restore drills and failed restores, by the id of the cluster that was created for them.
     pub ended: BTreeMap<ClusterId, RestoreEnd>,
-    /// Restores that wait for the controller to record a note, by the id of the new cluster.
+    /// Facts about running restores that the controller has yet to record as events, by the id of the new cluster. The restores wait.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub notes: BTreeMap<ClusterId, BackupNote>,
 }
@@ -79,7 +79,7 @@ pub struct ArchiveSeen {
     pub cluster: ClusterId,
     pub epoch: Epoch,
     pub repository: String,
-    /// Time since the repository last had all WAL, or since this leader began to send.
+    /// Time since the repository last had all of the leader's WAL, or since this leader began to send WAL to it.
     pub wal_age_ms: u64,
     /// The newest restorable range. Its start comes from a listing of the repository that may be an hour old.
     pub restorable: Option<Restorable>,
@@ -89,7 +89,7 @@ pub struct ArchiveSeen {
 /// The result of a restore drill, or of a restore that has failed permanently.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RestoreEnd {
-    /// Time until the WAL was replayed, without the checks.
+    /// The time that the restore took to the end of WAL replay. The checks of the restored data are not counted.
     pub took_ms: u64,
     pub failure: Option<String>,
 }

@@ -17,7 +17,7 @@ impl Moment {
         Duration::from_micros(self.0.saturating_sub(earlier.0).try_into().unwrap_or(0))
     }
 
-    /// The absolute difference, so that a timestamp from a clock that ran ahead does not look recent forever.
+    /// The absolute difference between two times, so that a timestamp from a clock that ran ahead does not look recent forever.
     pub fn distance(self, other: Self) -> Duration {
         Duration::from_micros(self.0.abs_diff(other.0))
     }

@@ -5,11 +5,11 @@ use crate::{BackupId, Bytes};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The texts are part of the record, like those of all events. Do not reword them.
+/// A fact about a restore or a deletion. Do not reword its `Display` texts: they are stored in the record as events.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupNote {
-    /// The planned backup is unusable. The restore reaches the same position from an older one.
+    /// The backup chosen for a restore is unusable. The restore reaches the same WAL position from an older backup.
     OlderBackup { why: String, older: OlderBackup },
     /// The restored data has `count` prepared transactions. `names` has the first of them.
     PreparedTransactions { count: usize, names: Vec<String> },
@@ -17,7 +17,7 @@ pub enum BackupNote {
     NotBackedUp { repository: String, until: Option<Moment> },
 }
 
-/// A backup that can replace the planned one.
+/// An older backup from which a restore can start if the backup chosen for it is unusable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OlderBackup {
     pub backup: BackupId,

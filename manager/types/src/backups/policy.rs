@@ -125,7 +125,7 @@ impl DrillSchedule {
     }
 }
 
-/// A month has 30 days and a year 365. Both are stored as days, which every version reads. `m` is a minute.
+/// Parses a duration, in which `m` is a minute. A month has 30 days and a year 365; both are stored as days, which every version reads.
 fn time(text: &str) -> Option<Duration> {
     // The limits on digits keep the number of days within the six digits that `snapshot_schedule::time` reads.
     for (unit, days, digits_max) in [("w", 7, 4), ("mo", 30, 4), ("y", 365, 3)] {
@@ -136,7 +136,7 @@ fn time(text: &str) -> Option<Duration> {
     snapshot_schedule::time(&text.strip_suffix("min").map_or_else(|| text.to_string(), |count| format!("{count}m")))
 }
 
-/// Spells the unit out, because other backup tools read `12m` as months.
+/// Formats a duration with its unit spelled out, because other backup tools read `12m` as months.
 fn in_words(time: Duration) -> String {
     let written = snapshot_schedule::written(time);
     let (count, unit) = match written.split_at(written.len() - 1) {

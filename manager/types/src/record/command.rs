@@ -18,7 +18,7 @@ use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One change of the record. `at` is the proposer's wall-clock time, for people only.
+/// One change of the record. `at` is the wall-clock time of the node that proposed the change, for people only.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind", content = "body")]
 pub enum Command {
@@ -86,7 +86,8 @@ pub enum Command {
         deletion: OperationId,
         end: RestoreEnd,
     },
-    /// Adds an event about a restore or a deletion. A note of an older backup also makes that backup the restore's source.
+    /// Adds an event about a restore or a deletion. If the event says that a restore falls back to an older backup, that backup becomes the
+    /// restore's source.
     NoteBackups {
         at: WallTime,
         cluster: ClusterId,
@@ -167,7 +168,7 @@ pub enum ClusterChange {
         start: Position,
         sync_set: SyncSet,
         rebuild: Vec<MemberId>,
-        /// Acknowledged commits that this choice may lose. It is set only if the old leader was asynchronous.
+        /// Acknowledged commits that the new leader may lack. It is set only if the old leader was asynchronous.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         possible_loss: Option<PossibleLoss>,
     },
@@ -268,7 +269,8 @@ pub enum ClusterChange {
     },
     /// Records that the leader has set all pending passwords in Postgres.
     SettlePasswords,
-    /// Adds events for roles, databases or extensions of the spec that the leader has created again. Needs [`super::SAFEGUARDS`].
+    /// Adds events for roles, databases or extensions of the spec that had vanished and that the leader has created again. Needs the format
+    /// version [`super::SAFEGUARDS`].
     NoteRecreated {
         objects: Vec<String>,
     },
@@ -277,12 +279,12 @@ pub enum ClusterChange {
         member: MemberId,
         why: String,
     },
-    /// A member's node has removed settings that were changed outside the spec. Needs [`super::SAFEGUARDS`].
+    /// A member's node has removed Postgres settings that were changed outside the spec. Needs the format version [`super::SAFEGUARDS`].
     NoteOverrides {
         member: MemberId,
         seen: crate::settings::OverridesSeen,
     },
-    /// Records that every member runs with the settings of that cluster revision.
+    /// Records that every member runs with the Postgres settings that the spec had at the given cluster revision.
     SettleSettings {
         settings: u64,
     },
@@ -315,8 +317,8 @@ pub enum ClusterChange {
         member: MemberId,
         added: MemberRecord,
     },
-    /// A move that does not wait for other operations. `MoveMember` and `AlsoMoveMember` are refused while one is pending, and
-    /// stored entries must replay with the same result. Of the form [`super::SAFEGUARDS`].
+    /// Begins to move a member although another operation is pending. This is a separate kind, because `MoveMember` and `AlsoMoveMember`
+    /// are refused then, and stored entries must replay with the same result. Needs the format version [`super::SAFEGUARDS`].
     ReplaceMember {
         operation: OperationId,
         member: MemberId,
@@ -343,7 +345,8 @@ pub enum ClusterChange {
         member: MemberId,
         /// The run of the node's daemon that may delete the volume. A restarted daemon needs a new permission.
         session: u64,
-        /// The snapshots that are deleted with the volume, for an event. Of the form [`super::SAFEGUARDS`].
+        /// The snapshots that are deleted with the volume, so that an event can report them. Needs the format version
+        /// [`super::SAFEGUARDS`].
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         snapshots: Vec<SnapshotId>,
     },

@@ -58,7 +58,7 @@ pub const SEVERAL_MOVES: u32 = 1;
 /// The deployment's whole replicated state.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Record {
-    /// Grows by one with every command that changed something.
+    /// The record's revision. It grows by one with every command that changed something.
     pub revision: u64,
     pub deployment: Option<Deployment>,
     #[serde(default)]
@@ -106,7 +106,7 @@ pub struct Deployment {
     pub lease_ms: u64,
 }
 
-/// The lease of deployments that were founded before the record stored one.
+/// The length of the lease for deployments that were created before the record stored a length.
 fn lease_ms() -> u64 {
     crate::lease::LEASE_MS_DEFAULT
 }

@@ -1,4 +1,4 @@
-//! Finds the state that version 0.2.0 would drop when it reads a snapshot of the record. Such a snapshot gets version 9.
+//! Finds the state that pgstead 0.2.0 would drop when it reads a snapshot of the record. Such a snapshot gets format version 9.
 
 use super::Record;
 

@@ -28,7 +28,7 @@ impl Trouble {
     pub fn needs_rebuild(&self) -> bool {
         match self {
             Trouble::StreamRefused { .. } | Trouble::RecoveryStuck { .. } | Trouble::Corrupted { .. } => true,
-            // The cause may be a setting or the host, and then a rebuilt member would fail in the same way.
+            // These problems may come from a setting or the host, and then a rebuilt member would fail in the same way.
             Trouble::CrashLoop { .. }
             | Trouble::Hung { .. }
             | Trouble::Unwritable { .. }

@@ -28,7 +28,7 @@ pub struct NodeReport {
     pub node: NodeId,
     /// A random number for each start of the daemon. It distinguishes a restarted daemon from a delayed report.
     pub session: u64,
-    /// Grows by one with each report of a session. The controller drops a report with an older number.
+    /// The report's number, counted since the daemon started. The controller drops a report whose number is older than one it has seen.
     pub sequence: u64,
     /// Revision of the record that the node had applied.
     pub revision: u64,
@@ -97,7 +97,7 @@ pub struct MemberReport {
     /// Set while the member refuses to join elections, at its leader's request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusing: Option<RefusalSeen>,
-    /// The step in flight, or the one that failed last and waits to be tried again.
+    /// The agent's running step for this member, or the step that failed last and waits to be retried.
     pub working: Option<Working>,
     /// The start of the member's oldest WAL; `None` while unknown. A standby that needs older WAL cannot stream from this member.
     #[serde(default)]
@@ -243,7 +243,7 @@ pub struct PrimarySeen {
     /// The effective `synchronous_standby_names`; `None` when it names anything that is not an incarnation, as the
     /// default `pgstead_none` does.
     pub sync_set: Option<SyncSet>,
-    /// The incarnations that may replicate from here under `epoch`.
+    /// The incarnations that may replicate from this primary in its epoch.
     pub admitted: BTreeSet<Incarnation>,
     /// The incarnations whose physical replication slots still retain WAL on this primary.
     pub slots: BTreeSet<Incarnation>,
@@ -268,8 +268,8 @@ pub struct SenderSeen {
 pub struct StandbySeen {
     /// The configured upstream and its epoch. `None` means that `primary_conninfo` was seen to be empty.
     pub upstream: Option<Upstream>,
-    /// Set if a change of `upstream` or `relays_to` was interrupted. Until it is repeated, those fields show the worse of the old and the
-    /// new state, and neither state is certain.
+    /// Set if a change of the standby's upstream, or of the standbys that it relays to, was interrupted. Until the change is repeated,
+    /// `upstream` and `relays_to` show the worse of the old and the new state, and neither state is certain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Unfinished>,
     /// `None` when no WAL receiver process exists.
@@ -339,13 +339,13 @@ pub struct ReceiverSeen {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Working {
     pub step: Step,
-    /// How long the present attempt has taken, in milliseconds.
+    /// How long the current attempt at the agent's step has taken, in milliseconds.
     pub elapsed_ms: u64,
-    /// The number of the current attempt, starting at 1.
+    /// The number of the current attempt at the agent's step, starting at 1.
     pub attempt: u32,
     /// The progress from 0 to 100, if the step can measure it.
     pub percent: Option<u8>,
-    /// Why the last attempt failed; set while the next one waits.
+    /// Why the last attempt at the agent's step failed. It is set while the step waits to be retried.
     pub error: Option<String>,
 }
 
@@ -357,7 +357,7 @@ impl ClusterRecord {
 }
 
 impl MemberReport {
-    /// The identity of complete data of this cluster, if there is any.
+    /// The identity of the member's data directory, if the directory is complete and belongs to this cluster.
     pub fn identity(&self) -> Option<&DataIdentity> {
         match &self.data {
             DataSeen::Present(identity) => Some(identity),

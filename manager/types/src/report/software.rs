@@ -47,7 +47,7 @@ pub struct Installation {
 /// The extensions, libraries and locales that any database of a cluster uses.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SoftwareUsed {
-    /// The epoch in which the leader's node last collected these lists.
+    /// The epoch in which the leader's node last listed the extensions, libraries and locales that the cluster uses.
     #[serde(default)]
     pub epoch: Epoch,
     #[serde(default)]
@@ -98,7 +98,7 @@ impl SoftwareUsed {
         }
     }
 
-    /// The union of both lists.
+    /// Adds the extensions, libraries and locales of `other` to those of `self`.
     pub fn and(mut self, other: &Self) -> Self {
         self.extensions.extend(other.extensions.iter().map(|(name, version)| (name.clone(), version.clone())));
         self.libraries.extend(other.libraries.iter().cloned());
@@ -221,7 +221,7 @@ mod tests {
             ..SoftwareUsed::default()
         };
         assert_eq!(lacks(&used), ["library pgaudit", "locale fr_FR.utf8"]);
-        // A list that could not be read makes nothing count as missing.
+        // If a host's list of installed software could not be read, no software counts as missing there.
         assert_eq!(SoftwareSeen::default().lacks(15, &used), []);
         assert_eq!(host().lacks(16, &used).len(), 1, "only the locale");
     }

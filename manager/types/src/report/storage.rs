@@ -37,7 +37,7 @@ impl StorageSeen {
         std::iter::once(&self.pool).chain(&self.others)
     }
 
-    /// A copy with only the pools, without orphans and snapshots.
+    /// A copy of the storage report with only the pools, without orphaned volumes and snapshots.
     pub fn alone(&self) -> Self {
         let (pool, others) = (self.pool.clone(), self.others.clone());
         Self { pool, others, orphans: Vec::new(), snapshots: Vec::new() }

@@ -11,7 +11,8 @@ impl ClusterSpec {
         LocaleChoice { locale: self.locale.as_deref(), encoding: self.encoding.as_deref() }
     }
 
-    /// Whether version 0.2.0 would refuse the spec for these choices, or for an option of its roles and databases.
+    /// Whether pgstead 0.2.0 would refuse the spec for its major version, locale, database or owner name, or an option of a role or
+    /// database.
     pub fn has_newer_object_options(&self) -> bool {
         self.postgres.is_some()
             || !self.locale_choice().is_default()

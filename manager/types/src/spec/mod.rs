@@ -257,7 +257,8 @@ impl ClusterSpec {
         let room = self.wal_volume_size.or(self.volume_size).map(|size| size.0);
         let mut derived = memory.settings(connections, room);
         if self.memory.is_none() {
-            // A larger `max_wal_size` would use disk space that the user has not planned for.
+            // If pgstead chose the memory size, do not derive `max_wal_size`: a larger value would use disk space that the user has not
+            // planned for.
             derived.remove("max_wal_size");
         }
         let derived = derived.into_iter().filter(|(name, _)| self.setting(name).is_none());
@@ -432,7 +433,7 @@ mod tests {
         assert_eq!(serde_json::to_value(&spec).unwrap()["slot_wal_budget"], "8GB");
         spec.settings.insert("Max_Slot_Wal_Keep_Size".into(), "4GB".into());
         assert!(matches!(spec.check(), Err(SpecError::TwoWalBudgets { .. })));
-        // The default is not stored, so that older voters can read the spec.
+        // The default `slot_wal_budget` is not stored, so that older voters can read the spec.
         assert!(!serde_json::to_string(&ClusterSpec::named("app")).unwrap().contains("slot_wal_budget"));
         assert!(serde_json::from_str::<ClusterSpec>(r#"{"name":"app","slot_wal_budget":"8"}"#).is_err());
     }

@@ -33,7 +33,8 @@ impl Kind {
     /// The names that a user may neither create nor drop.
     const fn reserved(self) -> &'static [&'static str] {
         match self {
-            // `initdb` creates `postgres`. The other names are keywords wherever SQL expects a role.
+            // The role `postgres` is reserved because `initdb` creates it. The other reserved names are keywords wherever SQL expects a
+            // role.
             Kind::Role => &["postgres", "public", "none", "current_user", "current_role", "session_user"],
             Kind::Database => &["postgres", "template0", "template1"],
             Kind::Extension => &[],
@@ -188,7 +189,7 @@ pub enum ObjectsAsked {
         role: RoleSpec,
         password: Option<Secret>,
     },
-    /// Gives an existing role the options that `role` names. Version 0.2.0 does not know it.
+    /// Gives an existing role the options that `role` names. Version 0.2.0 does not know this request.
     AlterRole {
         name: String,
         role: RoleSpec,
@@ -249,7 +250,7 @@ pub enum ObjectsAnswer {
     Done {
         changed: bool,
     },
-    /// The object existed, and has the requested options now.
+    /// The role, database or extension already existed, and was altered as requested.
     Altered,
     Password {
         fits: bool,

@@ -2,10 +2,10 @@
 
 use super::error::SpecError;
 
-/// pgstead owns this setting if logical replication is on. Otherwise users may set it for queries on standbys.
+/// pgstead sets `hot_standby_feedback` itself if logical replication is on. Otherwise users may set it for queries on standbys.
 pub(super) const FEEDBACK: &str = "hot_standby_feedback";
 
-/// Settings that pgstead derives itself, or whose change would lose acknowledged commits, each with why.
+/// Settings that a spec may not contain, each with the reason: pgstead derives them, or changing them would lose acknowledged commits.
 const OWNED: &[(&str, &str)] = &[
     ("fsync", "without it a crash loses acknowledged commits"),
     ("full_page_writes", "without it a crash corrupts pages"),

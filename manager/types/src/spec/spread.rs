@@ -18,7 +18,7 @@ impl ClusterSpec {
         let mut sizes = self.survive.sizes(members);
         let (placed, wanted) = (sizes.iter().sum::<usize>(), usize::from(self.members));
         for _ in wanted..placed {
-            // `max` returns the last of equal sizes, so the list stays sorted.
+            // Take a surplus member from the fullest zone or region. `max` returns the last of equal counts, so the counts stay sorted.
             if let Some(largest) = sizes.iter_mut().max() {
                 *largest -= 1;
             }

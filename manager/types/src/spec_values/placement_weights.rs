@@ -23,8 +23,8 @@ pub struct PlacementWeights {
     pub idle: u16,
 }
 
-/// Latency differs little within a region, and a full pool is the most costly mistake. The number of members weighs most, so that equal
-/// nodes fill evenly.
+/// The default placement weights. Latency differs little within a region, and a full pool is the most costly mistake. The number of members
+/// weighs most, so that equal nodes fill evenly.
 impl Default for PlacementWeights {
     fn default() -> Self {
         Self { latency: 10, free: 30, health: 20, idle: 40 }
@@ -127,7 +127,7 @@ mod tests {
         let many: Vec<String> = (0..=REGIONS_MAX).map(|n| format!("r{n}")).collect();
         let spec = ClusterSpec { regions: many.into_iter().collect(), ..ClusterSpec::named("app") };
         assert!(matches!(spec.check(), Err(SpecError::TooManyRegions { .. })));
-        // Defaults are not stored, so that older voters can read the spec.
+        // Default placement options are not stored, so that older voters can read the spec.
         let plain = serde_json::to_string(&ClusterSpec::named("app")).unwrap();
         assert!(
             !plain.contains("region")

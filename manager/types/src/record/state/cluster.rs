@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 pub struct ClusterRecord {
     pub id: ClusterId,
     pub spec: ClusterSpec,
-    /// Grows by one with each change of this cluster; a change names the revision that it was decided on.
+    /// The cluster's revision, which grows by one with each change of the cluster. A change names the revision that it was decided on.
     pub revision: u64,
     pub created_at: WallTime,
     pub lifecycle: Lifecycle,
@@ -32,12 +32,12 @@ pub struct ClusterRecord {
     pub departed: BTreeMap<MemberId, Departed>,
     pub epoch: Epoch,
     pub leadership: Leadership,
-    /// Oldest first: the last confirmed configuration (none before the first confirmation), then every later chosen one.
-    /// An election must satisfy each of them. The last entry is that of `epoch` unless an election is open.
+    /// The leader, timeline and sync set of the last confirmed epoch (if any), then of every later epoch that got a leader, oldest first.
+    /// An election must satisfy each of these sync sets. The last entry is that of `epoch` unless an election is open.
     pub configs: Vec<EpochConfig>,
     /// One entry per promotion that happened, oldest first.
     pub history: Vec<HistoryEntry>,
-    /// The greatest timeline number ever given, used or not.
+    /// The greatest timeline number ever assigned in this cluster, whether or not a promotion used it.
     pub last_timeline: Timeline,
     pub switchover: Option<Switchover>,
     pub restart: Option<Restart>,
@@ -182,7 +182,7 @@ impl ClusterRecord {
     pub fn leader(&self) -> Option<&MemberRecord> {
         self.leadership.leader().and_then(|id| self.members.get(&id))
     }
-    /// The configuration of the present epoch, once a leader is chosen.
+    /// The leader, timeline and sync set of the current epoch, once a leader is chosen.
     pub fn config(&self) -> Option<&EpochConfig> {
         self.configs.last().filter(|config| config.epoch == self.epoch)
     }

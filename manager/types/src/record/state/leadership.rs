@@ -225,8 +225,8 @@ pub struct SyncSet {
 }
 
 impl SyncSet {
-    /// `n - k + 1`. After this many promises, no commit can be acknowledged without a standby that has promised.
-    /// If `k` is 0, the result exceeds `n` and is never reached.
+    /// The number of standbys' promises that an election needs, `n - k + 1`. Then no commit can be acknowledged without a standby that has
+    /// promised. If `k` is 0, the result exceeds `n` and is never reached.
     pub fn promises_needed(&self) -> usize {
         (self.members.len() + 1).saturating_sub(usize::from(self.needed))
     }
@@ -238,8 +238,9 @@ impl SyncSet {
         self.needed == 0 || self.promises_needed() + usize::from(loaded.needed) > union
     }
 
-    /// The set that an election must satisfy while Postgres changes from `self` to `next`.
-    /// It covers both, and every set of the same or fewer members that `self` covers. So one change may replace another at any time.
+    /// The sync set that an election must satisfy while Postgres changes from `self` to `next`. Such an election finds the commits
+    /// acknowledged by either set, and by every set of the same or fewer members that `self` covers. So one change of the sync set may
+    /// replace another at any time.
     pub fn widened(&self, next: &SyncSet) -> SyncSet {
         let members = self.members.union(&next.members).copied().collect();
         SyncSet { members, needed: self.needed.min(next.needed) }

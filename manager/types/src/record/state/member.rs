@@ -12,7 +12,7 @@ pub struct MemberRecord {
     pub volume: VolumeId,
     /// The incarnation number that this member's data must have. When it is raised, the member rebuilds its data first.
     pub incarnation: u32,
-    /// Grows when the member's Postgres has to be restarted.
+    /// A counter that is raised to order a restart of the member's Postgres.
     #[serde(default)]
     pub restarts: u32,
     #[serde(default, skip_serializing_if = "Standing::is_settled")]

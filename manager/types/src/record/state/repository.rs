@@ -14,7 +14,8 @@ pub struct RepositoryRecord {
     pub key: Secret,
     /// The repository stores its key only wrapped by a recovery key.
     pub encrypted: bool,
-    /// The wrapped key as the object `FORMAT` must hold it, in Base64. The recovery key has opened exactly these bytes.
+    /// The repository's key, wrapped by the recovery key, in Base64. The repository's object `FORMAT` must hold exactly these bytes, which
+    /// the recovery key is known to open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wrapped_key: Option<Secret>,
 }
@@ -34,9 +35,9 @@ pub struct Restored {
     pub cluster: ClusterId,
     pub name: String,
     pub backup: BackupId,
-    /// Replay must end exactly here.
+    /// The WAL position at which the restore's replay must end exactly.
     pub stop: Position,
-    /// The time of the stop position, for display.
+    /// The point in time at which the restore stops, for display.
     pub moment: Moment,
     /// The highest timeline that is known to have been assigned in the source cluster.
     pub last_timeline: Timeline,

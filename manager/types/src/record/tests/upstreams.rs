@@ -48,7 +48,7 @@ fn a_return_to_the_leader_is_recorded_until_the_epoch_or_the_incarnation_ends() 
     change(&mut record, upstreams(&[(4, 2)])).unwrap();
     let first = record.clusters[&APP].revision;
     assert_eq!(record.clusters[&APP].returned, [(first_incarnation(3), first)].into());
-    // A standby also counts as returned when another change voids its order. A standby that is cascaded again does not.
+    // A cascaded standby is also listed as returned to the leader when its relay is rebuilt. Cascading it again takes it off the list.
     change(&mut record, upstreams(&[(3, 2), (4, 2)])).unwrap();
     assert!(record.clusters[&APP].returned.is_empty());
     change(&mut record, ClusterChange::Rebuild { member: member(2), incarnation: 2, why: "it diverged".into() })
@@ -62,7 +62,7 @@ fn a_return_to_the_leader_is_recorded_until_the_epoch_or_the_incarnation_ends() 
     assert!(record.clusters[&APP].returned.is_empty());
 }
 
-/// Nodes of other versions read these stored forms.
+/// The serialised form of cascading replication in the record must not change, because nodes of other versions read it.
 #[test]
 fn the_stored_forms_of_cascading_do_not_change() {
     let mut record = cascading();

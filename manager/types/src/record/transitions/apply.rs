@@ -57,7 +57,8 @@ impl Record {
                 let expired = |end: WallTime| *at >= end;
                 let held = self.join_tokens.get_mut(token).ok_or(Refusal::BadToken { why: "unknown".into() })?;
                 match held.used_by {
-                    // The same node repeats its request because the answer was lost, and gets the same answer.
+                    // A node that has already joined with this token repeats its request because the answer was lost. It gets the same
+                    // answer.
                     Some(by) if by == node.id => return Ok(Applied { revision: self.revision }),
                     Some(_) => return Err(Refusal::BadToken { why: "used already".into() }),
                     None if expired(held.expires_at) => return Err(Refusal::BadToken { why: "expired".into() }),
@@ -179,7 +180,7 @@ impl Record {
             )));
         }
         self.check_against_rollbacks(held, change)?;
-        // Change a copy, so that a refusal halfway leaves the record unchanged.
+        // Apply the change to a copy of the cluster, so that a refusal halfway leaves the record unchanged.
         let before = held.clone();
         let mut cluster = before.clone();
         let mut outcome = Outcome::default();

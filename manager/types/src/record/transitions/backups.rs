@@ -16,7 +16,7 @@ impl ClusterRecord {
         self.forked.is_some() || self.restored.is_some()
     }
 
-    /// The restore's source, while the first member may still need it from the repository.
+    /// The backup that this cluster is being restored from, while the first member may still need to read it from the repository.
     pub fn restoring(&self) -> Option<&Restored> {
         self.restored.as_ref().filter(|_| self.begins() && !self.lifecycle.is_deleting())
     }
@@ -91,7 +91,7 @@ impl Record {
         Ok(())
     }
 
-    /// Whether a recent event has this note.
+    /// Whether one of the cluster's recent events already reports this fact about a restore or a deletion.
     pub fn has_note(&self, cluster: ClusterId, note: &BackupNote) -> bool {
         let mut events = self.events.iter().filter(|event| event.cluster == Some(cluster) && event.kind == note.kind());
         events.any(|event| event.message == note.to_string())
@@ -123,7 +123,7 @@ impl Record {
         if self.pending_rollback_of(id).is_some() {
             return Err(conflict("another cluster is about to take its place"));
         }
-        // End the operations before the deletion, which would end them with its own reason.
+        // End the cluster's creation and rollback with the restore's result first. Deleting the cluster would end them with another reason.
         for operation in cluster.creating.into_iter().chain(cluster.takes_place.as_ref().map(|place| place.operation)) {
             self.end_operation(at, operation, end.failure.clone());
         }

@@ -59,7 +59,7 @@ impl Record {
             }
             Some(Origin::Backup(restored)) => {
                 self.repository(&restored.repository)?;
-                // Ending the archive recovery uses up one timeline too.
+                // A restored cluster skips a timeline number, because Postgres uses one up when it ends archive recovery.
                 (restored.last_timeline.next().next(), None, Some(restored.clone()))
             }
             None => (Timeline(2), None, None),

@@ -72,7 +72,8 @@ impl ClusterRecord {
         self.lasting_members().count() <= usize::from(self.spec.members)
     }
 
-    /// The entry that begins a move now. It is of the oldest kind that the record accepts, so that older builds can apply it.
+    /// Builds the change that begins to move a member. It is of the oldest kind that the record accepts now, so that older builds can apply
+    /// it.
     pub fn move_entry(&self, operation: OperationId, member: MemberId, added: MemberRecord) -> ClusterChange {
         let is_pending = self.updating.is_some() || self.planned.scheduled.is_some() || self.restart.is_some();
         match self.moving {

@@ -111,7 +111,7 @@ impl ClusterRecord {
 
     /// Whether a forced failover or a recovery declared this incarnation lost. It may hold commits that no other member has.
     pub fn is_abandoned(&self, incarnation: Incarnation) -> bool {
-        // Incarnations that the recovered record never knew are abandoned together with the last one that it did know.
+        // Lost Raft entries may have assigned later incarnations. They count as abandoned with the last one in the recovered record.
         let unknown = if self.recovered.is_some() { NUMBERS_SKIPPED } else { 1 };
         let covers = |abandoned: &Incarnation| {
             abandoned.member == incarnation.member

@@ -107,7 +107,7 @@ impl Record {
                 self.check_can_be_replaced(to)?;
                 self.check_kept_as(kept_as)
             }
-            // A pending replacement was created from the current spec and passwords, so they must not change.
+            // During a rollback the spec and passwords must not change, because the replacement cluster was created from them.
             ClusterChange::UpdateSpec { .. }
             | ClusterChange::ChangeMembers { .. }
             | ClusterChange::ChangeSettings { .. }
@@ -206,7 +206,7 @@ impl Record {
             let meant = only.is_none_or(|only| only == Some(held.id));
             let Some(aside) = held.aside.filter(|aside| meant && aside.to == before.id) else { continue };
             held.revision += 1;
-            // The deleted cluster was itself kept aside. The cluster that replaced it now counts as this one's replacement too.
+            // If the deleted cluster was itself kept aside by a later rollback, its replacement now also replaces the cluster before it.
             match (&before.aside, only) {
                 (Some(next), None) => held.aside = Some(Aside { to: next.to, ..aside }),
                 _ => {

@@ -13,7 +13,8 @@ use crate::record::state::leadership::{Leadership, SetChange};
 use crate::settings::OverridesSeen;
 
 impl ClusterRecord {
-    /// True while the last confirmed leader may hold acknowledged commits alone because of an override.
+    /// True while the last confirmed leader may be the only member with some acknowledged commits, because it ran with settings from
+    /// outside the spec.
     pub fn has_commits_at_risk(&self) -> bool {
         let confirmed = self.configs.first().filter(|config| Some(config.epoch) == self.overrides.at_risk_in);
         confirmed.is_some_and(|config| config.target.is_some())
@@ -59,8 +60,8 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// Makes the next election wait for `leader`. False if it is not the last confirmed leader, if a successor has been
-    /// chosen, or if its commits wait for no standby anyway.
+    /// Makes the next election wait for the promise of `leader`. Returns false if that member is not the last confirmed leader, if a
+    /// successor has been chosen, or if its commits wait for no standby anyway.
     fn require_promise_of(&mut self, leader: MemberId) -> bool {
         let may_change = matches!(self.leadership, Leadership::Confirmed { .. } | Leadership::Electing { .. });
         let [config] = self.configs.as_mut_slice() else { return false };
@@ -69,7 +70,7 @@ impl ClusterRecord {
         }
         config.target = Some(SetChange { set: config.loaded().clone(), revision: self.revision + 1 });
         config.sync_set.needed = 0;
-        // Otherwise the next leader of a strict cluster would inherit the zero, and commit without a standby.
+        // Mark the epoch as degraded. Otherwise the next leader of a strict cluster would inherit `k` = 0, and commit without a standby.
         config.degraded = true;
         self.overrides.at_risk_in = Some(config.epoch);
         true

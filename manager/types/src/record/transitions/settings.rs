@@ -152,7 +152,7 @@ impl ClusterRecord {
         }
     }
 
-    /// Restarts every member, standbys first, for an operation that has begun.
+    /// Begins a rolling restart of all members, standbys first. The caller has already started `operation`.
     pub(crate) fn begin_restart(&mut self, operation: OperationId) -> Result<(), Refusal> {
         self.check_idle()?;
         if self.members_surplus() > 0 {

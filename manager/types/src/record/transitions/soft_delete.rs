@@ -59,7 +59,7 @@ impl ClusterRecord {
         };
         self.lifecycle = Lifecycle::Active;
         self.begin_epoch(self.epoch.next(), EpochReason::Undeleted, self.leadership.leader(), outcome)?;
-        // The operation ends when the cluster serves clients. Other problems, such as a member lost meanwhile, are repaired as usual.
+        // Undeleting ends when the cluster serves clients. Other problems, such as a member lost meanwhile, are repaired as usual.
         self.creating = Some(operation);
         outcome.start = Some((operation, OperationKind::UndeleteCluster));
         outcome.end = deleted.operation.map(|stops| (stops, Some("the cluster was asked back".to_string())));

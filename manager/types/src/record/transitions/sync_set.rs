@@ -99,7 +99,7 @@ impl ClusterRecord {
         }
         if set.needed > before.needed {
             let text = format!("a commit needs {} of {}", set.needed, self.names_of(set));
-            // A number that rises because the spec changed does not count as restored durability.
+            // If commits need more acknowledgements because the spec changed, the event does not report that as restored durability.
             let restored = set.needed >= self.spec.needed() && self.updating.is_none();
             outcome.event(if restored { "durability_restored" } else { "sync_set_changed" }, text);
         }
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
     use crate::ids::MemberId;
 
-    /// All subsets of the members 0 to 3.
+    /// Every possible set of standbys that can be drawn from four test members.
     fn subsets() -> impl Iterator<Item = BTreeSet<Incarnation>> {
         (0u32..16).map(|bits| {
             let named = (0..4).filter(|n| bits & (1 << n) != 0);

@@ -293,7 +293,8 @@ fn a_recovered_record_keeps_the_data_of_departed_members() {
     remove(&mut record, 3).unwrap();
     change(&mut record, ClusterChange::ReleaseData { member: member(3), session: 5, snapshots: Vec::new() }).unwrap();
     assert!(!record.clusters[&APP].is_abandoned(first_incarnation(3)));
-    // The lost voters may never have agreed on the removal, and may have kept the member, even in a later incarnation.
+    // The record is recovered from one node's copy. The lost voters may never have agreed on the member's removal, and may have kept the
+    // member, even in a later incarnation.
     let (at, recovery, by) = (WallTime(0), crate::ids::RecoveryId::from_u128(1), "ann".to_string());
     let lost = [1, 2].map(NodeId::from_u128).into();
     record
@@ -359,7 +360,7 @@ fn several_moves_run_at_once_and_end_independently() {
     assert_eq!(names(&record).len(), 5);
     counted(&mut record, &[4, 5]);
     mark(&mut record, 3).unwrap();
-    // The first move is cancelled, and the second continues.
+    // Of two running member moves, the first is cancelled and the second continues.
     let mut back = record.clone();
     let cancel = ClusterChange::CancelMove { operation: OperationId::from_u128(70), why: "no".into() };
     change(&mut back, cancel).unwrap();

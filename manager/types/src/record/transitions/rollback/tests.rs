@@ -188,7 +188,7 @@ fn a_second_rollback_can_use_a_snapshot_of_the_replaced_cluster() {
     let operation = OPERATION;
     change_of(&mut record, NEW, ClusterChange::CancelPlace { operation, why: "why".into() }).unwrap();
     assert!(record.clusters[&NEW].aside.is_some() && record.clusters[&APP].aside.is_some());
-    // When the middle cluster is deleted, the newest counts as the replacement of the oldest.
+    // Two rollbacks leave a chain of three clusters. When the middle one is deleted, the newest counts as the replacement of the oldest.
     let operation = OperationId::from_u128(72);
     change_of(&mut middle, NEW, ClusterChange::RequestDelete { operation }).unwrap();
     assert_eq!(middle.clusters[&APP].aside.map(|aside| aside.to), Some(third));
