@@ -6,7 +6,8 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// A pass can miss processes that are being forked. The next pass finds them, and each pass finds far fewer than the one before.
+/// The most passes for moving a process tree into a cgroup. A pass can miss processes that are being forked. The next pass finds them, and
+/// each pass finds far fewer than the one before.
 const PASSES_MAX: usize = 10;
 
 /// Moves a process into the cgroup. Its future children inherit the cgroup. Returns false if the process is gone.

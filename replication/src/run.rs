@@ -35,7 +35,7 @@ pub enum RunError {
 #[derive(Debug)]
 pub struct Output {
     pub stdout: String,
-    /// Only the last part, if the program wrote much.
+    /// The program's standard error, or only its last part if the program wrote much.
     pub stderr: String,
 }
 

@@ -159,12 +159,13 @@ impl GuardClient {
         loop {
             match Self::connect(run_dir, events.clone()).await {
                 Ok(client) if i64::from(client.guard.pid) == child.id().map_or(-1, i64::from) => return Ok(client),
-                // If another guard answered, the new guard will fail to get the lock and exit.
+                // If an earlier guard of this member answered, the guard just spawned will fail to lock the run directory and exit.
                 Ok(_) | Err(_) => {}
             }
             let waited = Tick::now().since(begun);
             if child.try_wait().map_err(failed)?.is_some() || waited > LAUNCH_TIME_MAX {
-                // A guard that hangs must not come up later. Killing a guard that has exited is harmless.
+                // Kill the spawned guard, so that a hung one cannot come up after its start was reported as failed. It may have exited
+                // already.
                 let _ = child.start_kill();
                 return Err(GuardError::NotUp { waited, log: run::tail_of(&paths.own_log) });
             }

@@ -88,7 +88,7 @@ impl LeaseTimer {
     }
 
     fn watch_wall(&self) -> io::Result<()> {
-        // This timer never expires. It only exists so that the kernel cancels it when the wall clock is set.
+        // The wall-clock timer never expires. The kernel cancels it when the wall clock is set, which tells the guard about the jump.
         let never = at(u64::MAX / 2);
         let flags = TimerfdTimerFlags::ABSTIME | TimerfdTimerFlags::CANCEL_ON_SET;
         Ok(timerfd_settime(&self.wall, flags, &never).map(drop)?)

@@ -57,7 +57,7 @@ impl Tree {
         sys::quit_when_parent_dies(&mut command);
         let child = command.spawn()?;
         let pid = i32::try_from(child.id()).expect("Linux pids fit an i32");
-        // The pid of an unreaped child cannot be reused, so both calls below refer to this child.
+        // The pid of an unreaped child cannot be reused, so the start time and the pidfd both belong to the postmaster just spawned.
         let id = ProcessId::of(pid).ok_or_else(|| io::Error::other("the postmaster is not in /proc"))?;
         let fd = id.open()?.ok_or_else(|| io::Error::other("the postmaster cannot be opened"))?;
         self.postmaster = Some((id, fd));

@@ -108,7 +108,7 @@ impl Instance {
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;
         on_disk("discard", &config.data_dir.clone(), move || {
-            // Remove the restore file first, so that no restore resumes in a half-removed directory.
+            // First remove the file that lets an interrupted restore resume, so that no restore resumes in a half-removed data directory.
             if files::remove(&config.restore_note())? {
                 files::sync_parent(&config.data_dir)?;
             }

@@ -78,7 +78,8 @@ async fn the_position_covers_every_acknowledged_commit_if_any_step_of_the_cut_is
             let writer = inner.clone();
             Box::pin(async move {
                 if step == held_up {
-                    // Delay the cut at this step. Commits continue while the WAL receiver runs, and must stop once it has exited.
+                    // Pause the disconnection of the standby at the step under test. Commits continue while its WAL receiver runs, and must
+                    // stop once that has exited.
                     let wanted = writer.count() + 20;
                     let more = async {
                         while writer.count() < wanted {
@@ -94,7 +95,7 @@ async fn the_position_covers_every_acknowledged_commit_if_any_step_of_the_cut_is
         assert!(writer.newest() < position.lsn, "{held_up:?}: {} is not below {position}", writer.newest());
         let count = writer.count();
         assert_eq!(standby.instance.receiver_pid().await, None);
-        // Repeating the cut gives the same position, and no further commit was acknowledged in between.
+        // Disconnecting the standby a second time gives the same WAL position, and no further commit was acknowledged in between.
         standby.instance.cut_upstream().await.unwrap();
         assert_eq!(standby.until_position().await, position);
         assert!(writer.count() <= count + 1, "{held_up:?}: at most the answer that was under way");

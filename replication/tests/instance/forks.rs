@@ -135,8 +135,8 @@ async fn a_fork_can_have_its_own_system_identifier() {
     }
 }
 
-/// The source is a standby that lost power after it followed a new leader. Since that timeline switch it has written only WAL and no
-/// restartpoint.
+/// The fork is made from a standby that lost power after it followed a new leader. Since that timeline switch, the standby has written only
+/// WAL and no restartpoint.
 #[tokio::test]
 async fn a_standbys_fork_with_its_own_system_identifier_replays_the_wal_of_all_timelines() {
     let cluster = Cluster::new();

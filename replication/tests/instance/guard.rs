@@ -150,8 +150,8 @@ async fn a_process_seen_in_the_data_directory_is_tracked_after_it_leaves_the_dir
     let member = cluster.member(1).await;
     let data_dir = member.instance.config().data_dir.clone();
     std::fs::create_dir(&data_dir).unwrap();
-    // An exiting process loses its working directory just before it disappears, too briefly to test. This fake postgres stays in that
-    // state.
+    // An exiting process loses its working directory just before it disappears, too briefly to test. So a shell named `postgres` simulates
+    // that state: it leaves the data directory and keeps running.
     let program = cluster.folder.join("postgres");
     std::fs::copy("/bin/sh", &program).unwrap();
     let user = postgres_user();

@@ -48,7 +48,7 @@ async fn a_renewed_lease_keeps_postgres_running_and_a_restarted_daemon_reads_it(
     let long = Tick::now() + LONG;
     assert_eq!(member.instance.set_lease(long, false).await.unwrap(), LeaseEnforcement::Enforced);
     until("the first end is over", async || (Tick::now() > short).then_some(())).await;
-    // The guard answers this request after the first lease's end, so it has checked its timer by then.
+    // The original lease would have expired by now. The guard has checked its timer when it answers, and must have left Postgres running.
     assert!(member.instance.guard_status().await.unwrap().unwrap().postmaster.is_some());
     assert!(postmaster.is_alive());
     // A restarted daemon reads the end of the lease from the guard.

@@ -148,7 +148,8 @@ async fn a_refused_setting_is_reported_with_the_message_of_postgres() {
     assert_eq!(value(&member.admin().await, "SHOW work_mem").await, "6MB");
 }
 
-/// `initdb` writes these settings into the data directory's `postgresql.conf`, which a pgstead member does not read.
+/// `initdb` writes defaults such as `default_text_search_config` into the data directory's `postgresql.conf`. A pgstead member does not
+/// read that file, but must still use them.
 #[tokio::test]
 async fn the_settings_that_initdb_chooses_are_in_effect() {
     let cluster = Cluster::new();
@@ -165,7 +166,7 @@ async fn the_settings_that_initdb_chooses_are_in_effect() {
     }
     let app = member.app().await.unwrap();
     assert_eq!(value(&app, "SELECT to_tsvector('the searches')").await, "'search':2");
-    // A cluster that was created without this file keeps Postgres' built-in defaults, under which its existing rows were written.
+    // A cluster that was created without `pgstead.defaults.conf` keeps Postgres' built-in defaults, under which its rows were written.
     std::fs::remove_file(member.instance.config().data_dir.join("pgstead.defaults.conf")).unwrap();
     member.instance.reload().await.unwrap();
     assert_eq!(value(&member.admin().await, "SHOW default_text_search_config").await, "pg_catalog.simple");

@@ -236,7 +236,8 @@ async fn a_copy_is_dropped_with_its_slot_and_an_unreachable_leader_blocks_no_sta
         make_slot(&reader, name).await;
     }
     assert_eq!(restart(&cluster, &one, &two, 1).await, ["other", "warehouse"]);
-    // Dropping a slot on the leader drops its copy. This differs from a standby's own slot, which may be the last one left.
+    // When a logical slot is dropped on the leader, the standby drops its copy. A slot that originated on the standby is treated
+    // differently, because no other member may have it.
     reader.batch_execute("SELECT pg_drop_replication_slot('other')").await.unwrap();
     let source = cluster.source(&one, &two, 1);
     let gone = async || {

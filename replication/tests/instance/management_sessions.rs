@@ -97,7 +97,7 @@ async fn a_login_trigger_does_not_refuse_management_sessions() {
     assert_eq!(disturbed(&leader, &standby, &source).await, None);
 }
 
-/// Administrators revoke these privileges when they harden a server.
+/// An administrator who hardens a server may revoke privileges that pgstead's roles need, so pgstead must grant them again.
 #[tokio::test]
 async fn revoked_privileges_that_members_need_are_granted_again() {
     let cluster = Cluster::new();

@@ -24,7 +24,7 @@ async fn a_dump_of_the_roles_restores_also_after_an_earlier_version_has_altered_
     let dump = cluster.folder.join("roles.sql").to_string_lossy().into_owned();
     run(&leader, "pg_dumpall", &["--roles-only", "--file", &dump]).await;
     assert!(std::fs::read_to_string(&dump).unwrap().contains("SET session_preload_libraries TO"));
-    // Postgres parses and runs each statement. Only `CREATE ROLE` fails, because the roles exist.
+    // Restore the dump into the same cluster. Every statement must succeed except `CREATE ROLE`, because the roles exist.
     let errors = run(&leader, "psql", &["--no-psqlrc", "--file", &dump, "postgres"]).await;
     assert!(
         errors.lines().filter(|line| line.contains("ERROR")).all(|line| line.ends_with("already exists")),

@@ -35,7 +35,7 @@ async fn reserved_connections_of_postgres_17_keep_room_for_a_new_member() {
     let (leader, standby) = (cluster.member(1).await, cluster.member(2).await);
     leader.use_newer_postgres();
     standby.use_newer_postgres();
-    // The application gets only 22 connections, because this Postgres counts pgstead's own session against the same limit.
+    // The application gets only 22 connections, because Postgres 17 counts pgstead's own session against the clients' limit.
     members_get_in(leader, &cluster, &standby, 22).await;
 }
 

@@ -324,7 +324,7 @@ async fn an_interrupted_cut_is_reported_and_repeated() {
     let told = standby.try_standby().await.unwrap();
     assert_eq!((told.upstream, told.unfinished), (Some(source.of), None));
     for last in [CutStep::ConfigurationLoaded, CutStep::ReceiverEnded] {
-        // Simulate a daemon that dies after this step of the cut.
+        // Simulate a daemon that dies partway through disconnecting the standby from its upstream.
         let instance = standby.instance.clone();
         let hook = move |step: CutStep| -> std::pin::Pin<Box<dyn Future<Output = ()> + Send>> {
             let dies = step == last;
@@ -339,7 +339,7 @@ async fn an_interrupted_cut_is_reported_and_repeated() {
         standby = standby.reopened().await;
         let seen = standby.try_standby().await.unwrap();
         assert_eq!((seen.upstream, seen.unfinished), (Some(source.of), Some(Unfinished::Cut)), "{last:?}");
-        // Admitting clients must not clear the mark of the unfinished cut.
+        // The standby reports its disconnection from the upstream as unfinished. Admitting clients must not clear that report.
         standby.instance.open_clients().await.unwrap();
         assert_eq!(standby.try_standby().await.unwrap().unfinished, Some(Unfinished::Cut), "{last:?}");
         standby.instance.cut_upstream().await.unwrap();

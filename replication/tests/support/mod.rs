@@ -119,7 +119,7 @@ impl Cluster {
         Self { folder, issuer, server_cert, server_key: key.serialize_pem(), guard, owner }
     }
 
-    /// Configures the member with this number as its first incarnation. It has no data yet.
+    /// Configures a test member with the given number, in its first incarnation. It has no data yet.
     pub async fn member(&self, number: u128) -> Member {
         self.member_as(number, 1).await
     }

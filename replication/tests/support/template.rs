@@ -10,18 +10,18 @@ use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 impl Member {
-    /// Leaves the same files as `init_database(&bootstrap())`. All copies of a template share one system identifier, so a test of `initdb`,
-    /// the bootstrap or the identifier calls `init_database` itself. Existing data is kept.
+    /// Creates the member's data directory from a cached template, with the same files as `init_database(&bootstrap())`. Existing data is
+    /// kept. All copies share one system identifier, so a test of `initdb`, the bootstrap or the identifier calls `init_database` itself.
     pub async fn init_from_template(&self) {
         let config = self.instance.config();
         if config.wal_dir.is_none() && !config.data_dir.exists() {
             self.copy_or_save_template(&config).await;
         }
-        // On copied data, this only checks that the data is complete and belongs to this incarnation.
+        // If the template was copied, `init_database` only checks that the data is complete and belongs to this incarnation.
         self.instance.init_database(&bootstrap()).await.unwrap();
     }
 
-    /// Does nothing if the build directory is not writable for this user.
+    /// Copies the template data directory, or creates and saves it. Does nothing if this user cannot write to the build directory.
     async fn copy_or_save_template(&self, config: &InstanceConfig) {
         let template = template_directory(config);
         let Some(lock) = lock_file(template.with_extension("lock")).await else { return };
@@ -39,7 +39,7 @@ impl Member {
             sync_to_disk(config).await;
             return;
         }
-        // The stamp is removed first and written last, so that a template is never used after an interrupted save.
+        // The stamp file marks the template as valid. Remove it first and write it last, so that a half-saved template is never used.
         let _ = fs::remove_file(&stamp_file);
         let _ = fs::remove_dir_all(&template);
         fs::create_dir(&template).unwrap();

@@ -28,8 +28,8 @@ pub const READS: [&str; 4] = [
     "pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)",
 ];
 
-/// The roles' own settings, each since a major version. The list of libraries is not empty, because `pg_dumpall` prints an empty list
-/// as invalid SQL, which also fails `pg_upgrade`. Every installation has `plpgsql` in `$libdir`.
+/// The settings of pgstead's internal roles, each with the first major version that needs it. `session_preload_libraries` is not empty,
+/// because `pg_dumpall` prints an empty list as invalid SQL, which also fails `pg_upgrade`. Every installation has `plpgsql` in `$libdir`.
 const SETTINGS: &[(u16, &str, &str)] = &[
     (15, "dynamic_library_path", "$libdir"),
     (15, "session_preload_libraries", "plpgsql"),

@@ -15,10 +15,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, Connection, NoTls};
 
-/// Shown in `pg_stat_activity` and in the server log.
+/// The `application_name` of test logins, as shown in `pg_stat_activity` and in the server log.
 const APPLICATION_NAME: &str = "pgstead_login_check";
 
-/// The contexts of the settings that a superuser's startup packet may set.
+/// The values of `pg_settings.context` for the settings that a superuser may set in the startup packet of a login.
 const SESSION_CONTEXTS: [&str; 4] = ["user", "superuser", "backend", "superuser-backend"];
 
 /// The result of one login.
@@ -42,7 +42,7 @@ where
 {
     let error = match tokio::time::timeout(STATEMENT_TIME_MAX, connect).await {
         Ok(Ok((client, connection))) => {
-            // Without a client the connection sends Terminate and ends, so the server logs no broken connection.
+            // Once the client handle is dropped, the connection sends Terminate and ends, so Postgres logs no broken connection.
             drop(client);
             let _ = tokio::time::timeout(STATEMENT_TIME_MAX, connection).await;
             return LoginResult::Works;
@@ -132,7 +132,8 @@ impl Instance {
         if tried.is_empty() {
             return None;
         }
-        // pgstead's own options come first, so that a present value which breaks logins does not block its correction.
+        // Pass pgstead's own session options before the settings under test, so that a current value which breaks logins cannot make the
+        // test of its correction fail.
         let own = session_options::options(config.major, LoginRole::Superuser);
         let LoginResult::Fails(why) = self.log_in_locally(database, &format!("{own} {}", tried.join(" "))).await else {
             return None;

@@ -13,17 +13,18 @@ use std::path::Path;
 
 /// Postgres' default for `scram_iterations`, and its only value before version 16.
 const ITERATIONS_DEFAULT: u32 = 4096;
-/// This many iterations take seconds. Any role can store its own verifier, and without a limit could keep the daemon busy for an hour.
+/// The most SCRAM iterations that pgstead computes, which takes seconds. Any role can store its own verifier, and without a limit could
+/// keep the daemon busy for an hour.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
-/// The text for `ALTER ROLE ... PASSWORD`, with the cluster's `scram_iterations`.
+/// Computes a password's SCRAM verifier for `ALTER ROLE ... PASSWORD`, with the cluster's `scram_iterations`.
 pub async fn verifier(config: &InstanceConfig, password: &Secret) -> Result<String, InstanceError> {
     let asked = config.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("scram_iterations"));
     let asked = asked.and_then(|(_, value)| value.trim().parse::<f64>().ok());
     let iterations = asked.map_or(ITERATIONS_DEFAULT, |asked| (asked as u32).clamp(1, ITERATIONS_MAX));
     let password = password.clone();
     let made = tokio::task::spawn_blocking(move || -> io::Result<String> {
-        // The kernel fills a buffer of up to 256 bytes in one call.
+        // One request for random bytes is enough for the salt, because the kernel always fills a buffer of up to 256 bytes completely.
         let mut salt = [0_u8; 16];
         getrandom(&mut salt[..], GetRandomFlags::empty())?;
         Ok(make(&password, &salt, iterations))

@@ -12,9 +12,10 @@ use std::path::Path;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
-/// A process needs this much beside its working memory: catalog caches, libraries, buffers.
+/// The memory that a Postgres process needs beside its working memory, for catalog caches, libraries and buffers.
 const OVERHEAD: u64 = 48 * MIB;
-/// Vacuum and logical decoding take this much whatever else runs. A lower limit would make them fail at each attempt.
+/// The settings for the memory that vacuum and logical decoding take, whatever else runs. A per-process memory limit below their values
+/// would make every attempt fail.
 const BACKGROUND_MEMORY: [&str; 3] = ["maintenance_work_mem", "autovacuum_work_mem", "logical_decoding_work_mem"];
 /// Processes without a memory limit: a failed allocation in one of them stops recovery or the whole server. The postmaster starts them
 /// before it accepts connections and never again, because `restart_after_crash` is off.
@@ -36,7 +37,8 @@ impl Instance {
         if !takes_connections(&self.config()).await {
             return Ok(false);
         }
-        // The postmaster's limit marks the work as done, so set it after the children's. The last pass finds sessions that began meanwhile.
+        // Limit the postmaster after its children, because pgstead takes the postmaster's memory limit as proof that all processes have it.
+        // Then limit the children again, for sessions that began meanwhile.
         self.limit_children(postmaster.pid, wanted).await?;
         self.set_data_limit(postmaster.pid, wanted).await?;
         self.limit_children(postmaster.pid, wanted).await?;
@@ -93,7 +95,7 @@ fn calc_limit(Bytes(memory): Bytes, settings: &BTreeMap<String, String>) -> u64 
 fn bytes_of(value: &str, unit: u64) -> Option<u64> {
     let units = [("kB", KIB), ("MB", MIB), ("GB", 1 << 30), ("TB", 1 << 40), ("B", 1), ("", unit)];
     let (number, unit) = units.into_iter().find_map(|(name, unit)| Some((value.trim().strip_suffix(name)?, unit)))?;
-    // A negative number, which means "as another setting", becomes 0.
+    // A negative value, which tells Postgres to use another setting instead, is parsed as 0 bytes.
     Some((number.trim().parse::<f64>().ok()? * unit as f64) as u64)
 }
 

@@ -42,7 +42,8 @@ impl Instance {
     pub(crate) async fn end_clients(&self, sql: &Sql) -> Result<(), InstanceError> {
         let begun = Tick::now();
         let terminate = format!("SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE {CLIENTS}");
-        // List the logins only once. Later logins are rejected by the new rules, and clients that keep retrying would never let this end.
+        // List the logins in progress only once. The new `pg_hba.conf` rejects later logins, and listing those too would never end while
+        // clients keep retrying.
         let mut logging_in = self.backends_logging_in(sql).await?;
         loop {
             // SIGTERM makes a backend exit whether or not its login has finished.
@@ -148,8 +149,8 @@ pub(crate) async fn end_senders(sql: &Sql, which: Senders<'_>) -> Result<(), Ins
         let rows = rows.into_iter().flatten().filter_map(|text| serde_json::from_str::<Row>(&text).ok());
         let unkept = rows.filter(|row| !row.dn.as_ref().is_some_and(|dn| names.contains(dn)));
         let unkept: Vec<Row> = unkept.filter(|row| !(row.consumes && matches!(which, Senders::Members))).collect();
-        // Senders that started after the first listing have the new configuration. They are terminated only with `AllBut`, and only if they
-        // are not consumers.
+        // WAL senders that started after the termination began already have the new configuration. They are terminated only in the mode
+        // `Senders::AllBut`, and only if they do not serve a consumer of a logical slot.
         let was_there = |row: &&Row| doomed.as_ref().is_none_or(|doomed| doomed.contains(&row.pid));
         let counts = |row: &&Row| was_there(row) || (keep.is_some() && !row.consumes);
         let found: BTreeSet<i32> = unkept.iter().filter(counts).map(|row| row.pid).collect();

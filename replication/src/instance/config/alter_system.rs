@@ -43,8 +43,8 @@ fn names_in(text: &str) -> BTreeSet<String> {
     text.lines().map(name).filter(|name| !name.is_empty()).collect()
 }
 
-/// True if these settings can change when a commit is acknowledged. No names means that any setting may have been set and
-/// reset. `synchronous_commit` counts because a postmaster that an earlier build started has no pinned settings.
+/// True if overriding the named settings can change when a commit is acknowledged. An empty list means that any setting may have been set
+/// and reset. `synchronous_commit` counts because older pgstead builds did not fix its value on the postmaster's command line.
 fn affect_commits(names: &BTreeSet<String>) -> bool {
     let affects = |name: &String| name == SYNC_NAMES || name == "synchronous_commit" || name.starts_with("include");
     names.is_empty() || names.iter().any(affects)
@@ -103,8 +103,8 @@ impl Instance {
         Ok(running.unwrap_or_default() == sync_standby_names::render(&self.wanted().sync_names))
     }
 
-    /// True if the sync set was overridden. It then counts as unknown to every WAL sender, so the caller loads it in full.
-    /// The caller holds `changing`.
+    /// True if the sync set was overridden outside pgstead, as by `ALTER SYSTEM`. It is then unknown which set each WAL sender uses, so the
+    /// caller must apply the whole set again. The caller must hold the lock `changing`.
     pub(crate) async fn begin_set_repair(&self, sql: &Sql) -> Result<bool, InstanceError> {
         self.remove_overrides(Server::Running).await?;
         if self.applied().sync_set().is_some() && !self.runs_wanted_set(sql).await? {

@@ -54,7 +54,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     // A backend crash must stop the postmaster. After an automatic restart, clients could read commits that no standby has acknowledged.
     set("restart_after_crash", "off");
 
-    // Use the value from the last start. A Postgres started without `logical` must not load the settings below that depend on it.
+    // Keep the `wal_level` of the last start. A Postgres started without `logical` must not reload settings that depend on that level.
     set("wal_level", if applied.logical { "logical" } else { "replica" });
     let keeps_slots = applied.keeps_logical_slots(config.major);
     // `pg_rewind` needs this or data checksums, which every cluster that pgstead creates also has.
@@ -76,7 +76,8 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     set("recovery_target_timeline", "latest");
     set("restore_command", "");
     set("archive_mode", "off");
-    // These short timeouts are for standbys. On a leader they would also apply to subscription workers, so Postgres' defaults stay there.
+    // Only standbys get short timeouts for WAL receivers. On a leader they would also apply to subscription workers, so Postgres' defaults
+    // stay there.
     if !applied.leads {
         // With the default of 5 s, a standby that has lost its upstream would delay every failover by that long before reconnecting. A
         // promotion is confirmed only when standbys stream, and their first attempts come before the new leader admits them.

@@ -44,8 +44,8 @@ impl Instance {
         .await
     }
 
-    /// Saves `wanted` in `applied.json` and writes the configuration files, without reloading Postgres. `forget_seen` is for a stopped
-    /// Postgres.
+    /// Saves the `wanted` configuration in `applied.json` and writes the configuration files, without reloading Postgres. Pass
+    /// `forget_seen` if Postgres is stopped, to forget which configuration was last verified to be in effect.
     pub(crate) async fn write_config(
         &self,
         wanted: DynamicConfig,
@@ -125,7 +125,7 @@ impl Instance {
             let waited = Tick::now().since(begun);
             NoConnection::Other(InstanceError::NotInEffect { what, waited })
         };
-        // Only the first attempt may report that Postgres is still starting. Later, a failed connection means that it has stopped.
+        // Only the first connection attempt may report that Postgres is still starting. If a later one fails, Postgres has stopped.
         let gone = |why: NoConnection| NoConnection::Other(why.into());
         let mut first = true;
         loop {
@@ -134,7 +134,8 @@ impl Instance {
             let asking = sql.value("read the configuration's generation", "SHOW pgstead.generation").await;
             let answer = asking.map_err(NoConnection::Other)?;
             if answer.as_deref().and_then(|text| text.parse::<u64>().ok()).is_some_and(|seen| seen >= generation) {
-                // These views parse the files on each query, so the kept connection will do.
+                // `pg_hba_file_rules` and `pg_ident_file_mappings` parse the files on each query, so a connection from before the reload
+                // can check them.
                 let mistakes = "SELECT string_agg(error, '; ') FROM (SELECT error FROM pg_hba_file_rules \
                                 UNION ALL SELECT error FROM pg_ident_file_mappings) AS rules WHERE error IS NOT NULL";
                 let found = self.query_kept("check the access rules for errors", mistakes).await.map_err(gone)?;
@@ -196,7 +197,8 @@ impl Instance {
     /// Reloads a running Postgres with the current settings and certificates of the [`InstanceConfig`](crate::InstanceConfig).
     pub async fn reload(&self) -> Result<(), InstanceError> {
         let _changing = self.changing.lock().await;
-        // An interrupted change must stay marked as unfinished. Only the step that verifies that change may clear the mark.
+        // If an earlier change of configuration was interrupted, this reload must leave it marked as unfinished. Only the step that
+        // verifies that change may clear the mark.
         let applied = self.applied();
         let settled = !applied.senders_pending && applied.seen.as_ref() == Some(&applied.wanted);
         let (_, generation) = self.load_config(self.wanted()).await?;

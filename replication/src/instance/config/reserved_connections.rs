@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 const MEMBER_CONNECTIONS: u64 = 4;
 /// The default and usual minimum of `superuser_reserved_connections`.
 const SUPERUSER_CONNECTIONS: u64 = 3;
-/// With a small `max_connections`, members get at most `max_connections` divided by this number.
+/// With a small `max_connections`, the connections reserved for members are at most `max_connections` divided by this number.
 const SHARE_DIVISOR: u64 = 5;
 
 /// The first major version with `reserved_connections`.
@@ -93,7 +93,8 @@ impl Instance {
             [role_names::SUPERUSER, role_names::OWN_SUPERUSER, role_names::REPLICATION_ROLE, role_names::REWIND_ROLE]
                 .map(|role| format!("'{role}'"))
                 .join(", ");
-        // `reserved_connections` counts all sessions. The per-database limit of version 15 leaves pgstead's own roles out.
+        // All sessions count against the limit that `reserved_connections` sets. Postgres 15 has a per-database limit instead, for which
+        // the sessions of pgstead's own roles are not counted.
         let counts = if self.config().major >= RESERVED_CONNECTIONS_SINCE {
             "true".to_string()
         } else {

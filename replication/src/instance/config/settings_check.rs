@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-/// The check takes about 40 ms. Preloaded libraries may make it slower.
+/// The time limit for checking settings with `postgres -C`. That takes about 40 ms, but preloaded libraries may make it slower.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(20);
 /// The time limit for `initdb`, which creates a control file for the check if the cluster has none yet.
 const INITDB_TIME_MAX: Duration = Duration::from_secs(120);

@@ -120,7 +120,8 @@ impl Sql {
             tokio::time::timeout(CONNECT_TIME_MAX, connect).await.map_err(|_| too_slow)??;
         // This task drives the connection, and ends when the client is dropped.
         tokio::spawn(async move {
-            // Awaiting the connection itself would log each warning of Postgres at level INFO, at every login.
+            // Poll for messages one by one. If the connection were simply awaited, the client library would log each warning of Postgres at
+            // level INFO, at every login.
             while let Some(Ok(message)) = std::future::poll_fn(|context| connection.poll_message(context)).await {
                 if let AsyncMessage::Notice(notice) = message {
                     tracing::debug!(%notice, "a notice from Postgres");

@@ -44,7 +44,7 @@ pub fn running_logins(config: &InstanceConfig) -> io::Result<Vec<ProcessId>> {
     Ok(children.filter(|stat| is_login(&title_of(stat.pid))).map(proc::Stat::id).collect())
 }
 
-/// Terminates the processes of `before` that are still logging in, and returns their number.
+/// Terminates the backends that were logging in at an earlier listing (`before`) and still are. Returns their number.
 pub fn end_stalled(config: &InstanceConfig, before: &[ProcessId]) -> io::Result<usize> {
     let stalled: Vec<ProcessId> = running_logins(config)?.into_iter().filter(|login| before.contains(login)).collect();
     for login in &stalled {

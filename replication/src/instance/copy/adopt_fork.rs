@@ -101,14 +101,15 @@ impl Instance {
                 files::read_json(&identity).map_err(InstanceError::file("read", &identity))?;
             return match found.map(|found| found.incarnation.member) {
                 Some(found) if found == of => mark_partial(&self.config(), SEED).await.map(|()| Seeded::Marked),
-                // The data is not the seed's. Accept it if it is this member's already; otherwise this returns the reason.
+                // The data directory does not come from the expected seed snapshot. Accept it if it already belongs to this member, and
+                // fail otherwise.
                 _ => self.present_data().await.map(|_| Seeded::Adopted),
             };
         }
         let marked: Option<String> =
             files::read_json(&config.marker()).map_err(InstanceError::file("read", &config.marker()))?;
         if marked.as_deref() != Some(SEED) {
-            // The marker is from another operation, such as an interrupted base backup.
+            // Another operation, such as an interrupted base backup, marked the data directory as unfinished, so discard it.
             return self.discard_partial().await.map(|_| Seeded::Discarded { why: None });
         }
         match self.adopt(of, None).await {
@@ -159,7 +160,7 @@ impl Instance {
                 None => None,
             };
             let kept = match &isolation.verifiers {
-                // The owner never ends up without a password.
+                // Never remove the password of the application database's owner, even if the replaced cluster had none for that role.
                 Some(present) if *role == isolation.owner => present.get(role).cloned().map(Some),
                 Some(present) => Some(present.get(role).cloned()),
                 None if *role == isolation.owner => None,

@@ -68,7 +68,7 @@ impl BackupSession<'_> {
         // Read the control file after all other files. On a standby, it holds the LSN up to which a restore must replay.
         let control = on_disk("read the control file of", &data_dir.clone(), move || read_control(&data_dir)).await?;
         let ended = end(&self.sql).await?;
-        // Check again, because a tablespace may have been created during the backup.
+        // Check again that all data is on the volume, because a tablespace may have been created during the backup.
         self.instance.check_self_contained().await?;
         let text = "SELECT greatest(timeline_id, min_recovery_end_timeline) FROM pg_control_checkpoint(), pg_control_recovery()";
         let last = self.sql.value("ask for the timeline", text).await?.and_then(|number| number.parse().ok());

@@ -79,7 +79,7 @@ impl Instance {
         }
         let mut ended = end(&sql).await?;
         ended.upto = ended.upto.max(received.unwrap_or_default());
-        // Check again, because a tablespace may have been created during the copy.
+        // Check again that all data is on the volume, because a tablespace may have been created during the copy.
         self.check_self_contained().await?;
         let (from, segment_bytes) = (config.data_dir.clone(), control.segment_bytes);
         let whose = config.beside_data("identity");

@@ -35,13 +35,14 @@ pub struct Divergence {
 /// How far a Postgres without an upstream must replay before it is stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReplayUntil {
-    /// Until it is consistent and accepts connections.
+    /// Replay WAL until the data is consistent and Postgres accepts connections.
     Consistent,
-    /// Until the end of the WAL on its disk.
+    /// Replay all WAL on the member's disk.
     EndOfWal,
 }
 
-/// Sets the instance's incarnation to the one that the data still belongs to, so that Postgres can start. Dropping it restores the new one.
+/// Temporarily configures the instance as the old incarnation that its data still belongs to, so that Postgres can start before a rewind.
+/// Dropping this value restores the new incarnation.
 struct RunAsOldIncarnation<'a> {
     instance: &'a Instance,
     wanted: Incarnation,

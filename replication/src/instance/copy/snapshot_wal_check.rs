@@ -26,19 +26,22 @@ struct History {
 }
 
 impl Instance {
-    /// Call this before the data is snapshotted. Returns `None` if there is no complete data directory.
+    /// Notes which WAL a snapshot of the data will need. Call it before taking that snapshot. `None` if there is no complete data
+    /// directory.
     pub async fn wal_needed(&self) -> Result<Option<WalNeeded>, InstanceError> {
         match self.data_seen(None).await {
             DataSeen::Present(_) => {}
             DataSeen::Absent | DataSeen::Partial => return Ok(None),
-            // Data may exist that cannot be read now, so return the error instead of `None`.
+            // The data directory is lost or not this member's. Data may exist that cannot be read now, so fail instead of reporting that no
+            // WAL is needed.
             DataSeen::Foreign { .. } | DataSeen::Lost { .. } => _ = self.present_data().await?,
         }
         let control = ControlData::read(&self.config()).await?;
         Ok(Some(WalNeeded { redo: control.redo, history: read_history(&self.config(), &control).await? }))
     }
 
-    /// Call this after the WAL is snapshotted. Removed segments never come back, so segments that exist now are also in the snapshot.
+    /// True if `pg_wal` still has the WAL that the snapshot of the data needs. Call it after taking the snapshot of the WAL volume. Removed
+    /// segments never come back, so segments that exist now are also in that snapshot.
     pub async fn still_has_wal(&self, needed: &WalNeeded) -> Result<bool, InstanceError> {
         let config = self.config();
         let pg_wal = config.pg_wal();
@@ -53,7 +56,7 @@ impl Instance {
         }
         let number = |name: &std::ffi::OsString| timelines::number_of_segment(name.to_str()?, control.segment_bytes);
         let there: BTreeSet<u64> = there.iter().filter_map(number).collect();
-        // Check every segment, because Postgres does not remove them in order.
+        // Check that every needed WAL segment exists, not only the oldest, because Postgres does not remove segments in order.
         Ok(has_all(&there, needed.redo, control.redo, control.segment_bytes))
     }
 }

@@ -50,7 +50,7 @@ pub async fn with_progress<T: Send + 'static>(
     made.map_err(io::Error::other).and_then(|made| made)
 }
 
-/// The copy would leave too little free space. Both numbers are bytes.
+/// The reason for not copying a directory: the copy would leave too little free space. The sizes are in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NoRoom {
     pub needed: u64,

@@ -77,8 +77,8 @@ pub struct Applied {
     pub wanted: DynamicConfig,
     /// The configuration that was last verified to be in effect. `None` if that is unknown.
     pub seen: Option<DynamicConfig>,
-    /// True if the sync set or the admitted incarnations have changed, and not every WAL sender is verified to use the change. It stays
-    /// true through other changes, even if `wanted` returns to the value of `seen`.
+    /// True if the sync set or the incarnations that may replicate have changed, and not every WAL sender is verified to use the change. It
+    /// stays true through other changes, even one back to the last verified configuration.
     #[serde(default)]
     pub senders_pending: bool,
     /// The minimum values of settings such as `max_connections`, from the control file at the last start. A standby cannot run with less.
@@ -100,7 +100,8 @@ pub struct Applied {
     /// True if this Postgres had been promoted when the configuration files were last written.
     #[serde(default)]
     pub leads: bool,
-    /// True if an override may have replaced the sync set in `seen`. The set is reported again only after it has been reloaded completely.
+    /// True if an override such as `ALTER SYSTEM` may have replaced the last verified sync set. The member reports a sync set again only
+    /// after the whole set has been reloaded.
     #[serde(default)]
     pub set_overridden: bool,
     /// The `ALTER SYSTEM` overrides that were removed. They stay here until the daemon has saved them in its own state.
@@ -132,7 +133,7 @@ impl SettingsAndTls {
 
 impl Applied {
     pub fn load(config: &InstanceConfig) -> Self {
-        // If the file is unreadable, assume the least safe state for a running Postgres, until a step has verified its own change.
+        // If `applied.json` is unreadable, assume the least safe configuration for a running Postgres, until a later change is verified.
         let loaded = files::read_json(&config.run_file("applied.json")).ok().flatten();
         loaded.unwrap_or(Self {
             generation: 0,
@@ -228,7 +229,7 @@ impl Applied {
             }
         });
     }
-    /// The client access to report. It is `Holding` only after that was verified.
+    /// Whether the member reports that it admits clients. It reports holding them back only once that is verified to be in effect.
     pub fn access(&self) -> ClientAccess {
         if self.settled() && self.wanted.access == ClientAccess::Holding {
             ClientAccess::Holding
@@ -274,7 +275,7 @@ impl Applied {
             .flat_map(|held| held.incarnations.iter().copied())
             .collect()
     }
-    /// False only if it is verified that no member may replicate from this one.
+    /// True if other members may be allowed to replicate from this member. False only once their exclusion is verified to be in effect.
     pub fn may_admit(&self) -> bool {
         self.wanted.admitted.is_some() || self.seen.as_ref().is_none_or(|seen| seen.admitted.is_some())
     }
@@ -415,7 +416,7 @@ mod tests {
         applied.want(both);
         applied.want(one.clone());
         assert_eq!(applied.sync_set(), None, "some senders may go by both");
-        // Holding clients in between does not verify the WAL senders.
+        // A verified change of client access does not show which sync set the WAL senders use, so the set must stay unknown.
         applied.want(DynamicConfig { access: ClientAccess::Holding, ..one.clone() });
         applied.note_access_seen();
         assert_eq!((applied.sync_set(), applied.access()), (None, ClientAccess::Holding));

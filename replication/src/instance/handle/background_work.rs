@@ -4,15 +4,15 @@ use crate::instance::InstanceError;
 use pgstead_types::{OperationId, Tick};
 use tokio::task::JoinHandle;
 
-/// The reason for running checkpoints. A request with another purpose abandons the wait for them.
+/// The reason for running checkpoints in the background. A request with another reason abandons the wait for those already running.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
-    /// To make sure that the checkpointer has loaded this generation of the configuration.
+    /// The checkpoints make sure that Postgres' checkpointer has loaded this generation of the configuration files.
     Generation(u64),
     Switchover(OperationId),
     /// The first checkpoint on the new timeline after a promotion.
     Promotion,
-    /// A direct call of `Instance::checkpoint`, which waits for the result.
+    /// The checkpoint was requested through `Instance::checkpoint`, whose caller waits until it has finished.
     Asked,
 }
 

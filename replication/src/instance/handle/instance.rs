@@ -53,7 +53,8 @@ impl Instance {
         let instance = Self {
             config: Mutex::new(Arc::new(config)),
             guard: tokio::sync::Mutex::new(None),
-            // Guard events are rare. A subscriber that falls this far behind gets an error and asks for the status instead.
+            // Guard events are rare, so a short queue is enough. A subscriber that overflows it gets an error and asks the guard for its
+            // status.
             events: broadcast::Sender::new(64),
             applied: Mutex::new(applied),
             changing: tokio::sync::Mutex::new(()),

@@ -18,8 +18,8 @@ use std::time::Duration;
 /// disk delays it.
 const RECEIVER_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Matches a process title such as `postgres: <cluster_name>: walreceiver streaming 0/3000148`. `cluster_name` is the incarnation, so it
-/// cannot contain this word.
+/// The word that identifies a WAL receiver in a process title such as `postgres: <cluster_name>: walreceiver streaming 0/3000148`.
+/// `cluster_name` is the incarnation, so it cannot contain this word.
 const RECEIVER: &str = "walreceiver";
 const SLOT_WORKER: &str = "slotsync worker";
 
@@ -164,7 +164,7 @@ async fn ended_within(fd: OwnedFd, time: Duration) -> Result<bool, InstanceError
         let time = Timespec::try_from(time).map_err(std::io::Error::other)?;
         match poll(&mut fds, Some(&time)) {
             Ok(ready) => Ok(ready > 0),
-            // The caller checks again whether the process exists.
+            // A signal interrupted the wait. Reporting an exit is safe, because the caller checks again whether the process exists.
             Err(rustix::io::Errno::INTR) => Ok(true),
             Err(error) => Err(error.into()),
         }

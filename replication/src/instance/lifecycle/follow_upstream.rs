@@ -15,8 +15,8 @@ impl Instance {
     pub async fn follow(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
         let follow = source.follow();
         let applied = self.applied();
-        // Also cut if this member admits standbys, for example after an abandoned promotion. They must be disconnected before the WAL of
-        // another leader arrives.
+        // Also cut all replication if other standbys may stream from this member, for example after an abandoned promotion. They must be
+        // disconnected before the WAL of another leader arrives.
         if applied.upstream().is_some_and(|upstream| upstream != source.of) || applied.may_admit() {
             self.cut_upstream().await?;
         }

@@ -20,7 +20,8 @@ impl Instance {
         let wanted = self.wanted();
         let streams =
             wanted.upstream.as_ref().is_some_and(|follow| follow.of.epoch == epoch && follow.of.relay.is_none());
-        // An empty set is always allowed, so that the admissions of an earlier time as relay can be removed.
+        // An empty set of cascaded standbys is allowed even without an upstream, so that a former relay can revoke their replication
+        // access.
         if !streams && !incarnations.is_empty() {
             return Err(InstanceError::NothingToRelay { epoch });
         }

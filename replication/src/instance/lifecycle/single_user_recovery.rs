@@ -24,7 +24,8 @@ impl Instance {
         {
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
             applied.floors.clone_from(floors);
-            // `max_prepared_transactions` must cover the existing prepared transactions. After `pg_resetwal`, the control file does not.
+            // Raise `max_prepared_transactions` to the number of existing prepared transactions. After `pg_resetwal`, the value in the
+            // control file is too low for them.
             let minimum = applied.floors.entry("max_prepared_transactions".to_string()).or_default();
             *minimum = (*minimum).max(prepared as u64);
         }

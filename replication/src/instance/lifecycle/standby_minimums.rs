@@ -7,7 +7,7 @@ use pgstead_types::settings::shared_with_standbys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
-/// The settings whose values in the spec are below those in `are`, each with the spec's value.
+/// Lists the settings such as `max_connections` that the spec sets lower than the given current values, each with the spec's value.
 fn lower(settings: &BTreeMap<String, String>, are: &BTreeMap<String, u64>) -> BTreeMap<&'static str, u64> {
     shared_with_standbys(settings).filter(|(name, asked)| are.get(*name).is_some_and(|is| asked < is)).collect()
 }
@@ -19,7 +19,8 @@ impl Instance {
         Ok(lower(&self.config().settings, &runs).into_keys().map(str::to_string).collect())
     }
 
-    /// True if a running standby has such a setting below its primary's current value. Postgres has then paused replay until a restart.
+    /// True if a running standby has a setting such as `max_connections` below its primary's current value. Postgres has then paused replay
+    /// until a restart.
     pub async fn is_below_primary_settings(&self) -> Result<bool, InstanceError> {
         let (floors, runs) = (self.control_data().await?.floors, self.runs_with().await?);
         Ok(floors.iter().any(|(name, floor)| runs.get(name).is_some_and(|runs| runs < floor)))

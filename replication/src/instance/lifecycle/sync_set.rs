@@ -57,12 +57,12 @@ impl Instance {
         let overridden = self.begin_set_repair(&sql).await?;
         let applied = self.applied();
         if applied.seen.as_ref() == Some(&dynamic) && applied.wanted == dynamic && !applied.senders_pending {
-            // Only the slots need repair, so no standby has to reconnect.
+            // The sync set is already in effect. Only the members' slots may need repair, so no standby has to reconnect.
             return self.settle_slots(&sql, applied.generation, &admitted.incarnations).await;
         }
         let under_way = self.checkpoints_for(Purpose::Generation(applied.generation)).await;
         let generation = if under_way && applied.wanted == dynamic && !overridden {
-            // An earlier call has loaded this configuration. Only its checkpoints remain.
+            // An earlier call has loaded this sync set, so only wait for the checkpoints that it started to put the set into effect.
             applied.generation
         } else {
             let (generation, newly_synchronous) = self.load_sync_set(&sql, sync_set, &admitted, dynamic).await?;

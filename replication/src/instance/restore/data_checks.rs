@@ -71,7 +71,8 @@ impl Instance {
             true => ("CREATE EXTENSION plpgsql\n", "DROP EXTENSION plpgsql\n"),
             false => ("", ""),
         };
-        // The server quotes the names. Before version 17, an index's function may need a search path; it runs as the table's owner.
+        // Postgres quotes the names in the generated statements. Before version 17, a function in an index expression may need a
+        // `search_path`. It runs as the table's owner, so use that role's path.
         let path = search_path_of(&self.config(), "relowner");
         let statement = format!(
             "{before}DO $$ DECLARE step text; BEGIN FOREACH step IN ARRAY \

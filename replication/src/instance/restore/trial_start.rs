@@ -13,7 +13,7 @@ use crate::run::RunError;
 use rustix::process::Signal;
 use std::time::Duration;
 
-/// The data was shut down cleanly, so only preloaded libraries can make a start slow.
+/// The time limit for a trial start of restored data. The data was shut down cleanly, so only preloaded libraries can make it slow.
 const START_TIME_MAX: Duration = Duration::from_mins(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -27,7 +27,7 @@ impl Instance {
         let (signal, owner) = (config.data_dir.join("standby.signal"), config.owner());
         on_disk("write", &signal.clone(), move || files::replace(&signal, b"", owner, Survives::PowerLoss)).await?;
         let conf = format!("config_file={}", conf_path(&self.config()).display());
-        // Without the socket, the member's probe cannot take this Postgres for the member's own.
+        // Start the trial Postgres without a Unix socket, so that the member's probe cannot mistake it for the member's regular Postgres.
         let args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf, "-c", "unix_socket_directories="];
         let run = config.programs().command(Program::Postgres, args.map(str::to_string));
         let mut postmaster = std::pin::pin!(run.deadline(START_TIME_MAX).output());
@@ -43,7 +43,7 @@ impl Instance {
                 why: extract_error_text(&log),
             });
         }
-        // Unlike SIGKILL, an immediate shutdown removes the shared memory.
+        // End the trial Postgres with an immediate shutdown, which unlike SIGKILL removes its shared memory.
         let stopping = |error| InstanceError::file("stop the Postgres of", &config.data_dir)(error);
         for process in proc::programs_on(&config.data_dir).map_err(stopping)? {
             process.id().signal(Signal::QUIT).map_err(stopping)?;

@@ -41,7 +41,8 @@ impl FirstPage {
 }
 
 impl Instance {
-    /// The segments from the one that contains `own` to the one that ends with `upto`, all on the timeline of `upto`.
+    /// Lists the WAL segments that this member needs to get from its own end of WAL (`own`) to `upto`, all on the timeline of `upto`. The
+    /// first is the segment that contains `own`.
     pub async fn segments_between(&self, own: Lsn, upto: Position) -> Result<Vec<Segment>, InstanceError> {
         let bytes = self.control_data().await?.segment_bytes;
         Ok(timelines::segment_numbers(own, upto.lsn, bytes)

@@ -33,7 +33,8 @@ pub const STATEMENTS: &str = "SELECT wait_event FROM pg_stat_activity WHERE back
 pub fn calc_end_of_wal(seen: &WalSeen) -> Option<Lsn> {
     let at_the_end = seen.startup_wait.as_deref().is_some_and(|wait| AT_THE_END.contains(&wait));
     match (seen.received, seen.replayed) {
-        // The receiver has flushed at least as far as replay. WAL arrives in order, so there is none beyond that position.
+        // If the WAL receiver has flushed at least as far as replay, its position is the end of the WAL on disk, because WAL arrives in
+        // order.
         (Some(received), Some(replayed)) if received >= replayed => Some(received),
         (Some(_) | None, Some(replayed)) if at_the_end => Some(replayed),
         (Some(_) | None, Some(_) | None) => None,

@@ -78,7 +78,8 @@ impl InstanceConfig {
     fn new_wal_directory(&self) -> io::Result<Option<PathBuf>> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(None) };
         self.remove_unused_wal()?;
-        // The name may be taken: a rewind keeps the previous incarnation's WAL directory, and a fork keeps its source's.
+        // A WAL directory named after this incarnation may exist, so a number is appended if needed. A rewind keeps the previous
+        // incarnation's WAL directory, and a fork keeps its source's.
         let plain = self.incarnation.to_string();
         let numbered = (2..).map(|number| format!("{plain}-{number}"));
         let mut paths = std::iter::once(plain.clone()).chain(numbered).map(|name| wal_dir.join(name));

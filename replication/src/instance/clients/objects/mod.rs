@@ -69,7 +69,8 @@ impl PasswordsSeen {
     }
 }
 
-/// Adds a statement that Postgres refused to `refused`, for the spec's author, so that the caller can continue. Returns any other error.
+/// If Postgres refused a statement, adds its message to `refused` for the spec's author and returns `Ok`, so that the remaining statements
+/// still run. Any other error is returned.
 fn note_refused(refused: &mut Vec<String>, what: &str, done: Result<(), InstanceError>) -> Result<(), InstanceError> {
     match done {
         Err(error) => match error.refusal() {
@@ -214,7 +215,7 @@ impl Instance {
         created: &mut Vec<String>,
     ) -> Result<(), InstanceError> {
         let sql = match session(self, Some(database)).await {
-            // For example, the database may not allow connections.
+            // Postgres may refuse the login, for example if the database allows no connections. Report that and skip its extensions.
             Err(error) if error.refusal().is_some() => {
                 return note_refused(refused, &format!("extensions in database {database}"), Err(error));
             }

@@ -21,7 +21,7 @@ const ROLES: &str = "SELECT coalesce(json_agg(one), '[]') FROM (SELECT rolname A
      WHERE member = pg_authid.oid) AS member_of \
     FROM pg_authid WHERE rolname !~ '^pg(_|stead_)' ORDER BY rolname) AS one";
 
-/// The column for the locale of other providers than libc is `daticulocale` before version 17.
+/// A query that lists the databases. Before Postgres 17, the column with the locale of a provider other than libc is `daticulocale`.
 const DATABASES: &str = "SELECT coalesce(json_agg(one), '[]') FROM (SELECT datname AS name, pg_get_userbyid(datdba) AS owner, \
     pg_database_size(oid) AS bytes, pg_encoding_to_char(encoding) AS encoding, \
     coalesce(to_jsonb(pg_database) ->> 'datlocale', to_jsonb(pg_database) ->> 'daticulocale', datcollate) AS locale, \
@@ -71,7 +71,7 @@ impl Instance {
             ObjectsAsked::UpdateExtension { name: extension, database } => {
                 let sql = session(self, Some(database)).await?;
                 let installed: Vec<ExtensionSeen> = ask(&sql, EXTENSIONS).await?;
-                // For a missing extension the statement still runs, so that the operator gets Postgres' error.
+                // Run `ALTER EXTENSION ... UPDATE` even if the extension is not installed, so that the operator gets Postgres' error.
                 let is_current = installed.iter().any(|one| one.name == *extension && one.newer.is_none());
                 run_if_needed(&sql, !is_current, &format!("ALTER EXTENSION {} UPDATE", name(extension))).await
             }

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// The time limit for one `pg_replication_slot_advance`, which decodes from the start of the slot's oldest open transaction. No other work
 /// waits for it.
 const ADVANCE_TIME_MAX: Duration = Duration::from_secs(60);
-/// After this time, one round stops advancing a slot, so that the other slots get their turn.
+/// How long a standby keeps advancing one copied logical slot before the other slots get their turn.
 const STEPS_TIME: Duration = Duration::from_secs(10);
 /// The most WAL that one call advances a slot by. An interrupted call loses all its progress.
 const STEP_BYTES: u64 = 128 << 20;
@@ -83,7 +83,8 @@ impl Instance {
         let there = noted_slots(&sql, config.major, &note).await?;
         let readiness = |slot: &Slot| {
             let before = note.copies.get(&slot.name).copied().unwrap_or_default();
-            // A slot without an original on the leader is either left over and kept, or is in use and will be dropped in the next round.
+            // A slot that the leader lacks counts as not ready for a failover. It is either kept from this member's time as leader, or is
+            // in use and will be dropped in the next round.
             let unknown = Readiness { left: before.left, ..Readiness::default() };
             let readiness =
                 leader.slot_of(slot).map_or(unknown, |original| calc_readiness(before, slot, original, &leader));

@@ -48,8 +48,8 @@ fn found(config: &InstanceConfig) -> io::Result<TrackedCopies> {
 }
 
 impl Instance {
-    /// Records that this member starts to follow `of`. It will replay that leader's removal of catalog rows, so no copy stays ready unless
-    /// `of` was its upstream already. Slots that users create on this standby later are not tracked.
+    /// Records that this member starts to follow the upstream `of`. It will replay that leader's removal of catalog rows, so its copies of
+    /// logical slots stop being ready for a failover unless the upstream is unchanged. Slots that users create on it later are not tracked.
     pub(crate) async fn note_follows(&self, of: Upstream) -> Result<(), InstanceError> {
         if !self.applied().copies_logical_slots(self.config().major) {
             return Ok(());
@@ -166,7 +166,8 @@ impl Instance {
         }
         let told = self.reload().await;
         if told.is_err() {
-            // It is unknown whether the reload took effect. Save that, so that this daemon or the next one repeats it.
+            // The reload that admits consumers may not have taken effect. Save them as still blocked, so that this daemon or a restarted
+            // one reloads again.
             let config = self.config();
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
             applied.consumers_wait = true;

@@ -15,9 +15,10 @@ use std::collections::BTreeMap;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TrackedCopies {
     pub life: Incarnation,
-    /// The upstream under which the copies were checked. Another leader may have vacuumed other rows.
+    /// The upstream that the standby followed when its slot copies were checked. Another leader may have vacuumed other catalog rows.
     pub of: Option<Upstream>,
-    /// Identifies the WAL sender that carried the standby's feedback. Between two senders, the leader may have retained no rows.
+    /// Identifies the leader's WAL sender that received this standby's `hot_standby_feedback`. If the sender changes, the leader may have
+    /// vacuumed catalog rows in between that the slot copies need.
     #[serde(default)]
     pub stream: Option<String>,
     pub copies: BTreeMap<String, Readiness>,
@@ -25,13 +26,13 @@ pub struct TrackedCopies {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Readiness {
-    /// True if a consumer could continue from this copy without missing changes, provided that the copy has reached `passes`.
+    /// True if a consumer could continue from this copy of a logical slot without missing changes, once the copy is at the LSN `passes`.
     pub ready: bool,
     /// True if the slot is left from this member's time as leader, and has not been matched with a slot of the current leader.
     #[serde(default)]
     pub left: bool,
-    /// The position from which the copy needs no catalog rows that may be vacuumed. It is 0 if none can be gone. Otherwise it is the
-    /// confirmed position of the leader's slot when the leader was first seen to retain rows for the copy.
+    /// The LSN from which a slot copy needs no catalog rows that the leader may have vacuumed. It is 0 if no needed row can be gone.
+    /// Otherwise it is the confirmed position of the leader's slot when the leader was first seen to retain rows for the copy.
     pub passes: Option<Lsn>,
     /// The position up to which this member has decoded the slot's WAL, which proves that it has that WAL.
     #[serde(default)]
@@ -223,7 +224,7 @@ mod tests {
         let next = read(late, &slot(199, 7), &slot(300, 12), Some(7));
         assert!(!next.ready);
         assert!(read(next, &slot(200, 7), &slot(300, 12), Some(7)).ready);
-        // The leader retained no rows for the standby in between, so the copy must pass a new position.
+        // For a while the leader retained no catalog rows for the standby, so the slot copy must reach a later LSN before it is ready.
         let away = read(next, &slot(199, 7), &slot(300, 12), None);
         assert!(!read(away, &slot(200, 7), &slot(300, 12), Some(7)).ready);
     }
@@ -234,7 +235,7 @@ mod tests {
         let ready = read(late, &slot(200, 7), &slot(300, 12), Some(7));
         assert!(ready.ready && ready.is_good_at(Lsn(200)) && !ready.is_good_at(Lsn(199)));
         assert!(!calc_readiness(ready, &slot(199, 7), &slot(300, 12), &leader(Some(7))).ready);
-        // If no catalog rows can be gone, the copy is complete at any position.
+        // If the leader cannot have vacuumed any catalog row that the slot copy needs, the copy is complete at any LSN.
         let whole = first(&slot(200, 7), &slot(300, 7), Some(7));
         assert!(whole.is_good_at(Lsn(100)));
         assert!(calc_readiness(whole, &slot(100, 7), &slot(300, 9), &leader(Some(7))).ready);
