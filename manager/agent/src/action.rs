@@ -93,7 +93,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// The name of the action's first step, as reports and the kill tests show it.
+    /// The name of the action's first step, as it appears in the node's reports and in the tests that kill the daemon during a step.
     pub fn step(&self) -> Step {
         match self {
             Action::CreateVolume => Step::CreateVolume,

@@ -10,7 +10,7 @@ use pgstead_types::{Finding, MemberId};
 /// Returns the next action for `member`, given the record and the member's current state. A member that matches the record gets none.
 pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) -> Next {
     let Some(member) = cluster.members.get(&member) else {
-        // The member has left the cluster. If the record has forgotten it too, its volume was dealt with before, and nothing is left to do.
+        // The member has left the cluster. If the record no longer lists it as departed either, its volume needs no further action.
         let departed = cluster.departed.get(&member);
         return departed.map_or_else(Next::wait, |left| {
             let released = left.released == Some(seen.session);

@@ -172,7 +172,7 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
                 format!("{} holds no lease yet: its clients are let in with it", context.member.name),
             )));
         }
-        // Clients stay out, but the checkpoint and the slots below are still handled.
+        // The leader keeps holding clients, but its node still goes on to handle checkpoints and replication slots.
         (true, ClientAccess::Holding) if brimming || context.cluster.aside.is_some() => {}
         (true, ClientAccess::Holding) => return Next::act(Action::OpenClients),
         (false, ClientAccess::Open) => return Next::act(Action::HoldClients { by: None }),
@@ -196,7 +196,7 @@ fn begins_as_fork(context: &MemberContext<'_>) -> bool {
     context.cluster.begins() && context.cluster.forked.is_some()
 }
 
-/// Returns whether the storage pool is full (writes are limited), and whether it is brimming (clients are held too).
+/// Returns whether the storage pool is full (writes are limited), and whether it has almost no space left (clients are held too).
 fn fullness(context: &MemberContext<'_>) -> (bool, bool) {
     let full = context.seen.troubles.iter().find_map(|trouble| match trouble {
         Trouble::PoolFull { brimming } => Some(*brimming),

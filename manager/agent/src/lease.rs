@@ -60,7 +60,7 @@ pub fn refusals_needed(cluster: &ClusterRecord, seen: &MemberReport) -> Option<R
     if !cluster.is_confirmed() || primary.epoch != Some(epoch) || seen.promised != epoch {
         return None;
     }
-    // The loaded sync set comes from a newer record, so this record does not say which members an election would ask.
+    // Postgres loaded its sync set from a newer record than the node sees now, so the node cannot tell which members an election would ask.
     if seen.set_by > Some(SetBy { epoch, revision: cluster.revision }) {
         return None;
     }
@@ -214,7 +214,7 @@ mod tests {
         stranger.revision -= 1;
         assert!(may_refuse(Some(&record), &streams_from_a(), &stranger).unwrap_err().contains("more members"));
         assert!(may_refuse(Some(&record), &leads(&[]), &asked).is_err());
-        // The leader's record is newer than the standby's, so the missing member has left the cluster.
+        // The leader's record is newer than the standby's, so a member that only the standby knows of has left the cluster.
         stranger.revision = record.revision + 1;
         assert_eq!(may_refuse(Some(&record), &streams_from_a(), &stranger), Ok(()));
     }

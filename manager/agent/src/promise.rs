@@ -33,7 +33,7 @@ pub(crate) fn next(context: &MemberContext<'_>, reason: EpochReason) -> Next {
         // The member must be rebuilt before it can promise, and there is no leader to copy from.
         return Next::wait();
     }
-    // True if this member led any configuration that the election must satisfy.
+    // Whether the member was the leader of any epoch that the election must still take into account.
     let was_leader = context.cluster.configs.iter().any(|config| config.leader.member == context.member.id);
     match &seen.postgres {
         PostgresSeen::Primary(_) if reason.is_planned() => Next::act(Action::StopCleanly { planned: Some(reason) }),

@@ -135,7 +135,8 @@ fn stream(context: &MemberContext<'_>, leader: MemberId, standby: &StandbySeen) 
     let relay = context.cluster.relay_of(context.member.id);
     let wanted = Upstream { leader, epoch: context.epoch(), relay };
     if standby.upstream == Some(wanted) {
-        // The record may name an upstream again that the node had begun to disconnect. The node finishes the interrupted step first.
+        // The node may have begun to disconnect from an upstream that the record now names again. It first finishes any such interrupted
+        // change of upstream.
         match standby.unfinished {
             Some(Unfinished::Cut) => return Next::act(Action::CutUpstream),
             Some(Unfinished::Follow) => return Next::act(Action::Follow { of: wanted }),

@@ -29,7 +29,7 @@ pub fn calc_wal_budget(space: Space, held: Bytes) -> Bytes {
     if fits { held } else { step_below(share) }
 }
 
-/// Rounds down to a step of the series 1, 1.5, 2, 3, 4, 6…, so that a new budget lies well inside the range in which it is kept.
+/// Rounds a WAL budget down to a power of two, or 1.5 times one. A small change of the free space then does not change a new budget again.
 fn step_below(bytes: Bytes) -> Bytes {
     let power = 1u64 << bytes.0.max(1).ilog2();
     let between = power + power / 2;

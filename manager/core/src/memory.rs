@@ -19,7 +19,7 @@ pub(crate) struct CascadeMemory {
 pub(crate) struct Pause {
     /// The time from which the member may be a relay or a cascaded standby again.
     pub(crate) until: Tick,
-    /// The number of consecutive pauses.
+    /// How many times in a row the member has been excluded from cascading replication.
     pub(crate) times: u32,
 }
 
@@ -111,7 +111,7 @@ pub struct Memory {
     pub(crate) started_again: Option<StartedAgain>,
     /// The revision at which the controller first saw the cluster being deleted. An older report may predate the creation of a volume.
     pub(crate) deleting: Option<u64>,
-    /// Set while commits wait for standbys.
+    /// The progress of the standbys' acknowledgements. It is tracked only while commits wait for them.
     pub(crate) commits: Option<WaitingCommits>,
     /// The operation that will remove a deleted cluster, and since when this controller has seen it deleted.
     pub(crate) deleted: Option<(OperationId, Tick)>,

@@ -220,7 +220,7 @@ impl<'a> Selection<'a> {
         )
     }
 
-    /// Counts how many of the first `held` occupied nodes are in the zone of `node`, and how many in its region.
+    /// Counts how many of the cluster's first `occupied` nodes are in the zone of `node`, and how many are in its region.
     fn count_neighbours(&self, occupied: usize, node: &NodeRecord) -> (usize, usize) {
         let in_region = self.occupied[..occupied].iter().filter(|other| other.region == node.region);
         let in_zone = in_region.clone().filter(|other| other.zone == node.zone);

@@ -55,7 +55,7 @@ pub(crate) fn electable_except(
                 // The leader committed without a standby, so no standby's promise would help.
                 absent.clear();
             }
-            // The loop ends with the oldest unsatisfied configuration, which is the one that has acknowledged commits.
+            // The error describes the oldest configuration that lacks promises, because that is the one that has acknowledged commits.
             missing =
                 Some(Missing { epoch: config.epoch, leader: config.leader, absent, more: needed - promised_count });
         }
@@ -68,8 +68,8 @@ pub(crate) fn electable_except(
     }
 }
 
-/// Whether a synchronous configuration's set has shrunk to empty. An election skips it unless it is the first, the confirmed one.
-/// A later one has admitted no clients and acknowledged nothing, and cannot be confirmed now that the next epoch is open.
+/// Whether a synchronous epoch's sync set has shrunk to empty. An election skips such an epoch unless it is the confirmed one.
+/// An unconfirmed epoch has admitted no clients and acknowledged nothing, and cannot be confirmed now that the next epoch is open.
 fn has_empty_sync_set(config: &EpochConfig) -> bool {
     config.sync_set.needed == 0 && !config.asynchronous
 }
@@ -166,7 +166,7 @@ mod tests {
         assert!(electable(&configs, &incarnations(&[1])).is_ok());
         assert!(electable(&configs, &incarnations(&[2])).is_ok(), "its own promise still speaks for everything before");
         assert_eq!(electable(&configs, &incarnations(&[3])).unwrap_err().unwrap().epoch, Epoch(1));
-        // Once confirmed, the same configuration is the first. Its leader may then have committed without a standby.
+        // Once the epoch with the empty sync set is confirmed, an election cannot skip it: its leader may have committed without a standby.
         assert!(electable(&configs[1..], &incarnations(&[1, 3])).is_err());
         assert_eq!(electable(&configs[1..], &incarnations(&[])).unwrap_err().unwrap().epoch, Epoch(2));
         // An election without any promise fails, even if every configuration is skipped.

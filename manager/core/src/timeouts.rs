@@ -50,7 +50,7 @@ pub struct Policy {
     /// After this many lost leaders within `lost_window`, the replacement of a leader that still runs is delayed.
     pub lost_max: usize,
     pub lost_window: Duration,
-    /// The minimum time between two such changes of leader.
+    /// The minimum time between changes of leader that replace a running leader, once `lost_max` leaders were lost within `lost_window`.
     pub brake: Duration,
     /// How long nodes may run primaries without an answer from a controller.
     pub lease: LeaseTimes,

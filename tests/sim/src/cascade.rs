@@ -25,7 +25,8 @@ pub fn places(record: &Record) -> BTreeMap<NodeId, Place> {
 }
 
 impl World {
-    /// Makes a relay admit exactly these standbys in its epoch. Step 0 writes the configuration, and the next step loads it.
+    /// Makes a simulated relay admit exactly the `admitted` standbys in its epoch. The action has two parts: the call with `step` 0 writes
+    /// the Postgres configuration, and the next call loads it.
     pub fn relay(
         &mut self,
         n: usize,

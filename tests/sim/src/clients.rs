@@ -20,7 +20,7 @@ pub struct Client {
 
 pub enum Turn {
     Write,
-    /// The client's wait for an answer about this row times out.
+    /// The simulated client stops waiting to learn whether the row with this number was committed.
     GiveUp(u64),
 }
 

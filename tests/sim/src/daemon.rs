@@ -326,7 +326,8 @@ impl World {
             daemon.last_sent = Some(report.clone());
             daemon.sequence += 1;
             report.sequence = daemon.sequence;
-            // The saved report gets the new sequence number, so that the next comparison ignores that number.
+            // The daemon's copy of its last report gets the new sequence number too, so that this number alone does not make the next
+            // report look changed.
             if let Some(last) = daemon.last_sent.as_mut() {
                 last.sequence = daemon.sequence;
             }

@@ -87,8 +87,6 @@ impl World {
         }
     }
 
-    // --- the controller
-
     fn begin_round(&mut self, n: usize) {
         let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) else {
             return;
@@ -132,8 +130,6 @@ impl World {
         }
         self.begin_round(n);
     }
-
-    // --- a leader's node
 
     /// Requests a new lease if one is due, and passes the current one to the guard. It is called with each heartbeat.
     pub(crate) fn renew_lease(&mut self, n: usize) {
@@ -199,7 +195,7 @@ impl World {
         let Some(run) = self.machines[n].run.as_ref() else { return };
         let (id, Some(end)) = (run.id, run.lease) else { return };
         if now < end {
-            // The lease was renewed or the clock has slowed down, so the timer is set again.
+            // The lease has not expired, because it was renewed or the node's clock has slowed down. The guard sets its timer again.
             let left = self.machines[n].clock.lasts(end.since(now)).max(Duration::from_millis(1));
             return self.after(left, Event::Postgres { node: n, run: id, what: PostgresEvent::LeaseOver });
         }
@@ -243,8 +239,6 @@ impl World {
             self.carry(n, other, Message::Refuse { asked, request });
         }
     }
-
-    // --- a member that is asked to refuse elections
 
     fn on_asked_to_refuse(&mut self, n: usize, asked: LeaseRequest, request: &RefusalRequest) {
         let record = self.record_of(n);

@@ -80,7 +80,8 @@ fn course(world: &mut World) -> Result<(), String> {
     for place in 0..count {
         let closes_connections = world.rng.chance(60);
         let lost = standbys[(first + place) % standbys.len()];
-        // The member is spared if it has become the leader, because it may then have the only copy of some commits.
+        // The simulation does not kill a standby's host if that member has become the leader, because it may then have the only copy of
+        // some commits.
         if world.leader() != Some(lost) {
             world.lose_host(lost, closes_connections);
         }

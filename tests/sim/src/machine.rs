@@ -210,7 +210,6 @@ pub struct Run {
     pub flushing: Option<usize>,
     /// The end of the lease that the guard enforces, on the node's own clock.
     pub lease: Option<Tick>,
-    // The state of a standby.
     /// The upstream that Postgres has loaded from its configuration.
     pub upstream: Option<Upstream>,
     /// The configuration that the node has written. It differs from `seen`, which the node has verified, if a step was interrupted.
@@ -229,7 +228,7 @@ pub struct Run {
     pub recovery_target: u32,
     /// The epoch in which this standby relays WAL to the `admitted` standbys.
     pub relaying: Option<Epoch>,
-    // The state of a primary, prepared before the promotion.
+    /// The epoch in which this Postgres serves as primary. Like the rest of a primary's state, it is set before the promotion.
     pub serving: Option<Epoch>,
     pub target_timeline: Option<u32>,
     pub sync: SyncNames,

@@ -175,7 +175,7 @@ pub fn course(world: &mut World) -> Result<(), String> {
             .into_iter()
             .for_each(|node| world.inflict(Fault::KillNode { node, closes_connections: false })),
         2 => [leader, other].into_iter().for_each(|node| world.inflict(Fault::Freeze(node))),
-        // The worst case: the two members are partitioned off together, and keep serving clients on their side.
+        // The worst case for a forced failover: the leader and a standby are cut off together, and keep serving clients on their side.
         _ => {
             for near in [leader, other] {
                 for far in (0..NODES).filter(|far| ![leader, other].contains(far)) {

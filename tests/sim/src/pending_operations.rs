@@ -56,8 +56,8 @@ const OPERATIONS: [Operation; 15] = [
     Operation::DeleteAndUndelete,
 ];
 
-/// The seeds go through the operations in rounds. In the first round both standbys are lost, in the second a new member is lost as
-/// well, and in the third only one standby is lost.
+/// Runs one seed, in which the operator starts an operation while hosts are lost. Consecutive seeds go through the operations in rounds:
+/// first both standbys are lost, then a new member is lost as well, and then only one standby is lost.
 pub fn run_pending_seed(seed: u64) -> RunResult {
     let mut rng = Rng::new(seed ^ 0x9E4D);
     let spec = ClusterSpec { replace_after: ReplaceAfter(Some(rng.ms(10_000, 20_000))), ..ClusterSpec::named("app") };

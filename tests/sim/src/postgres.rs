@@ -38,7 +38,8 @@ pub enum Message {
 
 /// The simulated `wal_retrieve_retry_interval`.
 const RETRY_MS: u64 = 50;
-/// One value for `wal_receiver_timeout` and `wal_sender_timeout`. It is longer than the real first and shorter than the real second.
+/// The simulated `wal_receiver_timeout` and `wal_sender_timeout`. It is longer than the real receiver's timeout, and shorter than the real
+/// sender's.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
@@ -272,8 +273,6 @@ impl World {
         }
     }
 
-    // --- standby
-
     /// The node writes the standby's new upstream to its configuration. Postgres has not loaded it yet.
     pub(crate) fn begin_to_follow(&mut self, n: usize, upstream: Upstream) {
         if let Some(run) = self.machines[n].run.as_mut() {
@@ -370,8 +369,6 @@ impl World {
         }
         self.flush(n);
     }
-
-    // --- primary
 
     /// Sends each connected standby the flushed WAL that it has not been sent yet.
     pub(crate) fn stream(&mut self, n: usize) {

@@ -136,7 +136,7 @@ impl Transport for NodeTransport {
             let twice = pass(from, to).await?;
             let peer = wire.lock().peers.get(&to).map(|(_, peer)| peer.clone()).ok_or_else(lost)?;
             if twice {
-                // The duplicate arrives later, and its answer is discarded.
+                // The second copy of a duplicated Raft message arrives later, and the answer to it is discarded.
                 let (again, peer, (late, _, _)) = (rpc.clone(), peer.clone(), wire.draw_message_fate());
                 drop(SimRuntime::spawn(async move {
                     SimRuntime::sleep(late).await;
@@ -231,7 +231,7 @@ impl Raft {
         self.last[n] = node.record();
         self.wire.lock().peers.remove(&node_id(n));
         self.media[n] = self.media[n].after_power_cut(Survives::SomeSectors(self.generations));
-        // The instance can no longer write or send. It is stopped only to free its memory.
+        // The killed node's Raft instance can no longer write or send. It is stopped only to free its memory.
         self.runtime.block_on(async move { drop(SimRuntime::spawn(async move { node.stop().await })) });
     }
     pub fn start(&mut self, n: usize) {

@@ -350,7 +350,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             let from = resolve_machine(world, member)?;
             world.move_member(from)
         }
-        // Runs the rest of the command as soon as a member is marked as leaving.
+        // This script command waits until a member is marked as leaving, and then runs the rest of its line.
         ["while", "a", "member", "leaves", rest @ ..] => {
             let end = world.now + Duration::from_secs(60);
             let leaving =
@@ -365,7 +365,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.inflict(Fault::ChangeCascade(cascade.ok_or("expected none or zone")?));
             Ok(())
         }
-        // Runs the rest of the command as soon as the record has a pending change of the sync set.
+        // This script command waits until the record has a pending change of the sync set, and then runs the rest of its line.
         ["while", "the", "set", "changes", rest @ ..] => {
             let end = world.now + Duration::from_secs(60);
             let changing = |world: &World| {
@@ -410,7 +410,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             let _ = world.force(member);
             Ok(())
         }
-        // Recovers the record from a survivor's copy, giving up these nodes.
+        // This script command recovers the record from a surviving node's copy, and gives up the nodes that it names.
         ["recover", "record", "lost", nodes @ ..] => {
             let lost = nodes.iter().map(|node| resolve_machine(world, node)).collect::<Result<Vec<_>, _>>()?;
             world.recover_record(&lost)

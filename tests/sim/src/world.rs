@@ -143,7 +143,8 @@ pub struct World {
     queue: BTreeMap<(Tick, u64), Event>,
     next: u64,
     pub rng: Rng,
-    /// A second random generator, for faults that were added later. They leave the draws of `rng` unchanged, so old seeds keep their runs.
+    /// A second random generator, for kinds of fault that were added to the simulation later. They do not draw from `rng`, so old seeds
+    /// still produce the same runs.
     pub later: Rng,
     pub raft: Raft,
     pub machines: Vec<Machine>,

@@ -14,7 +14,7 @@ fn hold(kind: &str, run: fn(u64) -> RunResult, seeds: impl Iterator<Item = u64>)
     assert!(failed.is_empty(), "{failed:#?}\nlook with: {look}");
 }
 
-/// Runs default seeds. The range is split over several tests, so that they run in parallel.
+/// Runs the default simulation for each of `seeds`. The seeds are split over several tests, so that they run in parallel.
 fn run(seeds: impl Iterator<Item = u64>) {
     hold("", run_seed, seeds);
 }
@@ -62,7 +62,8 @@ fn clusters_replace_members_that_are_lost_for_good() {
 
 #[test]
 fn no_pending_operation_keeps_lost_members_from_being_replaced() {
-    // Every operation with both standbys lost, and a third of them in each of the other two rounds.
+    // These seeds try every operation while both standbys are lost. They try a third of the operations while a new member is lost too, and
+    // a third while only one standby is lost.
     hold("--pending", run_pending_seed, (0..15).chain((17..45).step_by(3)));
 }
 
@@ -109,7 +110,7 @@ fn an_override_that_is_recorded_as_harmless_breaks_the_invariant() {
     for standby in (0..3).filter(|n| *n != leader) {
         world.inflict(Fault::CutPostgres(leader, standby));
     }
-    // The client's commit now waits, and the override releases it.
+    // The client's commit now waits for the disconnected standbys, until `ALTER SYSTEM` empties the sync set.
     world.run_for(Duration::from_millis(500)).unwrap();
     assert_eq!(world.override_sync_set(), Some(leader));
     let end = world.now + Duration::from_secs(5);

@@ -236,8 +236,6 @@ fn a_slot_that_a_member_lacks_is_made_after_clients_are_let_in() {
     assert_eq!(next(&PrimarySeen { access: ClientAccess::Open, ..lacking }), Some(Step::UpdateSyncSet));
 }
 
-// --- nothing to do
-
 #[test]
 fn a_settled_leader_and_a_settled_standby_do_nothing() {
     assert_eq!(decide(&record(), A, &seen(A, 2, PostgresSeen::Primary(primary_seen()))), Next::default());
@@ -261,8 +259,6 @@ fn a_leader_that_acknowledges_alone_lets_clients_in_only_under_a_lease() {
         assert_eq!(step(&record, &seen), Some(Step::OpenClients));
     }
 }
-
-// --- leading
 
 #[test]
 fn the_chosen_leader_is_promoted_only_after_its_promise_and_without_a_receiver() {
@@ -402,8 +398,6 @@ fn a_leader_on_a_full_pool_takes_no_writes_and_at_the_brim_no_clients() {
     assert_eq!(on(None, true, Open), Some(Step::LimitWrites));
 }
 
-// --- following
-
 #[test]
 fn a_standby_follows_the_leader_of_the_epoch_and_no_two_at_once() {
     assert_eq!(step(&record(), &seen(B, 2, standby(None, Some(at(3, 800))))), Some(Step::Follow));
@@ -448,7 +442,7 @@ fn a_leader_that_commits_alone_admits_no_standby_without_a_lease() {
     };
     assert_eq!(step(&record, &seen(None, &[])), None);
     assert_eq!(step(&record, &seen(Some(9000), &[])), Some(Step::UpdateSyncSet));
-    // Admitting fewer standbys needs no lease.
+    // A leader needs no lease to shorten the list of standbys that may stream from it.
     record.members.remove(&C);
     assert_eq!(step(&record, &seen(None, &[B, C])), Some(Step::UpdateSyncSet));
 }

@@ -68,7 +68,7 @@ pub(crate) fn rank(
     // A healthy member with the same position replaces an unfit winner, even if the unfit member's promise is needed.
     let equal = |answer: &&PromiseAnswer| answer.position == best.position && !is_unfit(&answer.incarnation);
     let fit = promises.values().find(equal).filter(|_| is_unfit(&best.incarnation)).unwrap_or(best);
-    // The preferred member wins only if it has as much WAL as the best candidate.
+    // A preferred member, such as a switchover's target, is elected only if it has as much WAL as the best candidate.
     let wanted = field
         .iter()
         .filter_map(|incarnation| promises.get(incarnation))

@@ -13,7 +13,7 @@ use pgstead_types::{Finding, MemberId, Tick};
 pub(crate) enum LeaderSeen<'a> {
     /// A fresh report shows the leader as the primary of this epoch.
     Runs(&'a PrimarySeen),
-    /// The evidence is not enough yet. The controller decides again at `until`.
+    /// There is not enough evidence yet to treat the leader as lost. The controller decides again at `until`.
     Unsure {
         until: Option<Tick>,
         finding: Finding,
@@ -112,7 +112,8 @@ pub(crate) fn leader_seen<'a>(
                 let finding = about(Finding::error("leader_hung", text));
                 return LeaderSeen::Lost { reason: EpochReason::PostgresHung, finding };
             }
-            // After the timeout, and with no standby in contact, only a new report can change this result. No timer is needed.
+            // Once the unresponsive leader's timeout has passed and no standby is in contact, only a new report can show that the leader is
+            // lost. The controller then needs no timer.
             let patience = (until > observed.now).then_some(until);
             let next = standbys.next.map(|left| observed.now + left).into_iter().chain(patience).min();
             LeaderSeen::Unsure { until: next, finding: about(Finding::warning("leader_unresponsive", text)) }
@@ -120,7 +121,8 @@ pub(crate) fn leader_seen<'a>(
     }
 }
 
-/// Whether the whole sync set has lost the leader while it has neighbours. Their contact is useless, because they do not acknowledge.
+/// Whether the whole sync set has lost contact with a leader that has neighbours (standbys in its own zone or region). Their contact does
+/// not help, because they acknowledge no commits.
 fn only_neighbours_are_connected(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -143,7 +145,8 @@ fn check_isolation<'a>(
     leader: MemberId,
     primary: &'a PrimarySeen,
 ) -> LeaderSeen<'a> {
-    // Before the confirmation, standbys may be disconnected for other reasons. `promotion` handles that case.
+    // Until the epoch is confirmed, disconnected standbys need not mean that the leader is isolated. The `promotion` module handles that
+    // case.
     if !cluster.is_confirmed() {
         return LeaderSeen::Runs(primary);
     }

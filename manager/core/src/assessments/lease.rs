@@ -47,7 +47,7 @@ pub(crate) fn leases(cluster: &ClusterRecord, observed: &Observed, policy: &Poli
             let node = cluster.members.get(&config.leader.member).map(|member| member.node);
             let until = memory.lease_until.get_or_insert_with(|| observed.lease_end(node, policy));
             if has_stopped_for_good(cluster, observed, config) {
-                // Remember that the old leader has stopped. Later reports of a starting Postgres must not undo this.
+                // The old leader has stopped, so its lease counts as ended from now on, even if later reports show its Postgres starting.
                 *until = observed.now.min(*until);
             }
             if observed.now < *until {
@@ -76,7 +76,7 @@ fn has_stopped_for_good(cluster: &ClusterRecord, observed: &Observed, config: &E
     lost || (ended && report.promised >= cluster.epoch)
 }
 
-/// Whether the promises of `here` could elect a leader in a new epoch, at the latest when all leases have expired.
+/// Whether the promises of the `reachable` members could elect a leader in a new epoch, at the latest when all leases have expired.
 pub(crate) fn could_elect(cluster: &ClusterRecord, reachable: &BTreeSet<Incarnation>) -> Result<(), Option<Missing>> {
     let all = cluster.configs.iter().filter(|config| config.asynchronous).map(|config| config.epoch).collect();
     electable_except(&cluster.configs, reachable, &all)
@@ -92,7 +92,8 @@ pub(crate) fn asynchronous_config(cluster: &ClusterRecord) -> Option<&EpochConfi
 pub(crate) fn shared_position(cluster: &ClusterRecord, position: Position) -> Position {
     let Some(config) = asynchronous_config(cluster) else { return position };
     let leader_wal = Position { timeline: config.timeline, lsn: Lsn(u64::MAX) };
-    // The leader was elected at this position. Its WAL may have ended inside a record, so its timeline may fork slightly earlier.
+    // The asynchronous leader's timeline may fork slightly before the position at which it was elected, because its WAL may have ended
+    // inside a record. WAL up to that position still counts as matching.
     let at_its_start = position.timeline == config.start.timeline && position.lsn <= config.start.lsn;
     if at_its_start || cluster.is_prefix(position, leader_wal) {
         return position;

@@ -43,7 +43,8 @@ pub(crate) fn has_lost_data(
     let current = cluster.members.get(&member)?.current();
     match &observed.fresh(cluster, member, policy)?.data {
         DataSeen::Lost { incarnation } if *incarnation == current => Some(current),
-        // The lost data may be a newer incarnation that the recovered record does not know. The recorded one is then gone too.
+        // After a recovery of the record, the member may report the loss of a newer incarnation than the record knows. The data of the
+        // recorded incarnation is then gone too.
         DataSeen::Lost { incarnation }
             if cluster.recovered.is_some()
                 && incarnation.member == current.member

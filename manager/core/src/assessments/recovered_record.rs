@@ -192,7 +192,8 @@ mod tests {
         let change = world.decide_and_apply().unwrap();
         assert_eq!(change, Some(ClusterChange::AdoptIncarnation { member: member("c"), incarnation: 3 }));
         assert_eq!(chosen(&mut world), Some(incarnation("a", 1)));
-        // With a lost, no leader is elected. The third incarnation of c cannot promise for commits that its first one acknowledged.
+        // Without old leader `a`, no leader is elected: the third incarnation of standby `c` may lack commits that its first one
+        // acknowledged.
         let world = recovered(three(), &["a"]).report("c", |report| holds(report, 3));
         let mut world = world;
         world.decide_and_apply().unwrap();
@@ -254,8 +255,8 @@ mod tests {
         assert_eq!((world.record.epoch, world.record.last_timeline), (Epoch(1001), Timeline(1002)));
         world.decide_and_apply().unwrap();
         assert_eq!(world.record.config().map(|config| config.timeline), Some(Timeline(1003)));
-        // c is unreachable during the forced failover and has an unknown third incarnation. Its new number is far higher, which retires
-        // that one too.
+        // Standby `c` is unreachable during the forced failover, and has a third incarnation that the record does not know. The failover
+        // gives `c` a far higher incarnation number, which retires the unknown incarnation too.
         let world = recovered(three(), &["b"]).gone("c").electing_forced("a");
         let mut world = answers(world, "a").later(std::time::Duration::from_secs(3));
         world.decide_and_apply().unwrap();

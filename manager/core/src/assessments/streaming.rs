@@ -6,8 +6,8 @@ use pgstead_types::record::{ClusterRecord, EpochConfig, MemberRecord};
 use pgstead_types::report::{PrimarySeen, StandbySeen, Upstream};
 use pgstead_types::{Bytes, Incarnation, Lsn, MemberId};
 
-/// Whether a member receives the current leader's WAL from its recorded upstream. The leader's report decides for a direct standby,
-/// and the member's own report for a cascaded one.
+/// Whether a member receives the current leader's WAL from its recorded upstream. This is read from the leader's report for a direct
+/// standby, and from the member's own report for a cascaded one.
 pub(crate) fn is_streaming(
     cluster: &ClusterRecord,
     observed: &Observed,

@@ -26,8 +26,6 @@ fn begins(plan: &Plan) -> Option<EpochReason> {
     }
 }
 
-// --- nothing to do
-
 #[test]
 fn a_settled_world_needs_nothing_however_often_it_is_asked() {
     let mut world = three();
@@ -41,8 +39,6 @@ fn the_same_question_has_the_same_answer() {
     let mut world = three().down("a", None);
     assert_eq!(world.decide(), world.decide());
 }
-
-// --- is the leader lost?
 
 #[test]
 fn the_guards_report_that_postgres_exited_needs_no_witness() {
@@ -87,7 +83,7 @@ fn a_leader_that_its_standbys_cannot_reach_is_replaced_after_a_while() {
 
 #[test]
 fn an_isolated_leader_stays_if_no_other_member_can_be_elected() {
-    // The recorded sync set is empty while Postgres is to count B and C. Only the leader's own promise can elect a successor.
+    // The recorded sync set is empty, and a change to standbys b and c is pending. Only the leader's own promise can elect a successor.
     let mut world = three().disconnected("b").disconnected("c").recorded(|record| {
         record.configs[0].sync_set = SyncSet::default();
         record.configs[0].target = Some(SetChange { set: set(&["b", "c"], 1), revision: record.revision });
@@ -123,15 +119,11 @@ fn one_connected_standby_keeps_the_leader() {
     assert_eq!(begins(&world.decide()), None);
 }
 
-// --- electing
-
 #[test]
 fn no_epoch_is_opened_if_its_election_cannot_succeed() {
     assert_eq!(begins(&three().gone("a").disconnected("b").gone("c").decide()), None);
     assert!(three().gone("a").disconnected("b").gone("c").findings().contains(&"promise_missing".to_string()));
 }
-
-// --- chosen and promoted
 
 fn b_chosen() -> World {
     three().gone("a").promised("b", 2, at(2, END)).promised("c", 2, at(2, END)).chosen("b", set(&["c"], 1))
@@ -253,7 +245,7 @@ fn a_leader_that_its_standbys_cannot_reach_is_replaced_before_it_is_confirmed_to
     let mut world = back();
     assert_eq!((begins(&world.decide()), world.findings()), (None, vec!["awaiting_confirmation".to_string()]));
     assert_eq!(begins(&world.later(seconds(6)).decide()), Some(EpochReason::CutFromStandbys));
-    // Without a, an election could only choose b again, so none begins.
+    // While old leader `a` is gone, an election could only choose the isolated leader `b` again, so the controller opens none.
     let mut world = b_cut_off();
     world.decide();
     assert_eq!(begins(&world.later(seconds(6)).decide()), None);
@@ -328,8 +320,6 @@ fn broken_and_unreachable_members_of_a_set_are_counted_together() {
     );
 }
 
-// --- a confirmed epoch: standbys join and are rebuilt
-
 #[test]
 fn a_member_that_has_caught_up_counts_from_then_on() {
     let mut world = three().recorded(|record| record.configs[0].sync_set = set(&["b"], 1));
@@ -349,7 +339,8 @@ fn a_diverged_member_outside_the_set_is_rebuilt() {
 
 #[test]
 fn a_member_leaves_the_set_before_it_is_rebuilt() {
-    // The member leaves the sync set in place if another standby streams. Otherwise it takes a new epoch.
+    // A standby that has lost its data leaves the sync set within the current epoch if another standby streams. Otherwise the controller
+    // opens a new epoch.
     let leaves = ClusterChange::SetSyncSet { epoch: Epoch(1), set: set(&["b"], 1) };
     assert_eq!(three().lost_data("c").decide().change, Some(leaves));
     assert_eq!(begins(&two().lost_data("b").decide()), Some(EpochReason::SyncSetChange));
@@ -366,8 +357,6 @@ fn two_senders_of_one_name_are_a_finding() {
     let doubled = three().with_primary(|primary| primary.senders.push(primary.senders[0].clone()));
     assert_eq!({ doubled }.findings(), ["doubled_sender"]);
 }
-
-// --- receiving reports
 
 #[test]
 fn a_report_with_an_old_sequence_number_or_session_is_dropped() {

@@ -201,7 +201,7 @@ pub(super) struct ZoneRule<'a> {
 }
 
 impl<'a> ZoneRule<'a> {
-    /// `still` is the number of nodes to be chosen after this one.
+    /// Builds the zone rule for the choice of one node. `still` is the number of nodes that placement must choose afterwards.
     pub(super) fn new(
         spec: &'a ClusterSpec,
         occupied: &[&'a NodeRecord],
@@ -230,7 +230,8 @@ pub(super) fn why_refused(
     request: PlacementRequest<'_>,
     found: usize,
 ) -> PlacementError {
-    // The version is also unset if other rules excluded every node. Postgres is to blame only if it excluded them all.
+    // Placement also finds no version of Postgres if other rules excluded every node. The error names Postgres only if every node was
+    // excluded for lacking it.
     let lacks = |node: &Judged| matches!(node.against, Some(Against::NoPostgres { .. }));
     if judgement.major.is_none() && judgement.nodes.iter().all(lacks) {
         return PlacementError::NoPostgres;

@@ -5,10 +5,11 @@ use pgstead_types::placement::{Load, Terms};
 use std::time::Duration;
 
 const FULL: u64 = 1000;
-/// Round trips up to this get the full latency score. Within a region they vary with the hosts' load and mean nothing.
-/// Between regions they are ten times as long.
+/// The longest round trip that gives a node the full latency score. Round trips within a region vary with the hosts' load, so their
+/// differences mean nothing. Between regions they are ten times as long.
 const NEAR: Duration = Duration::from_millis(5);
-/// Free space is rounded down to this many thousandths, because smaller differences change from one measurement to the next.
+/// A pool's free share is rounded down to a multiple of this many thousandths, because smaller differences change from one measurement to
+/// the next.
 const STEP: u64 = 50;
 /// The free-space score of a storage pool that has not been measured yet.
 const UNKNOWN_FREE: u64 = 500;

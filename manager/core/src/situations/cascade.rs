@@ -307,8 +307,8 @@ impl<'a> View<'a> {
         self.cascadable.contains(&member.id)
     }
 
-    /// Whether the sync set keeps `k + 1` standbys without `spared`. If `member` is in the set now, these must all be streaming,
-    /// and the record must have been unchanged for a while.
+    /// Whether the sync set keeps `k + 1` standbys if those in `spared` leave it to stream from a relay. If `member` is in the set now, the
+    /// remaining standbys must all be streaming, and the record must have been unchanged for a while.
     fn can_spare(&self, spared: &BTreeSet<Incarnation>, member: &MemberRecord) -> bool {
         if self.asynchronous {
             return true;

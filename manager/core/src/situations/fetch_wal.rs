@@ -54,7 +54,8 @@ pub(crate) fn awaited(
     if chosen.is_some_and(does_without) || is_away || observed.now >= until {
         return None;
     }
-    // The last report decides, even if it is not fresh. A node that has not reported yet is expected to do so soon.
+    // The fetching member's last report, even an old one, shows whether the WAL fetch is over. A node that has not reported yet is expected
+    // to do so soon.
     let over = observed.last(cluster, fetch.to.member).is_some_and(|report| {
         let answered = report.answer.is_some_and(|answer| answer.epoch == cluster.epoch);
         report.incarnation() != Some(fetch.to) || (report.fetched == Some(cluster.epoch) && answered)

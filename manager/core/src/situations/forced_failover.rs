@@ -109,7 +109,7 @@ fn refusals(
         let text = "enough members are here for an election that loses nothing; let it happen, or use a switchover";
         refuse("unforced_possible", format!("{text}{}", zone_survival::survive_advice(cluster)));
     }
-    // A recovered record may have lost the cluster's history, so an empty history proves nothing there.
+    // A recovered record may have lost the cluster's history, so there an empty history does not prove that the cluster never had a leader.
     if cluster.history.is_empty() && cluster.recovering().is_none() {
         refuse("never_led", "this cluster has never had a leader, so there is no data to save; delete it".into());
     }

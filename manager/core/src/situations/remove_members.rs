@@ -148,7 +148,8 @@ pub(crate) fn release(
         if leaves_volume(departed, report) {
             return None;
         }
-        // The permission is given only if the node can use it at once. After a delay, the other copies might no longer be healthy.
+        // The controller permits the removal of a departed member's data only if the node can remove it at once. After a delay, the other
+        // copies might no longer be healthy.
         let is_down = matches!(report.postgres, PostgresSeen::Down { .. });
         let is_known = !matches!(report.data, DataSeen::Foreign { .. });
         if !is_down || !is_known || !report.volume_present || cluster.holds_abandoned_data(report) {
@@ -258,7 +259,8 @@ impl<'a> Members<'a> {
         (
             self.is_reachable(member),
             !self.unfit.contains(&member.id),
-            // A member with data that was given up rather stays. That data remains on its node, and is easier to find on a member.
+            // The controller prefers to keep a member with data that a forced failover gave up. That data remains on the node either way,
+            // and is easier to find on a member.
             self.may_hold_given_up(member),
             streaming::is_streaming(self.cluster, self.observed, self.policy, self.primary, member),
             counts,
@@ -310,7 +312,8 @@ fn waits_for(view: &Members<'_>, config: &EpochConfig, member: &MemberRecord) ->
     if config.target.is_some() || config.sync_set.members.iter().any(|incarnation| incarnation.member == member.id) {
         return Some("it counts in the sync set until enough others do and Postgres goes by that".into());
     }
-    // A cluster of one is neither synchronous nor asynchronous, so there is no switch to wait for.
+    // Removing a member waits for a pending switch between synchronous and asynchronous commits, unless the spec asks for one member. Such
+    // a cluster is neither.
     if cluster.spec.members > 1 && config.asynchronous != cluster.spec.is_asynchronous() {
         return Some("the number of synchronous standbys is being changed first".into());
     }

@@ -129,8 +129,8 @@ pub(crate) fn plan(
 /// Whether the spec lowers a setting that standbys must match, such as `max_connections`. `None` until the leader's node has reported.
 fn lowers(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> Option<bool> {
     let Some(unproven) = &cluster.unproven else { return Some(false) };
-    // The leader's report decides. The record has only the values from before all changes, and members may have restarted with others
-    // since.
+    // Only the leader's report shows whether it runs with higher settings than the spec's. The record has just the settings from before all
+    // pending changes, and members may have restarted with other values since.
     let seen = settings::seen(cluster, observed, policy, unproven, cluster.members.get(&leader)?)?;
     Some(!seen.higher.is_empty())
 }

@@ -19,7 +19,7 @@ pub enum RollbackStep {
     Change { cluster: ClusterId, revision: u64, change: ClusterChange },
     /// Exchange the two clusters, if the new one is still at `revision` and the old one at `of_revision`.
     Take { cluster: ClusterId, revision: u64, of_revision: u64 },
-    /// Wait. The finding gives the reason.
+    /// The rollback cannot proceed yet. The finding gives the reason.
     Wait(Finding),
 }
 

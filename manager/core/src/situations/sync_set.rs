@@ -46,7 +46,8 @@ pub(crate) fn plan(
         memory.set.interrupted();
         return plan;
     };
-    // The leader must have both reported and loaded the set under a revision that contains the change. It then follows no older record.
+    // A change of the sync set counts as applied when the leader has both reported and loaded the set under a revision that contains the
+    // change. The leader then follows no older record.
     let is_applied = |change: &SetChange| {
         let by = SetBy { epoch: cluster.epoch, revision: change.revision };
         let report = observed.fresh(cluster, leader, policy);

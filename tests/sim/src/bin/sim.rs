@@ -19,17 +19,17 @@ struct Wanted {
     verbose: bool,
     /// Stop at the first seed that fails.
     until_failed: bool,
-    /// Selects the runs in which the number of members changes.
+    /// Simulate clusters whose number of members changes.
     moving: bool,
-    /// Selects the runs in which hosts are lost for good.
+    /// Simulate clusters that lose hosts for good.
     lost: bool,
-    /// Selects the runs in which operations are started while hosts are lost.
+    /// Simulate an operator who starts operations while hosts are lost.
     pending: bool,
-    /// Selects the runs that change `max_connections`, which standbys must match.
+    /// Simulate changes of `max_connections`, a setting that must be at least as high on a standby as on its primary.
     settings: bool,
-    /// Selects the runs in which zones and regions are lost.
+    /// Simulate the loss of whole zones and regions.
     regions: bool,
-    /// Selects the runs in which `ALTER SYSTEM` empties the sync set.
+    /// Simulate an `ALTER SYSTEM` that empties the leader's `synchronous_standby_names`.
     overrides: bool,
 }
 

@@ -279,7 +279,7 @@ impl World {
                 let step = Step::ALL[self.rng.below(Step::ALL.len() as u64) as usize];
                 let power = self.rng.chance(30);
                 self.at(self.now, Event::Fault(Fault::KillInStep { step, power }));
-                // Another fault makes the agents take steps, so that the chosen step may occur.
+                // The daemon is killed only if its agent takes the chosen step, so a second fault gives the agents work to do.
                 match self.rng.below(4) {
                     0 => self.at(span.at, Event::Fault(Fault::KillPostmaster(member))),
                     1 => self.at(span.at, Event::Fault(Fault::Switchover(standby))),
@@ -340,7 +340,7 @@ impl World {
             }
             Draw::SlowDisk => {
                 self.both(span, Fault::SlowDisk(node), Fault::NormalDisk(node));
-                // In half of these cases, a standby lags on a slow disk when the leader dies.
+                // Half of the slow-disk faults also slow down a standby's disk, and kill the leader while that standby lags.
                 if self.rng.chance(50) && self.members > 1 {
                     self.both(span, Fault::SlowDisk(standby), Fault::NormalDisk(standby));
                     let within = self.rng.below(lasts.as_millis() as u64);
@@ -441,7 +441,7 @@ impl World {
                     1 => self.both(span, Fault::BadReports, Fault::GoodReports),
                     _ => {}
                 }
-                // The daemon that applies the change may die meanwhile, and may return with an older record.
+                // A daemon may die while it applies a change of the spec, and may return with an older record.
                 if self.rng.chance(50) {
                     let (soon, back) = (self.rng.ms(1, 300), self.rng.ms(100, 5000));
                     let node = if self.rng.chance(50) { leader } else { self.rng.below(self.members as u64) as usize };

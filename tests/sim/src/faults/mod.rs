@@ -551,7 +551,8 @@ impl World {
     pub(crate) fn resend_stalled(&mut self) {
         for (from, to, connection, message) in std::mem::take(&mut self.stalled) {
             if self.reaches(from, to) && !self.cut_postgres.contains(&(from, to)) {
-                // The message is delivered now, so that it arrives before later messages of the same connection.
+                // A message that a network cut held back is delivered without delay, so that it arrives before later messages of the same
+                // connection.
                 self.at(self.now, Event::Wire { from, to, connection, message });
             } else {
                 self.stalled.push((from, to, connection, message));

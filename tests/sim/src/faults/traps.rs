@@ -14,7 +14,7 @@ pub struct Traps {
     pub step: Option<(Step, bool)>,
     /// The next node that answers a promise loses power.
     pub promise: bool,
-    /// The promise trap has already skipped one member that had no unsynced WAL.
+    /// The fault that cuts a node's power after its promise has already skipped one member, which had no unsynced WAL to lose.
     pub skipped_once: bool,
 }
 

@@ -9,7 +9,7 @@ use pgstead_types::Epoch;
 #[derive(Default)]
 pub struct Window {
     pub leader: usize,
-    /// The rows that were acknowledged in this window. They count as given up until the override is recorded.
+    /// The rows that were acknowledged after `ALTER SYSTEM` emptied the sync set. They count as given up until that override is recorded.
     pub rows: Vec<u64>,
 }
 
@@ -21,7 +21,8 @@ pub fn acknowledging_unnoticed(world: &mut World, epoch: Option<Epoch>, row: u64
     true
 }
 
-/// Closes the window if the override was recorded in time, and checks the number of copies. It is called after each change of the record.
+/// Stops excusing the loss of rows once the override of the sync set was recorded in time, and checks the number of copies of acknowledged
+/// rows. It is called after each change of the record.
 pub fn check(world: &mut World) -> Result<(), String> {
     let Some(cluster) = world.cluster().filter(|cluster| !cluster.overrides.is_empty()) else { return Ok(()) };
     let is_known = |window: &Window| {

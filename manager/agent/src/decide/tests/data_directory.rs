@@ -154,7 +154,7 @@ fn data_that_was_given_up_is_kept_and_the_member_gets_a_full_copy() {
     raised.members.get_mut(&B).unwrap().incarnation = 2;
     raised.forced.push(gave_up(B));
     assert_eq!(step(&raised, &seen(B, 2, down_cleanly())), Some(Step::Clone));
-    // The second incarnation was not given up, so it may be rewound.
+    // The forced failover gave up only the member's first incarnation, so the data of its second one may be rewound.
     raised.members.get_mut(&B).unwrap().incarnation = 3;
     let mut second = seen(B, 2, down_cleanly());
     if let DataSeen::Present(identity) = &mut second.data {
@@ -193,7 +193,7 @@ fn data_that_was_given_up_outlives_its_membership() {
     assert_eq!(step(&record, &beside), None);
     let foreign = MemberReport { data: DataSeen::Foreign { why: "another's".into() }, ..seen(B, 2, DOWN) };
     assert_eq!((step(&record, &foreign), codes(&record, &foreign)), (None, vec!["foreign_data".to_string()]));
-    // The volume also stays during an election, when the remaining members are not known to have all commits.
+    // A departed member's volume is also kept during an election, when the remaining members are not known to have all commits.
     let reason = EpochReason::RecordBehind;
     let open = Leadership::Electing { reason, preferred: None };
     assert_eq!(step(&ClusterRecord { leadership: open, ..record.clone() }, &seen(B, 2, DOWN)), None);

@@ -92,7 +92,7 @@ fn after_a_leader_with_an_empty_set_the_candidates_count_at_once() {
         let config = world.record.configs[1].clone();
         (config.sync_set, config.degraded)
     };
-    // b lacks the last commits, but it has promised and can acknowledge the next ones.
+    // Standby b lacks the last commits, but joins the new sync set: it has promised, and can acknowledge the next commits.
     assert_eq!(set_of(alone(true).promised("b", 2, at(2, END - 50))), (set(&["b"], 1), true));
     assert_eq!(set_of(alone(false).promised("b", 2, at(2, END - 50))), (set(&["b"], 1), false));
     // No standby is reachable, so the sync set stays empty.

@@ -226,7 +226,8 @@ fn a_full_disk_on_every_member_changes_no_leader() {
 fn the_corrupted_are_never_elected_where_others_are_enough() {
     let electing = || three().electing(EpochReason::NodeLost, None).gone("a");
     let longest = at(2, END + 50);
-    // Both promises are needed, so the corrupt member's longer WAL may hold acknowledged commits. No leader is elected without it.
+    // The election needs the promises of both standbys, so the corrupt one's longer WAL may hold acknowledged commits. No leader is elected
+    // without that WAL.
     let mut world = electing().promised("b", 2, longest).with_trouble("b", corrupted()).promised("c", 2, at(2, END));
     let change = world.decide_and_apply().expect("the record takes it");
     assert!(matches!(change, Some(ClusterChange::FetchLog { .. })), "{change:?}");
@@ -236,7 +237,7 @@ fn the_corrupted_are_never_elected_where_others_are_enough() {
     // With equal positions, the healthy member is chosen.
     let mut world = electing().promised("b", 2, longest).promised("c", 2, longest).with_trouble("c", corrupted());
     assert_eq!(chosen(&world.decide()), Some(member("b")));
-    // With the old leader's own promise, the corrupt member's promise is not needed.
+    // Once the old leader has promised, the election does not need the corrupt standby's promise.
     let mut world = three().electing(EpochReason::DataCorruption, None).with_trouble("b", corrupted());
     world = world.promised("a", 2, at(2, END)).promised("b", 2, at(2, END)).promised("c", 2, at(2, END));
     assert_ne!(chosen(&world.decide()), Some(member("b")));
@@ -289,7 +290,7 @@ fn a_hung_leader_without_a_successor_causes_no_busy_loop() {
 
 #[test]
 fn an_idle_receivers_silence_is_no_witness() {
-    // An idle WAL receiver is silent for up to 950 ms here, and the report that says so is 500 ms old.
+    // In this test an idle WAL receiver is silent for up to 950 ms, and its node's last report is another 500 ms old.
     let mut world = two_idle().silent("b", Duration::from_millis(500)).gone("a");
     assert_eq!(world.decide().change, None);
     assert_eq!(world.findings(), ["daemon_unreachable"]);

@@ -38,10 +38,10 @@ fn a_silent_leader_is_replaced_when_its_lease_is_over_and_not_before() {
     let mut world = silent_leader();
     let plan = world.decide();
     assert_eq!((plan.settled(), plan.findings[0].code.as_str()), (true, "lease_runs"));
-    // The lease of 10 s and its margin of 2 s began 3 s ago.
+    // The old leader's lease lasts 10 s plus a margin of 2 s and began 3 s ago, so the election waits for another 9 s.
     let over = Tick::from_millis(100_000 + 9_000);
     assert_eq!(plan.wake_at, Some(over));
-    // A grant after the epoch was seen open is not valid for the old leader, and does not extend the wait.
+    // A lease granted after the controller saw the new epoch is not valid for the old leader, and does not delay the election.
     let mut world = world.granted("a", Duration::ZERO);
     world.observed.now = Tick::from_millis(over.as_millis() - 1);
     for seen in world.observed.nodes.values_mut() {

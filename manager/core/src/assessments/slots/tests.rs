@@ -165,7 +165,7 @@ fn a_restart_waits_for_slot_lists_that_include_a_slot_created_just_before() {
         world.report("b", |report| report.slots = copies.clone()).report("c", |report| report.slots = copies)
     };
     let hands_over = |change| matches!(change, Some(ClusterChange::RestartLeader { .. }));
-    // The restart waits if the leader's or the standby's list of slots predates it.
+    // A rolling restart waits while the leader's or the standby's reported list of slots is older than the restart.
     assert_eq!(restarted(slots(&[], false, now - 1), slots(&[], true, now)).decide().change, None);
     assert_eq!(restarted(slots(&["made"], false, now), slots(&[], true, now - 1)).decide().change, None);
     assert!(hands_over(restarted(slots(&["made"], false, now), slots(&["made"], true, now)).decide().change));

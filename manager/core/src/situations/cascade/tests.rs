@@ -221,7 +221,8 @@ fn while_the_leader_may_commit_a_cascade_stays_and_a_returned_standby_is_no_witn
     let plan = world.decide();
     assert_eq!((plan.change, plan.wake_at), (None, Some(end)));
     assert_eq!(world.findings(), ["no_witness"]);
-    // The stream also stays after the lease if d refuses elections, because the leader may continue on that refusal.
+    // If cascaded standby d refuses elections, it keeps its relay even after the leader's lease has expired, because that refusal may let
+    // the leader continue.
     let over = end.since(world.observed.now);
     let refusing = pgstead_types::report::RefusalSeen { epoch: Epoch(1), remaining_ms: 5000 };
     let mut asked = three().gone("a").gone("b").report("d", |report| report.refusing = Some(refusing)).later(over);

@@ -45,7 +45,7 @@ fn the_healthy_candidate_that_lacks_least_fetches_and_leads() {
     let mut world = lost().recorded(|record| record.configs[0].sync_set.members = set(&["b"], 1).members);
     let change = world.decide_and_apply().expect("the record takes it");
     assert_eq!(change, Some(ClusterChange::FetchLog { fetch: order("b", "c") }));
-    // C still reports its old answer, which no longer counts.
+    // Standby C still reports the position that it promised before it was told to fetch WAL. The election ignores that promise.
     assert_eq!(world.findings(), ["log_fetching"]);
     let mut further = world.recorded(|record| record.configs[0].sync_set.members = set(&["c"], 1).members);
     assert_eq!(further.findings(), ["log_fetching"], "though it would be enough");

@@ -61,11 +61,11 @@ fn the_least_useful_member_leaves_and_otherwise_the_highest_number() {
     assert_eq!(asked(3).decide().change, marks("d"));
     assert_eq!(asked(3).gone("b").decide().change, marks("b"));
     assert_eq!(asked(3).report("c", full).decide().change, marks("c"));
-    // A member with data that was given up rather stays, because the operator may still want that data.
+    // The controller prefers to keep a member with data that a forced failover gave up, because the operator may still want that data.
     let keeps = |report: &mut MemberReport| _ = report.kept.insert(1);
     assert_eq!(asked(3).report("d", keeps).decide().change, marks("c"));
     assert_eq!(asked(3).report("b", keeps).gone("b").decide().change, marks("b"));
-    // No member is marked while it is in doubt whether a node is reachable.
+    // No member is marked as leaving while it is in doubt whether a node is reachable.
     let mut unsure = asked(3);
     let at = unsure.observed.now;
     unsure.observed.nodes.values_mut().nth(1).unwrap().connection = Connection::Closed { at };
@@ -234,7 +234,7 @@ fn a_departed_members_data_is_released_only_while_healthy_members_have_all_commi
     };
     let releases = Some(ClusterChange::ReleaseData { member: member("d"), session: 1, snapshots: Vec::new() });
     assert_eq!(departed().decide().change, releases);
-    // Each run of the daemon needs its own permission, because an older one may be out of date.
+    // A restarted daemon needs a new permission to remove a departed member's data, because the earlier one may be out of date.
     let said =
         |to: u64| departed().recorded(move |record| record.departed.get_mut(&member("d")).unwrap().released = Some(to));
     assert_eq!((said(7).decide().change, said(1).decide().change), (releases.clone(), None));
@@ -409,7 +409,7 @@ fn a_lost_member_leaves_instead_of_the_marked_one() {
     back.decide();
     let mut back = back.returned("b").later(shrink_after);
     assert_eq!(back.decide().change, None);
-    // The mark does not move if the leaving member is unhealthy too.
+    // A lost standby does not leave instead of the member that is marked as leaving, if that member is unhealthy too.
     let mut both = world().gone("b").report("c", full);
     both.decide();
     assert_eq!(both.later(shrink_after).decide().change, None);

@@ -113,7 +113,8 @@ fn a_change_is_settled_only_when_all_senders_use_it_and_enough_standbys_have_the
 
 #[test]
 fn a_report_that_was_made_by_an_older_record_settles_nothing() {
-    // The set went from {b} to {b, c} and back to {b}. This report is about the first {b}, so c may still count, or count again soon.
+    // The sync set went from {b} to {b, c} and back to {b}. The leader's report is about the first {b}, so standby c may still acknowledge
+    // commits, or do so again soon.
     let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).lost_data("c");
     let mut world = loaded(changing(world, set(&["b", "c"], 1), set(&["b"], 1)), set(&["b"], 1));
     let settled = ClusterChange::SettleSyncSet { epoch: Epoch(1), set: set(&["b"], 1) };
@@ -134,7 +135,7 @@ fn the_lsn_for_settling_comes_from_a_report_of_this_very_change() {
     let mut world = two(changing(world, set(&["b", "c"], 1), set(&["b", "c"], 2)));
     world = loaded(world, set(&["b", "c"], 2));
     assert_eq!(world.decide().change, None, "c lacks what b alone may have acknowledged");
-    // The change is replaced by another and then requested again. Reports about the first request do not count.
+    // A change of the sync set is replaced by another and then requested again. Reports about the first request do not settle it.
     world = world.recorded(|record| record.configs[0].target.as_mut().unwrap().revision += 2);
     world = world.report("a", by_the_next_record).with_primary(|primary| {
         primary.senders.iter_mut().for_each(|sender| sender.flushed = Some(primary.flushed));
@@ -206,7 +207,7 @@ fn the_wait_before_degrading_must_be_observed_without_a_gap() {
     assert_eq!(world.decide().change, None);
     world = world.later(short);
     assert_eq!(world.decide().change, set_to(&[], 0));
-    // The controller itself has stalled, which also restarts the wait.
+    // After a stall of the controller itself, the wait before the sync set degrades also starts again.
     let mut world = waiting();
     world.decide();
     world = world.later(2 * short);
