@@ -102,7 +102,7 @@ async fn raft(
 
 #[derive(serde::Deserialize)]
 struct ReportQuery {
-    /// The node asks for a lease in the response.
+    /// Whether the reporting node asks for a lease in the response to its report.
     #[serde(default)]
     lease: bool,
 }

@@ -98,7 +98,7 @@ pub fn make_request() -> Result<(String, Secret), PkiError> {
     Ok((request.pem()?, Secret::new(key.serialize_pem())))
 }
 
-/// Signs a node's request with names of the signer's choice.
+/// Signs a node's certificate signing request. The certificate names `node` and `host`, whatever names the request contains.
 pub fn sign_node(ca: &Pair, request_pem: &str, node: NodeId, host: &str) -> Result<String, PkiError> {
     let mut request = CertificateSigningRequestParams::from_pem(request_pem)?;
     let mut params = named("node")?;

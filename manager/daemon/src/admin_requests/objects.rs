@@ -94,7 +94,7 @@ impl NodeBackend {
         password: Option<Secret>,
     ) -> Result<ObjectsAnswer, Rejected> {
         let mut answer = ObjectsAnswer::Done { changed: false };
-        // While some host runs an older build, the request keeps its old meaning and does not alter an existing role.
+        // While some host runs an older build, a request to create a role behaves as in that build: it does not alter an existing role.
         if self.check_known(SAFEGUARDS, "").is_ok() {
             answer = self.ask_leader(held, ObjectsAsked::AlterRole { name: name.clone(), role }).await?;
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// How long a request waits for reports from more nodes, if too few are reachable for the placement.
 const NODES_TIMEOUT: Duration = Duration::from_secs(5);
-/// The polling interval for a report that the node has already sent.
+/// How often the controller's view is polled for a report that a node has already sent.
 const REPORT_AGAIN: Duration = Duration::from_millis(5);
 
 impl NodeBackend {
@@ -85,7 +85,7 @@ impl NodeBackend {
         Err(Rejected::Conflict { why })
     }
 
-    /// PendingRollbacks the members that a cluster needs to reach the spec's count. Each gets its own node and the lowest unused number.
+    /// Places the members that a cluster needs to reach the spec's count. Each gets its own node and the lowest unused number.
     pub(crate) async fn placed_more(
         &self,
         cluster: ClusterId,

@@ -133,7 +133,7 @@ impl NodeBackend {
                         Command::TakePlace { at: WallTime::now(), cluster, revision, of_revision }
                     }
                 };
-                // Decide again soon, whatever the outcome of the proposal.
+                // Check the rollback again soon, whatever the outcome of the proposed change to the record.
                 wait = CHECK_INTERVAL_SHORT;
                 if let Err(why) = self.propose(proposed).await {
                     tracing::warn!(%cluster, ?why, "a cluster cannot replace another one yet");

@@ -29,7 +29,7 @@ impl NodeBackend {
         let libraries = &SoftwareUsed::of_new(spec).libraries - &SoftwareUsed::of_new(&cluster.spec).libraries;
         let used = SoftwareUsed { libraries, ..SoftwareUsed::default() };
         let view = self.controller.view().ok_or(Rejected::NotController)?;
-        // The leader's answer is current, while a host's list may be 30 s old.
+        // Check only the standbys' lists of installed software, which may be 30 s old. The leader's host is asked directly.
         let standbys = cluster.members.values().filter(|member| Some(member.id) != cluster.leadership.leader());
         for member in standbys {
             let host = view.observed.nodes.get(&member.node).and_then(|seen| seen.report.software.as_ref());
@@ -129,7 +129,7 @@ impl NodeBackend {
             let name = name.to_ascii_lowercase();
             match &answer.of_libraries {
                 _ if !name.contains('.') => answer.at_start.contains(&name),
-                // An unknown name may belong to a library that the restart loads.
+                // A setting that the running Postgres does not know may belong to a library that the restart loads.
                 Some(known) => known.get(&name).copied().unwrap_or(loads_others),
                 None => true,
             }

@@ -20,7 +20,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// How long a build may make no progress. It covers the checkpoints before a backup. The cluster lacks a standby meanwhile.
+/// How long a standby's restore from a repository may make no progress. The time covers the checkpoints before a backup. The cluster lacks
+/// a standby meanwhile.
 const STALL_TIME: Duration = Duration::from_mins(5);
 /// A member that needs data again within this time is copied from the leader, because its slot may have been lost during a slow restore.
 const PAUSE: Duration = Duration::from_hours(6);

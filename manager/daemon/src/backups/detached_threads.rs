@@ -8,8 +8,8 @@ use pgstead_types::record::RepositoryRecord;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time limits for a few small requests. A bucket gets longer, because its own, more useful errors take up to 20 s with retries.
-/// Both stay below the 30 s that nodes wait for each other.
+/// The time limits for a few small requests to a repository. A bucket gets longer than a directory, because its own, more useful errors
+/// take up to 20 s with retries. Both limits stay below the 30 s that nodes wait for each other.
 const DIRECTORY_TIME_MAX: Duration = Duration::from_secs(15);
 const BUCKET_TIME_MAX: Duration = Duration::from_secs(25);
 
@@ -54,7 +54,7 @@ pub async fn stoppable<T: Send + 'static>(
     blocking(move || work(&shared)).await
 }
 
-/// Runs `work`, and fails if its byte count does not change during one interval.
+/// Runs `work`, and fails if the count of bytes in `progress` does not change for a whole `interval`.
 pub async fn unless_stalled<T>(
     progress: &Progress,
     interval: Duration,

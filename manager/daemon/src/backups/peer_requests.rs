@@ -44,7 +44,7 @@ pub enum Call {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CopyAsked {
-    /// The job's id, which is new for each attempt.
+    /// The id of the job that copies the files. Each attempt has a new id.
     pub id: BackupId,
     pub cluster: ClusterId,
     pub source: Incarnation,
@@ -57,12 +57,12 @@ pub struct CopyAsked {
 /// A request to a member's node to send the WAL that both the repository and the leader lack.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FillAsked {
-    /// The job's id, which is new for each attempt.
+    /// The id of the job that sends the missing WAL. Each attempt has a new id.
     pub id: BackupId,
     pub cluster: ClusterId,
     pub member: MemberId,
     pub repository: RepositoryRecord,
-    /// The leader's timeline. The next two fields are the oldest and the newest LSN of the leader's WAL.
+    /// The leader's timeline. `leader_oldest` and `flushed` are the oldest and the newest LSN of the leader's WAL.
     pub timeline: Timeline,
     pub leader_oldest: Lsn,
     pub flushed: Lsn,

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a restore waits for its note to be recorded. It outlasts an election of the controller. A controller of version 0.2.0 never
-/// records a note, so each note then takes this long.
+/// How long a restore waits for the controller to record a note about it, such as a switch to an older backup. The time outlasts an
+/// election of the controller. A controller of version 0.2.0 records no such notes, so each then takes this long.
 const NOTE_TIME_MAX: Duration = Duration::from_secs(60);
 
 enum Stage {
@@ -39,7 +39,7 @@ impl ReportedRestore<'_> {
         self.0.0.send_modify(|all| drop(all.insert(self.1, stage)));
     }
 
-    /// Reports the note to the controller. Returns whether it was recorded.
+    /// Reports a note about the restore to the controller, and waits for it to appear in the record. Returns whether it did.
     async fn note(&self, nodes: &Nodes, note: BackupNote) -> bool {
         tracing::warn!(cluster = %self.1, "{note}");
         self.set(Stage::Noting(note.clone()));
@@ -152,7 +152,8 @@ async fn fall_back(
     let Some(Error::NeedsOlderBackup { why, older }) = error.downcast_ref().filter(|_| !from.drill) else {
         return Err(error);
     };
-    // Record the switch first: after a restart, `can_replay_again` must check the WAL of the backup that is in the data directory.
+    // Record the switch to the older backup before making it: after a restart, `can_replay_again` must check the WAL of the backup that is
+    // in the data directory.
     if !reported.note(nodes, BackupNote::OlderBackup { why: why.clone(), older: *older }).await {
         return Err(error);
     }

@@ -62,7 +62,8 @@ async fn ensure_backup(keeper: &Keeper, interval: Duration) -> anyhow::Result<Du
     // Send WAL before listing, because a gap is visible only when the repository has WAL after it.
     let flushed = keeper.flush().await;
     let mut catalog = keeper.look().await?;
-    // An older build may have sent the WAL record that creates this tablespace without marking it. Search the WAL for the record.
+    // The leader has a tablespace. An older build may have sent the WAL record that creates it without marking that in the repository, so
+    // search the repository's WAL for the record.
     if flushed.is_ok() && keeper.summary.borrow().tablespace.is_some() && catalog.current().is_some() {
         let archive = keeper.archive().await?;
         let marked = stoppable(&Arc::default(), move |progress| find_tablespaces(&archive, &catalog, progress)).await?;
@@ -102,7 +103,7 @@ async fn apply_retention(keeper: &Keeper) -> anyhow::Result<()> {
         if may_delete {
             expire(&archive, &cluster.spec.backups, cluster.spec.recovery_window, now, progress)?;
         }
-        // Only warn: an access key that was sufficient for version 0.2.0 may lack permission to write this object.
+        // Only warn if `FORMAT.copy` cannot be written: an access key that was sufficient for version 0.2.0 may lack the permission.
         if let Err(error) = archive.ensure_format_copy() {
             tracing::warn!(cluster = %archive.cluster, %error, "cannot write FORMAT.copy into the repository");
         }

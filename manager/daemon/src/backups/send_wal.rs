@@ -11,7 +11,8 @@ use pgstead_types::{Bytes, Lsn, Tick, WallTime};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often WAL is sent. Of the promised five seconds until WAL is stored, this leaves two for the store. Less would cost more requests.
+/// How often WAL is sent. pgstead promises that WAL is in the repository within five seconds, which leaves two for storing it. A shorter
+/// interval would cost more requests.
 const SEND_EVERY: Duration = Duration::from_secs(3);
 /// How often a timestamp is stored in the repository to say that no WAL is outstanding.
 const STAMP_EVERY: Duration = Duration::from_secs(60);
@@ -60,7 +61,8 @@ async fn watch_tablespaces(keeper: &Keeper) {
     });
 }
 
-/// Opens the WAL sender, after other members have filled any gap. `gap_since` is when they began to fail while the repository answered.
+/// Opens the sender of WAL to the repository, after other members have filled any gap in the repository's WAL. `gap_since` is when their
+/// attempts began to fail although the repository answered.
 async fn open_without_gap(
     keeper: &Keeper,
     cluster_name: String,
@@ -73,7 +75,7 @@ async fn open_without_gap(
     if !has_gap {
         return Ok(opened);
     }
-    // No member's slot advances meanwhile, because this keeper has not reported any WAL as sent.
+    // No member's slot advances while the gap is being filled, because this leader has not reported any WAL as sent.
     match fill_wal_gap::ask_members(keeper, opened.sender.sent().lsn, flushed, &mut since).await {
         Ok(true) => open(keeper, cluster_name).await,
         Ok(false) => Ok(opened),
@@ -111,7 +113,7 @@ async fn send_all(
     gap_since: &mut Option<Tick>,
 ) -> anyhow::Result<Open> {
     let at = WallTime::now().into();
-    // Retry the query: its timeout is short, because it shares a connection with the member's health probe.
+    // Retry the query for the flushed LSN: its timeout is short, because it shares a connection with the member's health probe.
     let patience = ConstantBuilder::new().with_delay(Duration::from_millis(200)).with_max_times(20);
     let ask = || keeper.instance.flushed_as_primary(keeper.promotion.timeline);
     let flushed = ask.retry(patience).when(|error| matches!(error, InstanceError::SqlTooSlow { .. })).await?;
@@ -157,7 +159,7 @@ fn note_step(keeper: &Keeper, sender: &Sender, skipped: Bytes) {
         let broken_until = if skipped > Bytes(0) { wal.sent } else { sender.last_tablespace().unwrap_or_default() };
         if broken_until > wal.skipped {
             wal.skipped = broken_until;
-            // Only a new backup makes later moments restorable.
+            // Some WAL cannot be restored, so wake the backup schedule. Only a new backup makes later moments restorable.
             keeper.list_now.notify_one();
         }
     });

@@ -38,7 +38,8 @@ pub struct WalState {
     pub sent: Lsn,
     /// The end of the last WAL that cannot be restored: it was removed before it could be sent, or it creates a tablespace.
     pub skipped: Lsn,
-    /// The last round that sent all flushed WAL. `stamped` is the last such round that also stored its time in the repository.
+    /// The last round of WAL sending that sent all flushed WAL. `stamped` is the last such round that also stored its time in the
+    /// repository.
     pub complete: Option<Round>,
     pub stamped: Option<Round>,
     /// The start time and the error of the last round of sending, if that round failed.
@@ -50,7 +51,7 @@ pub struct Round {
     pub begun: Tick,
     /// The repository has every commit that was acknowledged before this time.
     pub at: Moment,
-    /// No commit up to `end` is later than this time.
+    /// No commit in the WAL up to the position `end` is later than this time.
     pub read_at: Moment,
     pub end: Position,
 }

@@ -28,7 +28,7 @@ impl SpecCopy {
         *self = Self { tried: Some(cluster.spec.clone()), has_failed: stored.is_err() };
     }
 
-    /// If the last attempt failed, makes the next call of `ensure` try again.
+    /// If the last attempt to store the spec in the repository failed, makes the next call of `ensure` try again.
     pub fn allow_retry(&mut self) {
         self.tried.take_if(|_| self.has_failed);
     }

@@ -31,7 +31,8 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
     }
 }
 
-/// The hosts that the cluster's certificate lacks. A removed host stays in the certificate: that is harmless, and a renewal is not.
+/// The hosts that the cluster's certificate lacks. A removed host stays in the certificate: the extra name is harmless, whereas a renewal
+/// of the certificate is not.
 fn missing(record: &Record, cluster: &ClusterRecord) -> BTreeSet<String> {
     server_hosts(record).difference(&cluster.secrets.server_hosts).cloned().collect()
 }

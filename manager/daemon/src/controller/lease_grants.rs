@@ -34,7 +34,8 @@ pub struct Granting {
 }
 
 impl Granting {
-    /// Also returns the channel that receives each finished round. At most one round runs at a time.
+    /// Creates an empty queue of lease requests, and the channel that receives the result of each round in which the Raft quorum confirms
+    /// the controller. At most one round runs at a time.
     pub fn new() -> (Self, mpsc::UnboundedReceiver<Round>) {
         let (ended, rounds) = mpsc::unbounded_channel();
         (Self { waiting: Vec::new(), running: false, ended }, rounds)

@@ -17,7 +17,8 @@ use tokio::sync::{mpsc, watch};
 
 /// The time limit for the test connection to the Raft leader's port. A running host refuses it much sooner, after one round trip.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long a voter waits for each voter before it to win the election: one round of votes with its disk writes. Two round trips are added.
+/// After the Raft leader's death, voters start elections in turn. Each turn lasts this long, for one round of votes with its disk writes,
+/// plus two round trips.
 const TURN: Duration = Duration::from_millis(200);
 /// How long after a refused connection a new controller still assumes that the node's daemon is down.
 const FRESH: Duration = Duration::from_secs(2);

@@ -104,7 +104,7 @@ impl GatewayFeed {
                         () = crate::stop_signal::stopped(&mut stop) => return,
                         why = self.feed(stream) => tracing::warn!(why, "the gateway's connection ended"),
                     }
-                    // The gateway may have been killed. If it is alive, it reconnects within this time.
+                    // The gateway may have been killed. If it is alive, it reconnects to the daemon within half a second.
                     connect_timeout = Duration::from_millis(500);
                 }
                 Ok(Err(error)) => tracing::warn!(%error, "cannot accept the gateway's connection"),

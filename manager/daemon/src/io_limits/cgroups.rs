@@ -13,9 +13,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Write limits need both controllers. Without `memory`, the kernel cannot attribute the writeback of a page to a cgroup.
+/// The cgroup controllers that write limits need. Without `memory`, the kernel cannot attribute the writeback of a page to a cgroup.
 const CONTROLLERS: [&str; 2] = ["io", "memory"];
-/// With `cpu`, busy members get equal shares, however many sessions each has. Limits work without these two.
+/// The cgroup controllers that limits do not need. With `cpu`, busy members get equal shares, however many sessions each has.
 const OPTIONAL_CONTROLLERS: [&str; 2] = ["cpu", "pids"];
 const OWN_NAME: &str = "daemon";
 const PREFIX: &str = "pgstead-";
@@ -108,7 +108,7 @@ impl Groups {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct ParentGroup {
     path: PathBuf,
-    /// pgstead creates this cgroup if it is missing, and enables the controllers in the cgroup above it.
+    /// Whether pgstead creates the parent cgroup if it is missing, and enables the controllers in the cgroup above it.
     is_ours: bool,
 }
 

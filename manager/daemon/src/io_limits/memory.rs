@@ -93,7 +93,8 @@ impl MemoryKeeper {
             let checked = tokio::task::spawn_blocking(move || check_cgroup(&groups, member, limit)).await;
             let checked = checked.map_err(|error| error.to_string()).and_then(|done| done.map_err(|why| chain(&why)));
             self.status.note_cgroup(limit, checked, Tick::now());
-            // The limit per session is set through the guard, which the kernel may throttle too. So this loop never waits for that task.
+            // The memory limit per session is set through the guard, which the kernel may throttle too. So a separate task sets it, and
+            // this loop never waits for that task.
             let mut is_removed = false;
             if let Some((applied, task)) = sessions.take_if(|(_, task)| task.is_finished()) {
                 is_removed = task.await.unwrap_or(false) && applied.is_none() && limit.is_none();

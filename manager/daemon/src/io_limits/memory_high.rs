@@ -9,7 +9,8 @@ use rustix::process::Signal;
 
 /// Some page cache, such as the code of Postgres, is never reclaimed. So a stall begins a little before the limit is reached.
 const EXHAUSTED_PERCENT: u64 = 95;
-/// Terminating a smaller session frees too little. The limit then stays lifted, and the finding asks for more memory.
+/// The least memory for which a session is terminated. If no session uses this much, the member's memory limit stays lifted, and a finding
+/// asks for more memory.
 const SESSION_BYTES_MIN: u64 = 16 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

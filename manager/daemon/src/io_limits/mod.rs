@@ -62,7 +62,7 @@ pub struct Limiter {
     member: MemberId,
     groups: Groups,
     last: Option<(Wanted, Tick)>,
-    /// An attempt that is blocked in the kernel. The member's task does not wait for it, and starts no second attempt.
+    /// An attempt to apply the I/O limits that is blocked in the kernel. The member's task does not wait for it, and starts no second one.
     running: Option<JoinHandle<Result<(), ApplyError>>>,
     failed: Option<String>,
 }

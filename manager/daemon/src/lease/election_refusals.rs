@@ -63,7 +63,7 @@ impl Refusing {
 
     /// Saves a new refusal to disk. Its time runs from the end of the write.
     pub fn begin(notes: &mut Notes, request: &RefusalRequest, times: LeaseTimes) -> io::Result<Self> {
-        // Limit the requested time to this deployment's own refusal time.
+        // Refuse elections for no longer than this deployment's configured time, whatever the leader has requested.
         let time = Duration::from_millis(request.for_ms).min(times.refusal()) + times.refusal_margin();
         let noted = NotedRefusal { epoch: request.epoch, for_ms: u64::try_from(time.as_millis()).unwrap_or(u64::MAX) };
         notes.change(|held| held.refusing = Some(noted))?;

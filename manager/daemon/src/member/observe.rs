@@ -100,8 +100,8 @@ impl Observer {
         match (&seen, notes.get().complete) {
             (DataSeen::Present(identity), noted) if noted != Some(identity.incarnation) => {
                 let incarnation = identity.incarnation;
-                // Note the complete data before the member can acknowledge commits. If the data is missing later, it is then known to be
-                // lost.
+                // Save in the member's notes that its data is complete, before it can acknowledge commits. If the data is missing later, it
+                // is then known to be lost.
                 if let Err(error) = notes.change(|noted| noted.complete = Some(incarnation)) {
                     tracing::error!(%error, member = %self.member, "cannot save the member's state; is the disk of data_dir full?");
                     return DataSeen::Foreign { why: format!("the node cannot save the member's state: {error}") };

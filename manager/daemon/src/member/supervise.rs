@@ -89,7 +89,7 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
 /// Removes the cgroups of members that are no longer on this node.
 async fn sweep(groups: &Groups, record: &Record, node: NodeId) {
     let (groups, known) = (groups.clone(), record.held_on(node).map(|(_, member)| member.id).collect());
-    // Errors are ignored: these are the kernel's files, and an operator could not repair anything.
+    // Ignore errors in removing cgroups: they are the kernel's files, and an operator could not repair anything.
     let _ = tokio::task::spawn_blocking(move || groups.sweep(&known)).await;
 }
 

@@ -166,7 +166,7 @@ impl MemberTask {
             let mut opening = self.opening.take().unwrap_or_else(begin);
             let opened = match tokio::time::timeout(context::VOLUME_OPEN_TIMEOUT, &mut opening).await {
                 Ok(opened) => match opened.map_err(VolumeError::Stopped).and_then(|opened| opened) {
-                    // The open may have finished long ago, so check the mount again. An unmounted volume would look like lost data.
+                    // The volume may have been opened long ago, so check its mount again. An unmounted volume would look like lost data.
                     Ok(Some(volume)) if !is_there(&volume) => {
                         Err(VolumeError::Unusable { id, why: "it was opened, and is not mounted any more".to_string() })
                     }

@@ -69,7 +69,7 @@ pub struct NotedFetch {
     pub epoch: Epoch,
     /// The end of the member's own WAL before the fetch, from the promise that was withdrawn.
     pub own: Position,
-    /// Whether the fetch has ended, successfully or not.
+    /// Whether the fetch of WAL from another member has ended, successfully or not.
     pub done: bool,
 }
 

@@ -47,7 +47,7 @@ impl OwnAddress {
         let mut logged_reason = String::new();
         loop {
             let told = self.keep(&mut about).await;
-            // Log each reason only once, because it may last for days.
+            // Log each reason why this node's address is not recorded only once, because the reason may last for days.
             let why = told.err().map(|error| format!("{error:#}")).unwrap_or_default();
             if why != logged_reason && !why.is_empty() {
                 tracing::warn!("the deployment does not know this node's address yet: {why}");

@@ -87,7 +87,7 @@ pub struct Peers {
     raft_errors: Arc<Mutex<BTreeMap<NodeId, String>>>,
     removed: watch::Sender<bool>,
     round_trips: RoundTrips,
-    /// This node, and the address that it listens on if that is not its `host`.
+    /// This node's id and its listen address, if that address differs from the node's configured `host`.
     local: Option<(NodeId, IpAddr)>,
 }
 
@@ -106,7 +106,7 @@ impl Peers {
         &self.round_trips
     }
 
-    /// Adds the time of `count` measured round trips to the node to `limit`.
+    /// Returns the time limit `limit`, extended by `count` times the measured round trip to the node.
     pub fn with_round_trips(&self, limit: Duration, count: u32, node: NodeId) -> Duration {
         limit + count * self.round_trips.to(node).unwrap_or_default()
     }
@@ -220,7 +220,7 @@ impl Peers {
         let request = http::Request::from_parts(parts, Full::new(body));
         let sent = Tick::now();
         let answer = sender.send_request(request).await.map_err(|error| PeerError::Broken(error.to_string()))?;
-        // Measure round trips only on these two lanes. On the others, every request may take long to process.
+        // Measure round trips only with Raft messages and reports. On the other connections, any request may take long to process.
         if matches!(lane, Lane::Raft | Lane::Report) {
             self.round_trips.note(to.node, sent, Tick::now());
         }
@@ -273,7 +273,7 @@ impl Peers {
             }
             let handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
             let (sender, connection) = handshake.handshake(TokioIo::new(tls)).await.map_err(|e| e.to_string())?;
-            // The result is not needed, because `sender.is_closed()` shows when the connection has ended.
+            // Ignore the result of the HTTP/2 connection's task, because `sender.is_closed()` shows when the connection has ended.
             tokio::spawn(async move { drop(connection.await) });
             Ok(sender)
         };

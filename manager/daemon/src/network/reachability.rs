@@ -15,7 +15,7 @@ use tokio::sync::watch;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A node counts as silent if its last answer is older than this. It covers several heartbeats, a slow disk, and a Raft election.
 const SILENCE: Duration = Duration::from_secs(1);
-/// A silent node counts as unreachable after this further time. With less, a busy host would fill the log with changes of state.
+/// A silent node counts as unreachable after this further time. With less, a busy host would fill the daemon's log with changes of state.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// How often a node that cannot reach a controller probes the voters.
 const PROBE_EVERY: Duration = Duration::from_secs(2);

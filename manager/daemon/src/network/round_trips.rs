@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The number of samples kept per node. A link that has become slower shows only after this many samples.
+/// How many round-trip times are kept per node. The shortest counts, so a link that has become slower shows only after this many.
 const KEPT: usize = 16;
 /// The number of samples after which a round trip is trusted. Fewer samples may all come from one busy moment.
 const SETTLED: usize = 4;
-/// A node's samples are dropped after this long without a new one. The failover after the node's loss still needs its round trip.
+/// A node's round-trip times are dropped after this long without a new one. They are kept that long for the failover after its loss.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
 /// The recent round trip times to each node. Clones share them.

@@ -44,9 +44,9 @@ pub struct Connection {
 /// The channels on which the server announces that a node's connection has closed.
 #[derive(Clone)]
 pub struct CloseListeners {
-    /// For connections that carried reports.
+    /// Receives a notice when a connection that carried a node's reports has closed.
     pub reports: mpsc::UnboundedSender<Closed>,
-    /// For connections that carried Raft messages.
+    /// Receives a notice when a connection that carried Raft messages has closed.
     pub raft: mpsc::UnboundedSender<Closed>,
 }
 
@@ -139,7 +139,7 @@ async fn connection(
     }
     let Some(node) = peer else { return };
     let closed = Closed { node, connection: id };
-    // A send fails only if the daemon is stopping and the receiver is gone.
+    // Sending the notice of a closed connection fails only if the daemon is stopping and the receiver is gone.
     if connection.reports.load(Ordering::Relaxed) {
         let _ = listeners.reports.send(closed);
     }

@@ -7,12 +7,12 @@ use clap::{Arg, Command, CommandFactory};
 use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeMap;
 
-/// The page only names the options of these commands that set a key of the spec. `spec-file.md` explains the keys.
+/// The commands with options that set keys of the spec. `commands.md` only names those options, and `spec-file.md` explains the keys.
 const SPEC_COMMANDS: [&str; 2] = ["cluster create", "cluster update"];
 
 /// A command that has no subcommands.
 struct Leaf<'a> {
-    /// Such as `cluster create`.
+    /// The command's full name, such as `cluster create`.
     name: String,
     command: &'a Command,
     spec_options: Vec<&'a Arg>,
@@ -50,7 +50,7 @@ fn leaves<'a>(parent: &'a Command, prefix: &str) -> Vec<Leaf<'a>> {
     found
 }
 
-/// Such as ``- `--timeout <TIME>`: How long to wait [default: 15m]``.
+/// Formats an option as a line of the reference page, such as ``- `--timeout <TIME>`: How long to wait [default: 15m]``.
 fn option_line(option: &Arg) -> String {
     let help = option.get_help().unwrap_or_else(|| panic!("{option} has no help text"));
     let mut line = format!("- `{option}`: {help}");
@@ -131,7 +131,7 @@ fn the_commands_page_has_every_command_and_option() {
     root.build();
     let mut leaves = leaves(&root, "");
     let group = |leaf: &Leaf<'_>| leaf.name.split_once(' ').map_or("General", |(group, _)| group).to_string();
-    // "General" sorts before the lower-case names of the groups.
+    // Sort the commands by their first word. One-word commands go under "General", which sorts before the lower-case words.
     leaves.sort_by_key(group);
     let shared = shared_options(&leaves);
     let mut commands = Vec::new();

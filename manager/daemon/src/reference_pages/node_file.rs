@@ -13,7 +13,7 @@ const TOML_TABLES: [&str; 4] = ["pool", "ports", "timing", "gateway"];
 
 fn type_name(expected: &str) -> &'static str {
     match expected {
-        // "string or map" is an enum.
+        // serde describes an enum as "string or map".
         "a string" | "string or map" => "string",
         "path string" => "path",
         "IP address" => "IP address",
@@ -24,7 +24,8 @@ fn type_name(expected: &str) -> &'static str {
     }
 }
 
-/// Generates one section's table, and returns its keys that lack a meaning. `defaults` was read from only the `required` keys.
+/// Generates the table for one section of `node.toml`, and returns the keys that the page does not explain. `defaults` is that section as
+/// parsed from only its `required` keys.
 fn set_table<T: Serialize + DeserializeOwned>(
     page: &mut Page,
     block: &str,

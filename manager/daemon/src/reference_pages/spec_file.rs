@@ -26,7 +26,7 @@ fn split_default(description: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// The description's defaults are written by hand. A spec that states one must equal a spec that omits the key.
+/// Checks a hand-written default in the API's description: a spec that sets the key to that value must equal a spec that omits the key.
 fn assert_is_default(key: &str, value: &Value) {
     let stated: ClusterSpec = serde_json::from_value(json!({ "name": "app", key: value })).unwrap();
     let omitted: ClusterSpec = serde_json::from_value(json!({ "name": "app" })).unwrap();

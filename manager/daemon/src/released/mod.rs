@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 const COMMANDS: [(&str, &str); 2] =
     [("0.1.0", include_str!("0.1.0-commands.txt")), ("0.2.0", include_str!("0.2.0-commands.txt"))];
-/// Version 0.2.0 has the same keys as 0.1.0.
+/// The `node.toml` of each released version. Version 0.2.0 has the same keys as 0.1.0, so it has no entry.
 const CONFIGS: [(&str, &str); 1] = [("0.1.0", include_str!("0.1.0-node.toml"))];
 
 fn lines(command: &clap::Command, words: &str, found: &mut BTreeSet<String>) {

@@ -31,7 +31,8 @@ impl Storage {
         self.state().storage.as_ref().map(|seen| seen.pool.free)
     }
 
-    /// Returns the trouble that a full pool causes for a member in it. Before the first check, a leader keeps its current restrictions.
+    /// Returns the problem that a member reports if its pool is full. Before the pool's first check, a leader keeps its current
+    /// restrictions.
     pub fn trouble(&self, of: &PostgresSeen) -> Option<Trouble> {
         let brimming = match (self.state().fullness.level, of) {
             (Some(level), _) => level?,
@@ -95,7 +96,8 @@ impl Storage {
         let mut backing_up: Option<JoinHandle<()>> = None;
         let mut maintaining_keys: Option<JoinHandle<()>> = None;
         loop {
-            // Note a running snapshot task before the check. The check may miss its snapshot, which would then seem due again.
+            // See whether a scheduled snapshot is being taken before checking the pool. The check may miss that snapshot, which would then
+            // seem due again.
             let takes = taking.as_ref().is_some_and(|taking| !taking.is_finished());
             let begun = self.state().look;
             let found = match self.check_once(&mut candidates).await {

@@ -75,8 +75,8 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Stores the result of a check. `begun` is the update count at its start. If the count has changed, the newer snapshots and orphans
-    /// stay.
+    /// Stores the result of a pool check. `begun` is the state's update count from when the check began. If the state was updated since,
+    /// its newer lists of snapshots and orphans are kept.
     fn note_check(&mut self, begun: u64, mut found: StorageSeen) {
         if let Some(newer) = self.storage.take().filter(|_| self.look != begun) {
             (found.snapshots, found.orphans) = (newer.snapshots, newer.orphans);
@@ -99,7 +99,8 @@ impl Seen {
 /// A pool's fullness with hysteresis. Without it, short-lived data would restrict and readmit clients in quick succession.
 #[derive(Clone, Copy, Debug, Default)]
 struct Fullness {
-    /// `None` before the first check. Then `Some(None)` if the pool has space, `Some(Some(false))` if full, `Some(Some(true))` if brimming.
+    /// How full the pool is: `None` before the first check, `Some(None)` with free space, `Some(Some(false))` for `PoolState::Full`, and
+    /// `Some(Some(true))` for the higher level `PoolState::Brimming`.
     level: Option<Option<bool>>,
     lower_since: Option<Tick>,
 }
@@ -110,7 +111,7 @@ impl Fullness {
             PoolState::Fine | PoolState::NearlyFull { .. } => None,
             PoolState::Full { .. } => Some(false),
             PoolState::Brimming { .. } => Some(true),
-            // An unhealthy pool has not gained free space, so keep the level.
+            // An unhealthy pool has not gained free space, so it counts as just as full as before.
             PoolState::Unwell { .. } => return,
         };
         let Some(level) = self.level.filter(|level| seen < *level) else {

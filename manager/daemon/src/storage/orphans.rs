@@ -54,7 +54,7 @@ impl Storage {
                 }
                 match set_aside_tags(&inventory, orphan) {
                     Some(Some(tags)) if tags.deployment == self.deployment => tags,
-                    // The tags are deleted last, so trash without tags has no data left.
+                    // A volume's tags are deleted last, so a volume in the trash without tags has no data left.
                     Some(None) => VolumeTags {
                         deployment: self.deployment,
                         cluster: ClusterId::default(),

@@ -59,7 +59,7 @@ impl OpeningDriver {
     fn attempt(&self, opening: impl Future<Output = anyhow::Result<Arc<dyn VolumeDriver>>> + Send + 'static) {
         let late = self.clone();
         tokio::spawn(async move {
-            // Spawn again, so that a panic while opening counts as a failed attempt.
+            // Open the pool in a nested task, so that a panic while opening counts as a failed attempt.
             let why = match tokio::spawn(opening).await {
                 Ok(Ok(opened)) => {
                     tracing::info!(pool = %late.name, "the pool is open");

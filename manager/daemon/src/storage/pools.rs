@@ -190,7 +190,7 @@ impl Pools {
         self.pools.iter().any(|pool| pool.volumes.support(Capability::Extend) == Support::Offered)
     }
 
-    /// Returns the trouble that a full pool causes for the member on this volume, if any.
+    /// Returns the problem that the member on this volume reports if its pool is full.
     pub fn trouble(&self, volume: VolumeId, of: &PostgresSeen) -> Option<Trouble> {
         match self.home(volume) {
             Some(home) => home.trouble(of),

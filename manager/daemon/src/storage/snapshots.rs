@@ -17,7 +17,8 @@ use uuid::Uuid;
 const KEPT_BEFORE_REWIND: Duration = Duration::from_secs(24 * 3600);
 const REWIND_SNAPSHOTS_PER_VOLUME: usize = 2;
 const FAILED_COPIES_KEPT: usize = 100;
-/// Attempts to get matching snapshots of data and WAL. Each takes under a second, and checkpoints that remove WAL do not come that often.
+/// The number of attempts to get matching snapshots of data and WAL. Each takes under a second, and checkpoints that remove WAL do not come
+/// that often.
 const TRIES: usize = 5;
 
 /// The controller's request to a node for a snapshot.

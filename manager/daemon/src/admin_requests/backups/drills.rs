@@ -74,7 +74,8 @@ impl NodeBackend {
         }
     }
 
-    /// Records a note that a restore waits for. The error ends a restore that cannot go on from an older backup.
+    /// Writes a restore's note into the record, which the restoring node waits for. An error ends a restore that has to switch to an older
+    /// backup and cannot.
     async fn take_note(&self, record: &Record, id: ClusterId, note: &BackupNote) -> Result<(), String> {
         let cluster = record.clusters.get(&id).filter(|_| !record.has_note(id, note));
         let Some((cluster, restored)) = cluster.and_then(|held| Some((held, held.restoring()?))) else { return Ok(()) };

@@ -10,14 +10,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The two limits together are below the API's timeout, so that a hung repository does not hide the answers of the other repositories.
+/// The time limits for sending the leader's WAL and for listing a repository. Their sum is below the API's timeout, so that a hung
+/// repository does not hide the answers of the others.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(20);
 const LIST_TIME_MAX: Duration = Duration::from_secs(40);
 
 pub struct Source {
     pub archive: Archive,
     pub catalog: Catalog,
-    /// The cluster may have newer commits, which its leader could not send.
+    /// Whether the cluster may have commits that this repository lacks, because its leader could not send them.
     pub is_behind: bool,
 }
 

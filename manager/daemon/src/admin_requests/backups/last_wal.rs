@@ -8,8 +8,8 @@ use std::time::Duration;
 
 /// The time limit for sending the last WAL. It is shorter than the time that a client waits for the answer to a deletion.
 const SEND_TIME_MAX: Duration = Duration::from_secs(10);
-/// A restorable range that ends this long before the last complete round of sending is followed by a WAL gap.
-/// The range's end is by the leader's clock, so a smaller value would mistake clock skew for a gap.
+/// A repository's WAL has a gap if its restorable range ends this long before the leader last sent all its WAL. The range's end is by the
+/// leader's clock, so a smaller value would mistake clock skew for a gap.
 const GAP_MIN: Duration = Duration::from_secs(20);
 
 pub async fn send(backend: &NodeBackend, cluster: ClusterId) -> Vec<BackupNote> {

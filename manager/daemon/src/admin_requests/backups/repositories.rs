@@ -43,7 +43,8 @@ impl NodeBackend {
             Repository::unlock(&name, &location, key.as_ref())
         };
         let mut repository = blocking(unlock).await.map_err(refused)?;
-        // A changed key means damage. An unencrypted `FORMAT` without a checksum shows damage in no other way.
+        // If the repository's key differs from the recorded one, its `FORMAT` object is damaged. An unencrypted `FORMAT` without a checksum
+        // shows damage in no other way.
         if held.is_some_and(|held| held.id == repository.id && held.key != repository.key) {
             return Err(refused(format!(
                 "FORMAT is damaged; run `pgstead repository repair {}` first",
@@ -124,7 +125,7 @@ impl StoreService for NodeBackend {
             in_time(&held.location, move || repair(&asked, key.as_ref())).await.map_err(refused)?;
         let record = self.consensus.record();
         if repaired != held && self.check_known(SAFEGUARDS, "").is_ok() {
-            // Read the location again, because it may have changed during the repair.
+            // Read the repository's location from the record again, because it may have changed during the repair.
             let location = record.repository(name)?.location.clone();
             let repository = RepositoryRecord { location, ..repaired };
             self.propose(Command::AddRepository { at: WallTime::now(), repository }).await?;

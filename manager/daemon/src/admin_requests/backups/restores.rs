@@ -72,7 +72,8 @@ impl NodeBackend {
             let here = self.default_memory(&new);
             new.spec.memory_default = new.spec.memory_default.map(|had| here.map_or(had, |here| here.min(had)));
         }
-        // A drill skips this check. It starts Postgres with the settings, so bad settings fail the drill instead of preventing it.
+        // A restore drill skips the check of Postgres settings. It starts Postgres with them, so bad settings fail the drill instead of
+        // preventing it.
         if asked.purpose != RestorePurpose::Drill && (spec.memory.is_some() || !spec.settings.is_empty()) {
             let checked = self.check_settings(new.members[0].node, None, new.postgres_major, &new.spec).await;
             checked.map_err(|refusal| match refusal {
@@ -142,7 +143,8 @@ impl NodeBackend {
         }
     }
 
-    /// Rewrites a refusal if nodes lack software for the restore. `placement explain` cannot show that, as it knows no backup's spec.
+    /// Rewrites a restore's refusal if nodes lack software that the restore needs. `placement explain` cannot show that cause, because it
+    /// does not know the spec in a backup.
     fn with_lacking_software(
         &self,
         refusal: Rejected,

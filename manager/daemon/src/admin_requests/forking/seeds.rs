@@ -72,8 +72,8 @@ fn why_too_far_behind(leader: &MemberReport, standby: &MemberReport) -> Option<S
 }
 
 impl NodeBackend {
-    /// Takes a seed for each new member in `further` whose node is in `beside`. Call this before the leader's snapshot is taken, so that no
-    /// seed has WAL that the fork's first member lacks.
+    /// Takes a seed snapshot for each of a fork's standbys (`further`) whose node is in `beside`. Call this before the leader's snapshot is
+    /// taken, so that no seed has WAL that the fork's first member lacks.
     pub(super) async fn take_seeds(
         &self,
         source: &ClusterRecord,

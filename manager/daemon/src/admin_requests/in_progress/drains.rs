@@ -53,7 +53,7 @@ pub fn waiting_members(record: &Record, observed: &Observed, policy: &Policy) ->
     let draining = record.nodes.values().filter(|node| node.service == NodeService::Draining);
     let members = draining.flat_map(|node| record.clusters_on(node.id));
     let finding = |(cluster, member): (&ClusterRecord, &MemberRecord)| {
-        // A deleted cluster has the finding `drain_blocked`.
+        // Skip the members of deleted clusters, which get the finding `drain_blocked` instead.
         let why = obstacle_to_leaving(cluster, member, observed, policy).filter(|_| cluster.deleted().is_none())?;
         Some(Finding::info("drain_waits", format!("{} has not left yet: {why}", member.name)).on_node(member.node))
     };
@@ -62,7 +62,7 @@ pub fn waiting_members(record: &Record, observed: &Observed, policy: &Policy) ->
 
 impl Draining {
     fn held(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, Waits>> {
-        // Each change of the map is a single operation, so poisoning can be ignored.
+        // Each change of the map is a single operation, so a poisoned mutex can be ignored.
         self.waits.lock().unwrap_or_else(PoisonError::into_inner)
     }
     pub(crate) fn retain(&self, keep: impl Fn(&Key) -> bool) {

@@ -63,7 +63,7 @@ pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
                 }
             }
         });
-        // Each attempt begins with an older backup than the one before.
+        // Each retry of the fetch begins with an older backup than the attempt before it.
         loop {
             match fetch(&archive, backup, plan.stop, spec.as_ref(), into, progress) {
                 Err(Error::NeedsOlderBackup { why, older }) => {

@@ -35,7 +35,7 @@ impl CollationWatch {
         }
         let now = Tick::now();
         if !is_steady(report) {
-            // Delay the first check after a start too, so that it does not compete with a failover.
+            // After a start of Postgres, the first collation check also waits a full interval, so that it does not compete with a failover.
             (self.checked_at, self.scanned_at) = (Some(now), None);
         }
         if self.check.is_some() || now.since(*self.checked_at.get_or_insert(now)) < CHECK_EVERY {

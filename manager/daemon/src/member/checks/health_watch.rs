@@ -53,7 +53,7 @@ pub struct HealthWatch {
 /// The check of whether a standby's upstream still has the WAL that the standby needs next.
 #[derive(Default)]
 struct UpstreamWalCheck {
-    /// The upstream that this check is about. The result is discarded when the standby gets another upstream.
+    /// The upstream that is asked whether it has the needed WAL. Its answer is discarded when the standby gets another upstream.
     upstream: Option<Upstream>,
     question: Option<JoinHandle<Result<Option<String>, InstanceError>>>,
     asked: Option<Tick>,
@@ -170,7 +170,8 @@ impl HealthWatch {
         match &self.recovery {
             Some((before, since)) if *before == mark => {
                 let stuck = now.since(*since) >= STUCK;
-                // Leave the elapsed time out of the text. Otherwise every probe would change the report and send it again.
+                // Do not say for how long recovery has been stuck. Otherwise every probe would change the member's report and send it
+                // again.
                 let why = format!("it is stuck at {:?} and reads nothing", mark.title);
                 if stuck {
                     self.stuck = seen.incarnation().map(|of| (of, why.clone()));

@@ -9,7 +9,8 @@ use pgstead_types::sessions::PREPARED_NAMED_MAX;
 
 #[derive(Default)]
 pub struct InheritedPrepared {
-    /// `None` until this member has been queried as the primary. No inherited transaction can appear later, so an empty list is final.
+    /// The prepared transactions that came with the source's data. `None` until this member has been queried as the primary. No such
+    /// transaction can appear later, so an empty list is final.
     found: Option<Vec<PreparedTransaction>>,
 }
 

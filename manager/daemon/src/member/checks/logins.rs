@@ -21,7 +21,7 @@ const REFUSED_OWNER_EVERY: Duration = Duration::from_secs(600);
 pub struct LoginWatch {
     /// The running test login. It returns its result, and whether Postgres refused the owner's role.
     attempt: Option<JoinHandle<(LoginResult, bool)>>,
-    /// When the last attempt began, and the generation of the configuration then.
+    /// When the last test login began, and the generation of Postgres' configuration at that time.
     last: Option<(Tick, u64)>,
     owner_refused_at: Option<Tick>,
     failure: Option<String>,

@@ -8,7 +8,7 @@ const NAMED_MAX: usize = 3;
 
 pub fn finding(instance: &Instance, member: &str) -> Option<Finding> {
     let links = instance.refused_links();
-    // Postgres' user has chosen the names, so they are quoted.
+    // Quote the names of the symbolic links, because the user that Postgres runs as has chosen them.
     let named: Vec<String> = links.iter().take(NAMED_MAX).map(|link| format!("{link:?}")).collect();
     let more = if links.len() > NAMED_MAX { format!(" and {} more", links.len() - NAMED_MAX) } else { String::new() };
     let message = format!(

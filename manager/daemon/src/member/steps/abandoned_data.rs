@@ -53,7 +53,7 @@ pub fn incarnations(data_dir: &Path) -> io::Result<BTreeSet<u32>> {
     Ok(kept(data_dir)?.into_iter().map(|(number, _)| number).collect())
 }
 
-/// Whether the data directory is on this volume and the volume is present. Only then does its state say anything about the volume.
+/// Whether the data directory is on this volume and the volume is present. Only then does the directory show what the volume holds.
 pub fn is_on_volume(volume: &Path, data_dir: &Path) -> bool {
     data_dir.starts_with(volume) && volume.is_dir()
 }

@@ -376,7 +376,7 @@ impl Executor<'_> {
             (_, Some(from)) => (&from.name, from.keeps_passwords, &from.verifiers),
             (None, None) => return Ok(()),
         };
-        // A cluster that keeps the snapshot's passwords ignores newer recorded ones, unless it replaces its source in a rollback.
+        // A fork that keeps its snapshot's passwords ignores newer passwords in the record, unless it replaces its source in a rollback.
         let recorded_hold = !keeps_passwords || self.cluster.takes_place.is_some();
         let recorded = Some(&self.cluster.secrets.roles.known).filter(|_| recorded_hold);
         let isolation = Isolation {

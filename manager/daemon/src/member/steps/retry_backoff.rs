@@ -109,7 +109,7 @@ mod tests {
         assert_eq!((backoff.wait(now), backoff.attempt(Step::InitDatabase)), (None, 1));
     }
 
-    /// Without this rule, an `initdb` that failed at once was retried twenty times per second.
+    /// Removing a failed step's partial data must not reset its backoff. A failing `initdb` was once retried twenty times per second.
     #[test]
     fn what_a_failed_step_has_left_is_removed_at_once_and_the_step_still_waits() {
         let (mut backoff, now) = (RetryBackoff::default(), Tick::now());

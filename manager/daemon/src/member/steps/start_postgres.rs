@@ -23,7 +23,7 @@ impl Executor<'_> {
             match self.instance.lower_settings().await {
                 Ok(false) => {}
                 Ok(true) => tracing::info!(member = %self.member, "settings that standbys share are lower now"),
-                // Postgres starts with the previous, higher values.
+                // The settings that standbys share could not be lowered, so Postgres starts with the previous, higher values.
                 Err(error) => {
                     let error = crate::error_chain::chain(&error);
                     tracing::warn!(member = %self.member, %error, "settings that standbys share cannot be lowered");

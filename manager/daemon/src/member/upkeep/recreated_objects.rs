@@ -7,22 +7,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub struct Recreated {
-    /// The objects of the spec at the end of the previous check. `None` before the first one.
+    /// The roles and databases that the spec named when the leader last checked them. `None` before the first check.
     named_before: Option<BTreeSet<String>>,
-    /// The recreated objects that have no event yet, each with the lowest sequence number that its event can have. The spec bounds their
-    /// number.
+    /// The recreated roles and databases that have no event in the record yet, each with the lowest sequence number that its event can
+    /// have. There are at most as many as the spec names.
     unrecorded: BTreeMap<String, u64>,
     next_event: u64,
 }
 
 impl Recreated {
-    /// The objects of the spec that must exist already. Creating one of the others is expected, and needs no event.
+    /// The spec's roles and databases that must exist already. Creating any other is expected, and needs no event in the record.
     pub fn expected(&self, cluster: &ClusterRecord, named: &BTreeSet<String>) -> BTreeSet<String> {
         let is_new_spec = cluster.updating.is_some() || (cluster.creating.is_some() && !cluster.has_source());
         self.named_before.clone().unwrap_or_else(|| if is_new_spec { BTreeSet::new() } else { named.clone() })
     }
 
-    /// Adds the objects that a check has recreated. `named` lists the spec's objects, and is `None` if the check did not finish.
+    /// Remembers the roles and databases that a check has recreated. `named` lists all those in the spec, and is `None` if the check did
+    /// not finish.
     pub fn note(&mut self, recreated: Vec<String>, named: Option<BTreeSet<String>>) {
         self.unrecorded.extend(recreated.into_iter().map(|object| (object, self.next_event)));
         if let Some(named) = named {
@@ -31,7 +32,7 @@ impl Recreated {
         }
     }
 
-    /// Forgets the previous list of objects. While another member leads, the spec may change without this member noticing.
+    /// Forgets which roles and databases the spec named. While another member leads, the spec may change without this member noticing.
     pub fn on_standby(&mut self) {
         self.named_before = None;
     }

@@ -53,7 +53,8 @@ pub struct SlotWatch {
     budget_applied: Bytes,
     /// When this standby last advanced the slots that it keeps for other members.
     moved: Option<Tick>,
-    /// This check and the next run together with the slot check, so they also pause during a failover.
+    /// Connection slots and inherited prepared transactions are checked together with the replication slots, so those checks also pause
+    /// during a failover.
     pub connections: ConnectionSlotWatch,
     pub prepared: InheritedPrepared,
 }
@@ -329,7 +330,7 @@ mod tests {
         watch.note_free_space(room(20), begin);
         watch.note_free_space(room(20), begin + LOWER_AFTER / 2);
         assert_eq!(watch.budget_measured, gib(8), "a sort");
-        // Free space recovers in between, which restarts the wait.
+        // Free space recovers briefly, which restarts the delay before the slots' WAL budget is lowered.
         watch.note_free_space(room(40), begin + LOWER_AFTER / 2);
         watch.note_free_space(room(20), begin + LOWER_AFTER);
         assert_eq!(watch.budget_measured, gib(8));

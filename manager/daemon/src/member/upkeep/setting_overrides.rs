@@ -9,8 +9,8 @@ use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::DataSeen;
 use pgstead_types::settings::{Overrides, OverridesSeen};
 
-/// Removes overrides, and returns those that the record lacks. Also runs while Postgres is down: a leader may crash just after `ALTER
-/// SYSTEM`.
+/// Removes settings that were made outside the spec, and returns those that the record has not noted yet. Also runs while Postgres is down:
+/// a leader may crash just after `ALTER SYSTEM`.
 pub async fn observe(
     instance: &Instance,
     cluster: &ClusterRecord,
@@ -37,7 +37,8 @@ pub async fn observe(
     (next.number > recorded).then_some(next)
 }
 
-/// Gives newly found overrides the next report number. Merges in the earlier overrides if the record does not have them yet.
+/// Gives newly found settings from outside the spec the next sequence number for reporting. Merges in those found earlier if the record
+/// does not have them yet.
 fn numbered(noted: Option<&OverridesSeen>, recorded: u32, mut found: Overrides) -> OverridesSeen {
     let unrecorded = noted.filter(|noted| noted.number > recorded);
     if let Some(earlier) = unrecorded {

@@ -42,7 +42,8 @@ struct Seen {
 }
 
 impl Growth {
-    /// Resets the state after the volume was opened. `limits`: whether the pool enforces volume sizes. If it does not, nothing is tracked.
+    /// Resets the tracked sizes after the volume was opened. `limits` says whether the pool enforces volume sizes. If it does not, no size
+    /// is tracked.
     pub fn opened(&self, volume: Option<&Volume>, limits: bool) {
         let mut seen = self.seen();
         seen.clear();
@@ -172,7 +173,7 @@ impl Grower {
                     if changed.is_err() {
                         return;
                     }
-                    // Retry at once: the new spec may ask for a size that the pool accepts.
+                    // Retry growing the volume at once: the new spec may ask for a size that the pool accepts.
                     not_before = Tick::now();
                 }
                 () = tokio::time::sleep(LOOK) => {}
