@@ -89,7 +89,7 @@ pub enum Left {
     Nothing,
     /// An interrupted removal or creation has left data behind. An interrupted creation may have been a large copy.
     Remains,
-    /// The volume exists after all, and has not been removed.
+    /// The volume that an earlier lookup did not find exists after all, and has not been removed.
     Whole,
 }
 
@@ -107,7 +107,7 @@ pub async fn left_of(driver: &dyn VolumeDriver, id: VolumeId) -> Result<Left, Vo
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Creation {
     Made(Volume),
-    /// An earlier call created the volume for the same member.
+    /// The volume already exists, because an earlier request created it for the same member.
     AlreadyThere(Volume),
     Refused(Refusal),
 }
@@ -164,7 +164,7 @@ pub struct KeyStatus {
     pub newest: Option<u32>,
     /// How many volumes and snapshots still have an older key.
     pub pending: usize,
-    /// This call rotated one volume or snapshot to the newest key.
+    /// Whether one volume or snapshot has just been rotated to the newest encryption key.
     pub changed: bool,
     /// The logical volumes whose key rotation failed, each with its error.
     pub fails: Vec<(String, VolumeError)>,

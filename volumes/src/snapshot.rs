@@ -38,9 +38,9 @@ pub struct Snapshot {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Snapshotted {
     Made(Snapshot),
-    /// An earlier call took this snapshot of the same volume.
+    /// The snapshot already exists, because an earlier request took it of the same volume.
     AlreadyThere(Snapshot),
-    /// The volume does not exist.
+    /// No snapshot was taken, because the volume does not exist.
     NotThere,
     Refused(Refusal),
     /// The driver cannot snapshot a volume in use. The caller must copy the files and then call `finish_snapshot`.
@@ -54,7 +54,7 @@ pub enum Snapshotted {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Forking {
     Made(Volume),
-    /// An earlier call created the volume for the same member.
+    /// The fork's volume already exists, because an earlier request created it for the same member.
     AlreadyThere(Volume),
     NoSnapshot,
     Refused(Refusal),

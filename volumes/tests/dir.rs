@@ -17,7 +17,7 @@ use std::time::Duration;
 
 struct DirBench {
     pool: PathBuf,
-    /// `None` only while the driver is being reopened.
+    /// The volume driver under test. It is `None` only while the test reopens the driver.
     driver: Option<DirDriver>,
     _dir: tempfile::TempDir,
 }
@@ -202,7 +202,7 @@ async fn a_removal_that_was_dropped_in_the_middle_is_finished_by_the_next() {
     assert_eq!(bench.driver().list().await.unwrap(), Default::default());
 }
 
-/// The workload of the child process that the next test kills.
+/// Creates volumes endlessly and removes every second one. It runs in a child process, which a test kills at an arbitrary moment.
 async fn make_and_remove_volumes_for_ever(pool: &Path) {
     let driver = open(pool).unwrap();
     for id in 1.. {

@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::sync::Arc;
 
-/// The uids of the nodes' users start here: far above those of distributions, and below those of user namespaces.
+/// Each test node runs as its own user. Their uids start here: far above the uids of distributions, and below those of user namespaces.
 const FIRST_UID: u32 = 61_000;
 /// The name of the nftables table in the lab's network namespace.
 const TABLE: &str = "pgstead_lab";
-/// The programs that a lab needs, each with its Debian package.
+/// The programs that are needed to run test nodes in private namespaces, each with its Debian package.
 const PROGRAMS: [(&str, &str); 7] = [
     ("ip", "iproute2"),
     ("nft", "nftables"),
@@ -49,14 +49,14 @@ pub type Direction = (usize, usize);
 
 /// The network and mount namespaces in which a test runs its nodes.
 pub struct Lab {
-    /// A process that keeps the namespaces alive until the first node runs in them.
+    /// A process that keeps the test's network and mount namespaces alive until the first node runs in them.
     holder: Child,
     // The lab's `/etc/passwd` is a bind mount of this file. Removing the file would remove the mount.
     _users: tempfile::NamedTempFile,
 }
 
 impl Lab {
-    /// Returns the reason why this machine cannot create a lab, or `None` if it can.
+    /// Returns the reason why this machine cannot create private network and mount namespaces for a test, or `None` if it can.
     pub fn missing() -> Option<String> {
         if !rustix::process::geteuid().is_root() {
             return Some("networks of one's own take root".to_string());
@@ -140,7 +140,7 @@ impl Lab {
         root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// Starts dropping packets in these directions, in addition to the directions that are already cut.
+    /// Starts dropping packets between the given pairs of nodes, from the first node to the second. Earlier partitions stay in effect.
     pub fn cut(&self, directions: &[Direction]) -> anyhow::Result<()> {
         ensure!(!directions.is_empty(), "a cut between nobody");
         let pairs: Vec<String> =
@@ -184,7 +184,8 @@ fn script(nodes: usize, users: &Path) -> String {
         lines.push(format!("ip rule add pref 10 uidrange {uid}-{uid} lookup {table}"));
         lines.push(format!("ip route add local 127.0.0.0/8 dev lo src {address} table {table}"));
     }
-    // Move the kernel's rule for the `local` table behind the per-user rules. Otherwise it would match first and choose the source address.
+    // Move the kernel's routing rule for the `local` table behind the rules for the nodes' users. Otherwise the kernel's rule would match
+    // first and choose the source address of the nodes' connections.
     lines.push("ip rule add pref 100 lookup local".to_string());
     lines.push("ip rule del pref 0".to_string());
     lines.push(format!(

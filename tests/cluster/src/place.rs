@@ -14,9 +14,9 @@ use std::time::Duration;
 
 /// The environment variable that overrides the parent directory of all testbeds. `scripts/test.sh` uses it to keep them in memory.
 const FOLDERS_IN: &str = "PGSTEAD_NODES_IN";
-/// The first port of the first block. All blocks lie below the kernel's ephemeral ports.
+/// Each testbed reserves a block of ports, and the first block starts at this port. All blocks lie below the kernel's ephemeral ports.
 const FIRST_PORT: u16 = 20_000;
-/// Ports per block: one for the daemons, and the rest for clusters, which need three each.
+/// The number of ports that a testbed reserves: one for the daemons, and the rest for clusters, which need three each.
 const BLOCK_PORTS: u16 = 40;
 const BLOCKS: u16 = 250;
 /// Deadline for killed processes to exit. A process that waits for disk I/O exits only when that I/O completes.
@@ -57,7 +57,7 @@ impl Place {
     /// Reserves a new directory and a block of ports that are free on the addresses of `nodes` nodes.
     pub fn fresh(nodes: usize) -> Result<Self, PlaceError> {
         let root = std::env::temp_dir();
-        // The guards' Unix sockets are in these directories, and a socket path has a short maximum length.
+        // Keep the testbed's path short: the guards' Unix sockets are below it, and a socket path has a short maximum length.
         let root = if root.as_os_str().len() > 30 { PathBuf::from("/tmp") } else { root };
         let locks = root.join(format!("pgstead-tests-{}", geteuid().as_raw()));
         let io = |path: &Path| {
@@ -70,7 +70,7 @@ impl Place {
             let first = FIRST_PORT + block * BLOCK_PORTS;
             let path = locks.join(format!("{first}.lock"));
             let Some(mut lock) = take_lock(&path)? else { continue };
-            // Skip a block whose previous owner's processes or files cannot be removed.
+            // Skip a block of ports if the processes or files of the test that last used it cannot be removed.
             if clean_up(&mut lock, &path).is_err() {
                 continue;
             }
@@ -136,7 +136,8 @@ fn take_lock(path: &Path) -> Result<Option<File>, PlaceError> {
     }
 }
 
-/// Cleans up after every dead owner of a lock. A failed cleanup is only printed, so that it fails no later test.
+/// Removes the processes and files of every test that died while it held a testbed's lock file. A failed cleanup is only printed, so that
+/// it fails no later test.
 fn sweep(locks: &Path) {
     for entry in fs::read_dir(locks).into_iter().flatten().flatten() {
         let path = entry.path();
@@ -193,8 +194,8 @@ pub fn end_all_below(folder: &Path) -> Result<Vec<crate::Process>, PlaceError> {
     Err(PlaceError::LeftOver { folder: folder.to_path_buf(), left })
 }
 
-/// Stops all processes of the directory for good. Postgres gets SIGQUIT first: after SIGKILL its shared memory would stay until the next
-/// start in that data directory, which never comes.
+/// Stops all processes of a testbed's directory for good. Postgres gets SIGQUIT first: after SIGKILL its shared memory would stay until the
+/// next start in that data directory, which never comes.
 pub fn clear(folder: &Path) -> Result<(), PlaceError> {
     let (servers, others): (Vec<_>, Vec<_>) =
         signal_all_below(folder, Signal::STOP).into_iter().partition(|process| process.program == "postgres");
@@ -249,7 +250,7 @@ mod tests {
         let (port, folder) = (somewhere.node_port, somewhere.folder.join("demo"));
         fs::create_dir(&folder).unwrap();
         fs::write(folder.join("old"), "").unwrap();
-        // As root, also leave a mounted file system with a file in it.
+        // If the test runs as root, the simulated leftovers of a killed test also include a mounted file system with a file in it.
         if geteuid().is_root() {
             let disk = folder.join("disk");
             fs::create_dir(&disk).unwrap();

@@ -94,7 +94,8 @@ impl Reference {
             format!("unix_socket_directories={}", server.folder.display()),
             // `cluster_name` becomes the standby's name in `synchronous_standby_names`.
             "cluster_name=standby".to_string(),
-            // With the default of 5 s, the benchmark would measure this retry interval instead of the promotion.
+            // Shorten the standby's interval between connection attempts. With the default of 5 s, the benchmark would measure that
+            // interval instead of the promotion.
             "wal_retrieve_retry_interval=100ms".to_string(),
         ] {
             args.extend(["-c".to_string(), setting]);
@@ -121,8 +122,8 @@ impl Reference {
         command::run_postgres("pg_basebackup", &copy).await?;
         self.start_server(standby).await?;
         let primary = self.primary_session().await?;
-        // Set this only after the base backup. If the standby inherited the setting, its commits would wait for a missing standby after its
-        // promotion.
+        // Set `synchronous_standby_names` only after the base backup. If the standby inherited the setting, its commits would wait for a
+        // missing standby after its promotion.
         primary.batch_execute("alter system set synchronous_standby_names = 'ANY 1 (standby)'").await?;
         primary.batch_execute("select pg_reload_conf()").await?;
         let sql = "select count(*) from pg_stat_replication where state = 'streaming' and sync_state = 'quorum'";

@@ -25,11 +25,11 @@ use std::time::Duration;
 const START_TIME: Duration = Duration::from_secs(120);
 /// Deadline for creating a cluster of three members, with a debug build on a busy machine.
 const CREATE_TIME: Duration = Duration::from_secs(240);
-/// The extra pause between two polls, as a multiple of the time that the last poll took.
+/// While a test waits for a condition, the extra pause between two polls is this multiple of the time that the last poll took.
 const PAUSE_PER_POLL_TIME: u32 = 8;
-/// A longer pause would miss states that last half a second, such as an election.
+/// The longest extra pause between two polls. A longer pause would miss states that last half a second, such as an election.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// How many of the last lines of each log appear in the message of a failed wait.
+/// When a test's wait times out, its error message shows this many of the last lines of each log file.
 const LOG_TAIL: usize = 25;
 
 /// Options for the nodes of a testbed.
@@ -44,7 +44,7 @@ pub struct Setup {
     pub config: String,
     /// The namespaces in which the nodes run, each as its own user. With `None` they run directly on this machine.
     pub lab: Option<Arc<Lab>>,
-    /// A private disk for each node's storage pool. It needs a lab.
+    /// A private disk for each node's storage pool. It is available only if the nodes run in private namespaces (`lab`).
     pub disk: Option<Disk>,
 }
 
@@ -80,7 +80,7 @@ pub struct Testbed {
     nodes: Vec<Node>,
     setup: Setup,
     binary: PathBuf,
-    // This field is dropped last, because dropping it removes the testbed's directory.
+    // The reserved directory and ports are the last field to be dropped, because dropping them removes the testbed's directory.
     place: Place,
 }
 
@@ -100,8 +100,8 @@ impl Testbed {
         Ok(bed)
     }
 
-    /// Writes the nodes' configuration files and starts nothing. A caller that needs the single steps continues with `found`, `join` and
-    /// `wait_until_joined`.
+    /// Writes the nodes' configuration files and starts no process. The caller can then start the nodes one by one, with `found`, `join`
+    /// and `wait_until_joined`.
     pub fn prepare(place: Place, setup: Setup) -> anyhow::Result<Self> {
         let binary = command::pgstead_binary()?;
         let mut nodes = Vec::new();
@@ -140,7 +140,7 @@ impl Testbed {
         Ok(Self { nodes, setup, binary, place })
     }
 
-    /// Returns the lab in which the nodes run, or an error if the testbed has no lab.
+    /// Returns the private namespaces in which the nodes run, or an error if the nodes run directly on this machine.
     pub fn lab(&self) -> anyhow::Result<&Lab> {
         self.setup.lab.as_deref().context("this testbed is in no lab")
     }
@@ -164,8 +164,6 @@ impl Testbed {
     fn node_named(&self, name: &str) -> anyhow::Result<usize> {
         self.nodes.iter().find(|node| node.name == name).map(|node| node.number).context("a node of another testbed")
     }
-
-    // Starting nodes. -------------------------------------------------------------------------------------------------
 
     /// Runs `pgstead init` on node 1, starts its daemon, and waits until its API answers.
     pub async fn found(&mut self) -> anyhow::Result<()> {
@@ -216,8 +214,6 @@ impl Testbed {
         };
         self.wait_for("every node has joined", START_TIME, all).await
     }
-
-    // The API and the command line. -----------------------------------------------------------------------------------
 
     /// Returns the path of the operator's profile, which lists every node as a server.
     pub fn profile(&self) -> PathBuf {
@@ -273,7 +269,7 @@ impl Testbed {
     /// Creates a cluster and waits until it is healthy.
     pub async fn create_cluster(&self, spec: &ClusterSpec) -> anyhow::Result<ClusterView> {
         let client = self.client()?;
-        // Retrying is safe after these errors: a node that is unreachable or has no controller has created nothing.
+        // Retrying the cluster's creation is safe if the node was unreachable or had no controller, because it has then created nothing.
         let asked = async || match client.create_cluster(spec).await {
             Err(error @ ClientError::Unreachable { .. }) => Err(error.to_string()),
             Err(error) if matches!(error.code(), Some(Code::NoController | Code::ControllerUnreachable)) => {
@@ -374,8 +370,6 @@ impl Testbed {
         Ok(Target::of(&view, &view.direct)?)
     }
 
-    // Faults. ---------------------------------------------------------------------------------------------------------
-
     pub fn start_daemon(&mut self, number: usize) -> anyhow::Result<()> {
         self.start_daemon_with(number, &[])
     }
@@ -471,8 +465,6 @@ impl Testbed {
         signal_all_below(&self.node(number).folder, Signal::CONT)
     }
 
-    // Waiting. --------------------------------------------------------------------------------------------------------
-
     /// Polls `condition` until it returns `Ok`. An `Err` describes the state that was seen instead. After the deadline, the error has the
     /// last such state and the output of `describe`.
     pub async fn wait_for<T>(
@@ -481,8 +473,8 @@ impl Testbed {
         deadline: Duration,
         mut condition: impl AsyncFnMut() -> Result<T, String>,
     ) -> anyhow::Result<T> {
-        // Polling costs the test and the node processor time, which the awaited work lacks on a busy machine. So a slow poll is
-        // followed by a longer pause.
+        // Each poll uses processor time in the test and in the node, and on a busy machine that slows the work that the test waits for. So
+        // a slow poll is followed by a longer pause.
         let mut pause = Duration::ZERO;
         let paced = async || {
             tokio::time::sleep(pause).await;

@@ -1,4 +1,4 @@
-//! Runs the test bodies inside the virtual machine one after another, and prints each result and duration.
+//! Runs the volume tests inside the virtual machine one after another, and prints each result and duration.
 
 pub mod lvm_fixture;
 pub mod lvm_driver;
@@ -19,7 +19,7 @@ use futures::future::LocalBoxFuture;
 use pgstead_types::Tick;
 use std::panic::AssertUnwindSafe;
 
-/// A test body with its name.
+/// A test function that runs inside the virtual machine, with its name.
 pub struct Body {
     pub name: String,
     pub run: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()>>,

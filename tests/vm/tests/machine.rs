@@ -22,7 +22,8 @@ fn run(programs: &[(&str, &Path)], run: &str, processors: u8) {
 mod slow {
     use super::*;
 
-    /// The suite runs one body after the other, on one processor. Its two halves take about the same time and run side by side.
+    /// Runs the selected volume tests in a virtual machine, one after another on one processor. The tests are split into two halves that
+    /// take about the same time, and whose machines run side by side.
     fn run_suite(bodies: &str) {
         let guest = Path::new(env!("CARGO_BIN_EXE_vm-guest"));
         run(&[("vm-guest", guest)], &format!("PGSTEAD_TEST_OWNER=105:105 exec /payload/vm-guest {bodies}"), 1);

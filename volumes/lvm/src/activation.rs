@@ -15,7 +15,7 @@ impl Lvm {
         let change =
             || self.change("lvchange").args(["--ignoreactivationskip", "--activate", "y"]).arg(path.to_string());
         let Err(refused) = self.run(&path.group, change()).await else { return Ok(()) };
-        // If this report fails too, return the activation error: the operator needs that error most.
+        // If listing the sub-volumes fails too, return the error of the failed activation: the operator needs that error most.
         let listed = self.report("lvs", COLUMNS, &["--all", path.group.as_str()]).await;
         let orphaned = listed.ok().and_then(|text| orphaned_sub_volumes(&text).ok()).unwrap_or_default();
         if orphaned.is_empty() {

@@ -153,8 +153,6 @@ impl Lvm {
         self.version
     }
 
-    // --- reports
-
     /// Lists the volume groups that this host sees.
     pub async fn groups(&self) -> Result<Vec<VolumeGroup>, LvmError> {
         Ok(VolumeGroup::read_all(&self.report("vgs", volume_group::COLUMNS, &[]).await?)?)
@@ -225,8 +223,6 @@ impl Lvm {
         Run::new(&self.program).arg(command)
     }
 
-    // --- groups
-
     /// Creates a volume group on empty devices. LVM refuses a device that is in use or has a signature.
     pub async fn create_group(
         &self,
@@ -265,8 +261,6 @@ impl Lvm {
         self.run(former_group, self.change_answering_no("pvremove").args(device_args(&labelled)?)).await
     }
 
-    // --- pools
-
     /// Creates a thin pool that fails writes at once when it is full. By default LVM queues such writes for a minute and then fails them.
     pub async fn create_thin_pool(&self, new: &NewThinPool) -> Result<(), LvmError> {
         let create = self
@@ -292,8 +286,6 @@ impl Lvm {
         let extend = self.change("lvextend").arg("--poolmetadatasize").arg(size(to)).arg(pool.to_string());
         self.run(&pool.group, extend).await
     }
-
-    // --- volumes
 
     /// Creates an inactive linear volume. Its extents are not zeroed and keep their old contents.
     pub async fn create_plain_volume(&self, new: &NewPlainVolume) -> Result<(), LvmError> {

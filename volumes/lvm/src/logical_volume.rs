@@ -165,14 +165,15 @@ impl LogicalVolume {
 fn health(row: &Row, attr: u8) -> Health {
     match row.text("lv_health_status") {
         Some("failed") => Health::Failed,
-        // This takes precedence: metadata that needs a check is read-only too, but extending it would not help.
+        // "Needs check" takes precedence over "read-only": thin pool metadata that needs a check is read-only too, but extending it would
+        // not help.
         _ if row.is_set("lv_check_needed") => Health::NeedsCheck,
         Some("out_of_data") => Health::OutOfData,
         Some("metadata_read_only") => Health::MetadataReadOnly,
         Some("needs_check") => Health::NeedsCheck,
         Some("partial") => Health::Partial,
         Some(other) => Health::Other(other.to_string()),
-        // Some LVM versions report these states only in `lv_attr` (lvs(8)).
+        // Some LVM versions report a volume's health, such as a failure or a full thin pool, only in `lv_attr` (lvs(8)).
         None => match attr {
             b'F' => Health::Failed,
             b'D' => Health::OutOfData,

@@ -11,10 +11,10 @@ pub(crate) const COLUMNS: &str = "pv_name,pv_uuid,vg_name,pv_size,pv_free,pv_mis
 /// One physical volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PhysicalVolume {
-    /// `None` if the device is missing on this host.
+    /// The path of the physical volume's device, or `None` if the device is missing on this host.
     pub device: Option<PathBuf>,
     pub uuid: String,
-    /// `None` if the physical volume is in no volume group, or if the group's name is not a valid [`GroupName`].
+    /// The volume group that uses this physical volume. `None` if there is none, or if the group's name is not a valid [`GroupName`].
     pub group: Option<GroupName>,
     /// The physical volume is in no volume group at all, not even one with an invalid name.
     pub is_free: bool,

@@ -56,7 +56,7 @@ pub struct Run {
     args: Vec<String>,
     stdin: Vec<u8>,
     deadline: Duration,
-    /// The program is not killed at the deadline.
+    /// If set, the program is left running at the deadline instead of being killed.
     lasting: bool,
     /// Exit codes other than 0 that count as results and not as failures.
     answers: Vec<i32>,

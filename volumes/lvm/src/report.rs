@@ -79,7 +79,7 @@ pub fn rows(text: &str, kind: &'static str) -> Result<Vec<Row>, BadReport> {
 }
 
 impl Row {
-    /// Returns `None` if the column is empty or missing.
+    /// Returns the text of a column in this row of an LVM report, or `None` if the column is empty or missing.
     pub fn text(&self, column: &'static str) -> Option<&str> {
         self.0.get(column).and_then(Value::as_str).map(str::trim).filter(|text| !text.is_empty())
     }
@@ -88,7 +88,8 @@ impl Row {
         self.text(column).ok_or_else(|| self.bad(column, "some text"))
     }
 
-    /// Returns `None` if the column is empty, missing, or `-1`, which LVM prints for an unknown value.
+    /// Returns the number in a column of this row, or `None` if the column is empty, missing, or `-1`, which LVM prints for an unknown
+    /// value.
     pub fn number(&self, column: &'static str) -> Result<Option<u64>, BadReport> {
         match self.0.get(column) {
             None | Some(Value::Null) => Ok(None),

@@ -51,7 +51,7 @@ impl Lvm {
         let compared = tokio::spawn(async move {
             lvm.hold_metadata(&pool).await?;
             let compared = compare(&pool, ids, deadline, each).await;
-            // If both fail, return the comparison's error, which says more than the release's.
+            // If `thin_delta` fails and releasing the metadata snapshot fails too, return the error of `thin_delta`, which says more.
             let released = lvm.release_metadata(&pool).await;
             compared.and(released)
         });
@@ -108,9 +108,9 @@ struct Reader {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum At {
     Beginning,
-    /// Inside `<superblock>`. The value is the pool's block size in bytes.
+    /// The parser is inside the XML element `<superblock>`. The value is the thin pool's block size in bytes.
     Superblock(u64),
-    /// Inside `<diff>`. The next range must not begin before block `next`.
+    /// The parser is inside the XML element `<diff>`. The next range of blocks must not begin before block `next`.
     Diff {
         block: u64,
         next: u64,

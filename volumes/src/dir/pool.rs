@@ -226,7 +226,8 @@ impl Pool {
             match layout::read_tags(&dir, id) {
                 Ok(volume) if volume.tags == *tags => {}
                 Ok(volume) => return Ok(Taken::Refused(Refusal::other_tags(id, volume.tags, *tags))),
-                // The tags file is deleted last. If the data is gone too, a deletion was interrupted at its very end.
+                // If the volume's tags file is unreadable and its data is gone too, a deletion was interrupted at its very end, because the
+                // tags file is deleted last.
                 Err(_) if !dir.join(DATA).exists() => {}
                 Err(Unreadable(why)) => return Err(VolumeError::Unreadable { path: dir, why }),
             }

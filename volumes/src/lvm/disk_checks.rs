@@ -207,7 +207,8 @@ mod tests {
             ["LVM2_member", "linux_raid_member", "zfs_member", "btrfs", "bcachefs", "vdo", "stratis", "apfs"];
         let many_hosts =
             ["oracleasm", "ocfs", "ocfs2", "gfs", "gfs2", "VMFS", "VMFS_volume_member", "scoutfs_meta", "vxfs"];
-        // The external journal of another disk's file system, encrypted or verified devices, and an unknown signature.
+        // A disk must not be wiped either if it is another file system's external journal, is encrypted or verified, or has an unknown
+        // signature.
         let others = ["jbd", "xfs_external_log", "crypto_LUKS", "BitLocker", "DM_verity_hash", "a later one"];
         for signature in many_disks.into_iter().chain(many_hosts).chain(others) {
             assert!(may_be_shared(signature), "{signature}");

@@ -48,7 +48,8 @@ impl Inner {
         }
         if let Some(to) = step.data {
             let half = Bytes(pool.size.0 + (to.0 - pool.size.0) / 2);
-            // Retry with half the step, because some free extents may be unusable, such as on a disk that allows no allocation.
+            // If the extension fails, retry with half the additional size. Some free extents may be unusable, such as on a disk that allows
+            // no allocation.
             for to in [to, half] {
                 match self.lvm.extend(&path, to).await {
                     Ok(()) => {

@@ -119,8 +119,8 @@ impl LvmDriver {
         let path = LvPath { group: config.group.clone(), name: config.pool.clone() };
         match lvm.volume(&path).await?.ok_or_else(|| LvmPoolError::NoPool { path: path.clone() })?.kind {
             Kind::ThinPool { when_full: pgstead_lvm::WhenFull::Error, .. } => {}
-            // The thin pool queues writes when full: its creation was interrupted, or pgstead did not create it. It is used even if this
-            // fails.
+            // This thin pool queues writes when full, because its creation was interrupted or pgstead did not create it. Make it fail such
+            // writes at once instead. The pool is used even if that change fails.
             Kind::ThinPool { .. } => {
                 if let Err(error) = lvm.set_error_when_full(&path).await {
                     tracing::warn!(pool = %path, %error, "cannot configure the pool to fail writes at once when it is full");
@@ -130,7 +130,8 @@ impl LvmDriver {
         }
         let inner = Inner { lvm, config, _lock: lock, changes: SyncMutex::default(), asked: SyncMutex::default() };
         inner.open_keys().await?;
-        // A failure must not keep the node from its complete volumes. The next creation of that volume retries the removal.
+        // If an unfinished volume cannot be removed, the pool still opens, so that the node can use its complete volumes. The next creation
+        // of that volume retries the removal.
         if let Err(error) = inner.clear_unfinished().await {
             tracing::warn!(pool = %path, %error, "cannot remove an unfinished volume from the pool");
         }

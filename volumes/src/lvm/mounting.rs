@@ -53,7 +53,8 @@ impl Inner {
                 self.ensure_grown(&piece, device).await;
                 return Ok(attached.device);
             }
-            // The cause of the error may be gone. Check and remount the file system as soon as no process uses it.
+            // The file system has stopped after an error, whose cause may be gone by now. Check and remount it as soon as no process uses
+            // it.
             Some(MountedAs::Stopped) => {
                 let said = "its file system takes no writes after an error";
                 let pool = self.pool().await?;

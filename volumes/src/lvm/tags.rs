@@ -362,7 +362,7 @@ mod tests {
         assert_eq!((wal_of(&data), is_wal(&data)), (Ok(Some(name.clone())), false));
         assert_eq!((wal_of(&wal), is_wal(&wal), volume_of(&wal)), (Ok(None), true, Some(new().id)));
         assert_eq!((entry(&wal), snapshot_entry(&wal), read_encrypted(&wal)), (None, None, Ok(None)));
-        // A WAL volume in the trash still has the first name, so the next name gets a number.
+        // A removed WAL volume that is still in the trash keeps its name, so a new WAL volume for the same volume id gets the suffix `-2`.
         assert_eq!(free_wal_name(&[wal], new().id).as_str(), format!("{name}-2"));
         let within = lv(volume_name(new().id), for_volume(&new(), WallTime(1), layout, &WalLocation::WithData));
         assert_eq!(wal_of(&within), Ok(None));

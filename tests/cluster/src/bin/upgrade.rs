@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const NODES: usize = 3;
-/// Deadline for each step on an otherwise idle machine. Only a failure takes this long.
+/// Deadline for each step of the upgrade test on an otherwise idle machine. Only a failure takes this long.
 const PATIENCE: Duration = Duration::from_secs(240);
 const LOAD: Load = Load { clients: 4, per_second: 200, retry: Duration::from_millis(5) };
 
@@ -89,7 +89,8 @@ async fn try_back_up(bed: &Testbed) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Restores the earlier build's backup with the WAL of both builds. Then restores an incremental backup that this build takes on top of it.
+/// Restores the backup that the old pgstead version took, with the WAL from before and after the upgrade. Then restores an incremental
+/// backup that the new version takes on top of the old backup.
 async fn restore_earlier_backup(bed: &Testbed, acknowledged: &[Acknowledged]) -> anyhow::Result<()> {
     for (copy, before) in
         [("replayed", &["backup", "mark", "app", "replayed"][..]), ("continued", &["backup", "create", "app"])]
@@ -104,9 +105,8 @@ async fn restore_earlier_backup(bed: &Testbed, acknowledged: &[Acknowledged]) ->
     Ok(())
 }
 
-/// Waits until every node is reachable and, with `by_this_build`, runs this version. Only a controller of this build knows the daemons'
-/// versions.
-/// Findings are ignored, because they report that guards and gateways of the earlier build keep running.
+/// Waits until every node is reachable and, if `by_this_build` is set, runs the new pgstead version. Only an upgraded controller knows the
+/// daemons' versions. Findings are ignored, because they report that guards and gateways of the old version keep running.
 async fn are_reachable(bed: &Testbed, by_this_build: bool) -> anyhow::Result<()> {
     let client = bed.client()?;
     let all = async || {

@@ -60,13 +60,13 @@ async fn a_cascaded_standby_survives_the_loss_of_its_relay_and_no_commit_is_lost
     writers.all_write_again(Tick::now(), SOON).await?;
     bed.start_daemon(relay)?;
 
-    // After the node returns, the zone cascades again, in either direction. Then switch over to the relay.
+    // After the killed node returns, either standby of its zone may become the relay for the other. Then switch over to the relay.
     let (relay, _) = wait_cascaded(&bed).await?;
     bed.wait_healthy("app", LATER).await?;
     bed.lead_from(relay).await?;
     writers.all_write_again(Tick::now(), SOON).await?;
 
-    // The former relay, which now leads, dies with its node.
+    // Kill the node of the current leader, which was the zone's relay before the switchover.
     bed.kill_node(relay)?;
     bed.leader_leaves("app", relay).await?;
     bed.start_daemon(relay)?;

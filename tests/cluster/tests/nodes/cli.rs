@@ -163,7 +163,7 @@ fn commands(text: &str) -> Vec<String> {
     pieces.into_iter().map(clean).filter(|piece| piece.starts_with("pgstead ")).collect()
 }
 
-/// This test needs no nodes, because each command runs with `--help` and only parses its arguments.
+/// Checks that every `pgstead` command in the documentation parses. Each runs with `--help`, so the test needs no nodes.
 #[tokio::test]
 async fn every_command_in_the_documents_parses() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

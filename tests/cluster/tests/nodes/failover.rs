@@ -133,7 +133,8 @@ async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> any
     // Kill the leader and one standby. Acknowledged commits may exist only on these two members, so no election may succeed.
     let lost = [leader, standbys[0]];
     let names = [bed.member_on("app", lost[0]).await?.name, bed.member_on("app", lost[1]).await?.name];
-    // Freeze the standby first, and both before either is killed. Otherwise one of them could still elect a leader with the third member.
+    // Freeze the standby's node, then the leader's node, and only then kill both. Otherwise the one that dies later could still elect a
+    // leader with the third member.
     bed.freeze_node(standbys[0]);
     bed.freeze_node(leader);
     for number in lost {
@@ -144,7 +145,8 @@ async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> any
     let view = bed.client()?.cluster("app").await?;
     ensure!(view.phase != Phase::Confirmed || view.epoch == epoch, "somebody was elected: {}", view.why);
 
-    // Either lost member is enough for an election: the leader's promise suffices alone, and the standby's promise is the second of two.
+    // The return of either killed member allows an election. The old leader's promise suffices alone, and the killed standby's promise
+    // together with the surviving standby's.
     bed.start_daemon(lost[1])?;
     bed.leader_leaves("app", leader).await?;
     bed.start_daemon(lost[0])?;

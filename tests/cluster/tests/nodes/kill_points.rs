@@ -410,7 +410,8 @@ async fn a_member_is_rewound_or_rebuilt_though_daemons_die_at_every_step() -> an
     for volume in fs::read_dir(&pool)?.flatten().map(|entry| entry.path()) {
         fs::remove_dir_all(volume.join("data/pgdata"))?;
     }
-    // First run the daemon only up to the base backup. Before that step the standby leaves the sync set, which restarts the leader.
+    // First let the standby's daemon run only up to the base backup. Before the base backup the standby leaves the sync set, which restarts
+    // the leader.
     let at_the_copy = ("PGSTEAD_TEST_ABORT".to_string(), format!("before:{}", Step::Clone));
     bed.start_daemon_with(standby, &[at_the_copy])?;
     let ended = until(LATER, async || if bed.daemon_runs(standby) { Err("it runs".to_string()) } else { Ok(()) });

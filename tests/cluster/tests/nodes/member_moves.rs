@@ -107,7 +107,8 @@ async fn a_member_moves_and_a_move_can_be_cancelled() -> anyhow::Result<()> {
     bed.start_daemon_with(standbys[0], &[("PGSTEAD_TEST_ABORT".to_string(), "before:clone".to_string())])?;
     bed.wait_reachable(4).await?;
     bed.pgstead(&["member", "move", &moved.name, "--to", &moves.node.name, "--no-wait"]).await?.output()?;
-    // Wait until that daemon has aborted. A request that is in flight during the abort would have an unknown outcome.
+    // Wait until the daemon of the move's target node has aborted at its kill point. An API request that is in flight during the abort
+    // would have an unknown outcome.
     let client = bed.client()?;
     let has_ended = async || match client.node(&moves.node.name).await {
         Ok(node) if !node.controller && node.observed.as_ref().is_some_and(|seen| !seen.reachable) => Ok(()),

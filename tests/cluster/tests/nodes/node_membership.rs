@@ -113,7 +113,8 @@ async fn a_lost_quorum_is_reported_everywhere_and_an_unreachable_node_is_logged_
     };
     bed.wait_for("status and /readyz say with whom it takes", SOON, told).await?;
 
-    // Repeat the check when the surviving node is a Raft follower, which gets no reports from other nodes.
+    // Check the messages about unreachable nodes again, now with a Raft follower as the surviving node. A follower gets no reports from
+    // other nodes.
     for number in &others {
         bed.start_daemon(*number)?;
     }

@@ -36,7 +36,7 @@ async fn a_scheduled_switchover_starts_automatically() -> anyhow::Result<()> {
     bed.pgstead(&["cluster", "switchover", "app", "--at", &tomorrow]).await?.output()?;
     bed.finding("app", "switchover_scheduled").await?;
     bed.pgstead(&["cluster", "switchover", "app", "--cancel"]).await?.output()?;
-    // Schedule it 20 s ahead: a time in the past is refused, and the command may be slow on a busy machine.
+    // Schedule the switchover 20 s ahead: a time in the past is refused, and the command may be slow on a busy machine.
     let soon = WallTime::now().plus(Duration::from_secs(20)).to_string();
     bed.pgstead(&["cluster", "switchover", "app", "--at", &soon]).await?.output()?;
     bed.leader_leaves("app", leader).await?;
@@ -123,7 +123,7 @@ async fn the_last_of_three_nodes_recovers_the_quorum_and_a_new_host_replaces_a_l
         if has("node_declared_lost") && !has("not_voting_yet") { Ok(()) } else { Err(format!("{findings:?}")) }
     };
     bed.wait_for("the lost node is shown as lost", SOON, is_called_lost).await?;
-    // This update waits for a standby. It must not block the drain that creates that standby.
+    // `cluster update --sync-replicas 1` waits for a standby to exist. It must not block the node drain that creates that standby.
     let waits = async || {
         let said = bed.pgstead(&["cluster", "update", "app", "--sync-replicas", "1", "--timeout", "2s"]).await;
         let said = said.map_err(|error| error.to_string())?;

@@ -90,7 +90,7 @@ async fn roles_and_databases_are_created_from_the_spec_and_by_commands() -> anyh
     ensure!(user_and_database(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
     bed.pgstead(&["database", "drop", "app", "shop", "--yes", "--force"]).await?.output()?;
 
-    // These changes were acknowledged commits, so the next leader must have them.
+    // The changes to roles and databases were acknowledged commits, so the next leader must have them.
     bed.crash_leader("app").await?;
     ensure!(user_and_database(&reporter).await? == "reporter@My-Shop");
     let listed = bed.pgstead(&["database", "list", "app"]).await?.output()?;
@@ -119,7 +119,8 @@ async fn passwords_are_rotated_and_taken_over_and_survive_a_rollback() -> anyhow
     let wrong = bed.pgstead_with(&take_over, &typed("by foot")).await?;
     ensure!(!wrong.succeeded() && wrong.stderr.contains("another password"), "{wrong:?}");
 
-    // A rollback keeps the password that was set with SQL, although it was not taken over yet. The older passwords must stay invalid.
+    // A rollback keeps the password that was set with SQL, although pgstead has not been told that password yet. The older passwords must
+    // stay invalid.
     bed.pgstead(&["cluster", "rollback", "app", "--to", &id, "--yes"]).await?.output()?;
     refuses(&leaked, "28P01").await?;
     refuses(&rotated, "28P01").await?;

@@ -77,7 +77,7 @@ async fn a_standby_keeps_replaying_when_its_new_leader_has_a_higher_max_connecti
     let bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
     bed.pgstead(&["cluster", "update", "app", "--set", "max_connections=150"]).await?.output()?;
-    // The old leader loads the new value when it restarts as a standby. Then it becomes the leader again.
+    // Switch over, so that the old leader restarts as a standby and loads the higher `max_connections`. Then make it the leader again.
     let first = bed.leader_node("app").await?;
     bed.lead_from(bed.others(first)[0]).await?;
     bed.lead_from(first).await?;
@@ -126,7 +126,8 @@ async fn a_setting_that_keeps_postgres_from_starting_never_reaches_a_second_memb
     let restarted = before.iter().zip(&after).filter(|(before, after)| before != after).count();
     ensure!(restarted == 1, "{restarted} members were restarted: {before:?} {after:?}");
     ensure!(all_are(&shown(&bed, "huge_pages").await?, "try"), "the setting is left somewhere");
-    // Lowering `max_connections` too makes the leader restart first, so now the leader hits the bad setting.
+    // Repeat the bad `huge_pages` setting together with a lower `max_connections`. That makes the leader restart first, so now the leader
+    // is the member that fails to start.
     let failed = bed.pgstead(&[&args[..], &["--set", "max_connections=90"]].concat()).await?;
     ensure!(failed.code != Some(0) && failed.stderr.contains("could not map anonymous shared memory"), "{failed:?}");
     bed.pgstead(&["cluster", "restart", "app"]).await?.output()?;

@@ -27,7 +27,8 @@ static TURN: Mutex<()> = Mutex::const_new(());
 /// A testbed that holds a process-wide lock. Two clusters of real processes side by side would make each other miss deadlines.
 pub struct Bed {
     bed: Testbed,
-    // This field is dropped last, so the next testbed starts only after the processes of this testbed have exited.
+    // The process-wide lock is the last field to be dropped, so the next testbed starts only after the processes of this testbed have
+    // exited.
     _turn: MutexGuard<'static, ()>,
 }
 

@@ -91,7 +91,7 @@ async fn sync_replicas_changes_though_the_leaders_daemon_dies_during_the_change(
     let done = async || {
         let said = bed.pgstead(&["cluster", "update", "app", "--sync-replicas", "2"]).await;
         let said = said.map_err(|error| error.to_string())?;
-        // "already" means that an earlier attempt succeeded and its response was lost.
+        // An error that says "already" means that an earlier attempt of the command succeeded and its response was lost.
         if said.succeeded() || said.stderr.contains("already") { Ok(()) } else { Err(format!("{said:?}")) }
     };
     bed.wait_for("the command takes", LATER, done).await?;

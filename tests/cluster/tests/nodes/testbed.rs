@@ -6,7 +6,7 @@ use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
 use std::time::Duration;
 
-/// Deadline for each step. Only a failing test waits this long.
+/// Deadline for each wait in this test. Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,7 +12,7 @@ const COMMON: &str = "common.sh";
 const UNIT: &str = "pgstead.service";
 /// The tests that run by default, split over two virtual machines. Each test keeps only one processor busy.
 const SUITE: [&str; 2] = ["ext4:: xfs:: wal::", "lvm::"];
-/// The script that runs by default, beside or after the suite. `tests/machine.rs` covers a single node.
+/// The one test script that `make vm` runs by default, in addition to the volume tests. `tests/machine.rs` covers a single node.
 const FIRST: &str = "three-nodes-on-lvm.sh";
 /// Each script with the number of disks that it needs, and the size of each disk in GiB.
 const SCRIPTS: [(&str, usize, u64); 7] = [

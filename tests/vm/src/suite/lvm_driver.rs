@@ -61,7 +61,7 @@ pub async fn a_creation_that_was_cut_short_is_no_volume_and_leaves_nothing() {
     let volume = made(bench.driver(), &new).await;
     let (whole, half) = (format!("vol-{}", new.id), format!("new-{}", new.id));
     let lvm = Lvm::find().await.expect("the machine has LVM");
-    // Simulate a crash just before the final rename: the volume has a file system and is still mounted.
+    // Simulate a crash just before a new volume is renamed to its final name: the volume has a file system and is still mounted.
     lvm.rename(&path(&whole), &half.parse().expect("a name")).await.expect("it is there");
     let inventory = bench.driver().list().await.expect("LVM answers");
     assert!(inventory.volumes.is_empty());
@@ -70,7 +70,7 @@ pub async fn a_creation_that_was_cut_short_is_no_volume_and_leaves_nothing() {
     bench.reopen().await;
     assert_eq!(bench.driver().list().await.expect("LVM answers"), Default::default());
     assert!(!volume.path.exists());
-    // Simulate a crash before `mkfs`. This time the creation is repeated without a restart.
+    // Simulate a crash before `mkfs`. Then repeat the volume's creation without restarting the driver.
     made(bench.driver(), &new).await;
     bench.driver().remove(new.id, &new.tags, pgstead_volumes::Removal::Hard).await.expect("it is there");
     run("lvm", &["lvcreate", "-y", "-V", "512M", "--thin", "-n", &half, "--addtag", "pgstead", "pgs-test/pool"]).await;
@@ -367,7 +367,7 @@ pub async fn a_device_that_is_mounted_elsewhere_is_left_there() {
     let opened = bench.driver().open(volume.id).await;
     assert!(matches!(opened, Err(VolumeError::MountedElsewhere { .. })), "{opened:?}");
     run("umount", &["/mnt"]).await;
-    // The volume is also not mounted over another file system at its mount point.
+    // The driver must also refuse to mount the volume over another file system that occupies its mount point.
     fs::create_dir_all(&place).expect("the folder can be made");
     run("mount", &["-t", "tmpfs", "tmpfs", &place.to_string_lossy()]).await;
     let opened = bench.driver().open(volume.id).await;

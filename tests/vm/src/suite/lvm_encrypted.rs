@@ -49,7 +49,8 @@ async fn is_on(device: &Path, begin: Bytes) -> bool {
     search.allow_exit_codes([1]).output().await.expect("it can be read").code == 0
 }
 
-/// Searches the start of the pool's data device for the marker. A thin pool allocates from the start, and reading all of it takes a minute.
+/// Searches the start of the thin pool's data device for the plaintext that the test wrote. A thin pool allocates from the start, and
+/// reading the whole device takes a minute.
 async fn is_in_use_on(pool: &Path, bench: &LvmFixture) -> bool {
     let Bytes(used) = bench.driver().usage().await.expect("LVM answers").used;
     is_on(pool, Bytes(used + (32 << 20))).await
@@ -112,12 +113,12 @@ pub async fn an_encrypted_creation_that_was_cut_short_leaves_no_mapping() {
     made(bench.driver(), &new).await;
     let (whole, half) = (format!("vol-{}", new.id), format!("new-{}", new.id));
     let lvm = Lvm::find().await.expect("the machine has LVM");
-    // Simulate a crash just before the final rename: the volume has a file system, and is unlocked and mounted.
+    // Simulate a crash just before a new volume is renamed to its final name: the volume has a file system, and is unlocked and mounted.
     lvm.rename(&path(&whole), &half.parse().expect("a name")).await.expect("it is there");
     bench.reopen().await;
     assert!(!mapping(new.id).exists());
     assert_eq!(bench.driver().list().await.expect("LVM answers"), Default::default());
-    // Simulate a crash after `cryptsetup open` and before `mkfs`. This time the creation is repeated without a restart.
+    // Simulate a crash after `cryptsetup open` and before `mkfs`. Then repeat the volume's creation without restarting the driver.
     let tags = ["--addtag", "pgstead", "--addtag", "pgstead.luks_key=1"];
     let create = ["lvcreate", "-y", "-V", "512M", "--thin", "-n", &half, "pgs-test/pool"];
     run("lvm", &[create.as_slice(), &tags].concat()).await;

@@ -191,7 +191,7 @@ pub async fn a_volume_whose_disk_fails_says_so_and_is_back_with_its_disk() {
     assert!(volume.path.join("synced").exists());
 }
 
-/// The driver cannot know which of the two volume groups is meant, so it uses neither.
+/// If two volume groups have the configured name, the driver cannot know which is meant, so it uses neither.
 pub async fn two_groups_with_one_name_are_refused_until_one_has_another() {
     const FILTER: &str = "devices { global_filter = [ \"a|^/dev/vdd$|\", \"r|.*|\" ] }";
     let mut bench = bench().await;
@@ -219,7 +219,7 @@ pub async fn two_groups_with_one_name_are_refused_until_one_has_another() {
     run("wipefs", &["-a", "/dev/vdd"]).await;
 }
 
-/// The files were put into the mount point while the volume was not mounted.
+/// Files that were put into a volume's mount point while the volume was not mounted are not pgstead's, and must be kept.
 pub async fn files_of_others_below_a_mount_are_kept() {
     let mut bench = bench().await;
     let volume = made(bench.driver(), &new_volume(1)).await;
@@ -270,7 +270,7 @@ pub async fn ballast_gives_a_full_pool_room_when_a_person_says_so() {
     assert!(bench.driver().extend_pool().await.expect("there is room again").is_some());
     let usage = bench.driver().usage().await.expect("LVM answers");
     assert!(!matches!(usage.state, PoolState::Brimming { .. }) && usage.ballast == Bytes(0), "{usage:?}");
-    // Each call extends the thin pool by a fifth.
+    // Each call of `extend_pool` extends the thin pool by a fifth.
     while bench.driver().extend_pool().await.expect("the group has room, or not").is_some() {}
     made(bench.driver(), &new_volume(1)).await;
 

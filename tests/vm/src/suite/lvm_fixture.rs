@@ -16,7 +16,7 @@ pub const KEYS: &str = "/run/keys";
 
 pub struct LvmFixture {
     config: LvmConfig,
-    /// `None` only while the driver is being reopened.
+    /// The volume driver under test. It is `None` only while the test reopens the driver.
     driver: Option<LvmDriver>,
 }
 

@@ -75,7 +75,7 @@ pub async fn a_pool_that_cannot_be_made_leaves_nothing() {
     run("wipefs", &["-a", DISK]).await;
 }
 
-/// The test writes each format's magic bytes at their offset on the disk.
+/// Disks in formats that several hosts may share must not be wiped. The test simulates each format by writing its magic bytes to the disk.
 pub async fn disks_that_other_hosts_may_need_are_not_wiped() {
     const MAGICS: [(&str, u64, &[u8]); 6] = [
         ("oracleasm", 32, b"ORCLDISK"),

@@ -45,7 +45,8 @@ pub async fn a_creation_cut_short_at_any_step_leaves_nothing() {
     let lvm = Lvm::find().await.expect("the machine has LVM");
     let new = new(5);
     let (whole, half, wal) = (format!("vol-{}", new.id), format!("new-{}", new.id), format!("wal-{}", new.id));
-    // Interrupt the creation with and without the WAL volume. Clean up once by a restart, and once by repeating the creation.
+    // Interrupt a volume's creation both before and after its WAL volume exists. The remains must be removed by a restart of the driver,
+    // and also by repeating the creation.
     for (without_wal, restarts) in [(false, true), (true, true), (false, false), (true, false)] {
         let volume = made(bench.driver(), &new).await;
         lvm.rename(&path(&whole), &half.parse().expect("a name")).await.expect("it is there");

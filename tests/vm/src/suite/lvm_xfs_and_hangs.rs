@@ -40,7 +40,7 @@ pub async fn an_xfs_that_was_cut_off_is_replayed_checked_and_goes_on() {
     assert_eq!(fs::read_to_string(volume.path.join("synced")).expect("it is there"), "x");
     fs::write(volume.path.join("after"), "x").expect("it takes writes again");
     assert!(!unchecked(&bench, volume.id).exists());
-    // Simulate a daemon that died during the check: the volume is mounted, and the marker file exists.
+    // Simulate a daemon that died while checking an xfs volume: the volume is mounted, and the marker file for a pending check exists.
     fs::write(unchecked(&bench, volume.id), "").expect("it can be made");
     bench.reopen().await;
     assert_eq!(bench.driver().open(volume.id).await.expect("it is well"), Some(volume.clone()));
@@ -69,7 +69,7 @@ pub async fn a_damaged_xfs_is_found_so_again_and_again_and_left_as_it_is() {
     assert_eq!(bench.driver().open(volume.id).await.expect("it is well"), Some(volume.clone()));
 }
 
-/// Longer than `open` takes for a hung volume, which includes the health probe and the wait for the volume's lock.
+/// The test's time limit for opening a hung volume. It is longer than the health probe and the wait for the volume's lock together.
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 pub async fn a_suspended_device_holds_up_no_other_volume_and_is_back_when_it_is_resumed() {

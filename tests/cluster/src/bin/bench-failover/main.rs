@@ -18,11 +18,12 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const BEFORE: Duration = Duration::from_millis(1000);
 const AFTER: Duration = Duration::from_millis(300);
 const IDLE: Duration = Duration::from_secs(30);
-/// Number of clusters in the second measurement of idle cost.
+/// The benchmark measures pgstead's idle memory and CPU use a second time with this many clusters.
 const MANY: usize = 5;
 /// Number of acknowledged writes that shows that clients have resumed after a fault.
 const ENOUGH: usize = 100;
-/// Attempts to have the controller on the leader's node at the fault. The controller moves away from that node automatically.
+/// How often the benchmark tries to have the controller on the leader's node when it injects a fault. Several attempts may be needed,
+/// because the controller moves away from that node automatically.
 const ATTEMPTS: usize = 10;
 /// Size of each round's range of row ids, so that ids of different rounds never collide.
 const IDS_PER_ROUND: i64 = 1_000_000;
@@ -39,7 +40,7 @@ async fn main() -> anyhow::Result<()> {
     };
     tokio::select! {
         result = bench(rounds, &faults) => result,
-        // Cancelling the benchmark drops the testbed and the reference, which kills all their processes.
+        // Cancelling the benchmark drops the testbed and the plain Postgres pair, which kills all their processes.
         _ = tokio::signal::ctrl_c() => bail!("interrupted"),
     }
 }
@@ -102,7 +103,7 @@ async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
     }
 }
 
-/// Measures the idle cost with `MANY` clusters, and then deletes the additional clusters.
+/// Measures each node's idle memory and CPU use with `MANY` clusters, and then deletes the clusters that it added for this.
 async fn with_many(bed: &mut Testbed) -> anyhow::Result<Vec<idle_usage::Usage>> {
     println!("The same with {MANY} clusters.");
     let others: Vec<String> = (2..=MANY).map(|number| format!("{CLUSTER}{number}")).collect();
@@ -130,7 +131,8 @@ async fn leader_and_controller(bed: &Testbed) -> anyhow::Result<(usize, bool)> {
     Ok((leader, bed.client()?.nodes().await?.iter().any(|node| node.controller && node.name == *name)))
 }
 
-/// Puts the leader on the controller's node if the fault kills both. Otherwise waits until the controller has left the leader's node.
+/// Prepares a fault. If the fault is to kill both the leader and the controller, moves the leader to the controller's node. For any other
+/// fault, waits until the controller has left the leader's node.
 async fn arrange(bed: &Testbed, fault: Fault) -> anyhow::Result<()> {
     bed.wait_healthy(CLUSTER, PATIENCE).await?;
     match fault {
@@ -160,8 +162,8 @@ async fn arrange(bed: &Testbed, fault: Fault) -> anyhow::Result<()> {
     }
 }
 
-/// Injects one fault into the pgstead cluster and measures it. Returns `None` if the controller never stayed where the fault needs it,
-/// since a leader's node gives the controller away as soon as it can.
+/// Injects one fault into the pgstead cluster and measures the outage. Returns `None` if the controller was on the wrong node for this
+/// fault in every attempt. That can happen because the controller moves away from a leader's node as soon as it can.
 async fn measure_pgstead(bed: &mut Testbed, round: Round, load: Load, first_id: i64) -> anyhow::Result<Option<Round>> {
     let fault = round.fault;
     for attempt in 0..ATTEMPTS {
@@ -224,8 +226,8 @@ async fn measure_reference(
     let at = Tick::now();
     match fault {
         Fault::PostmasterKilled => reference.kill_postmaster_and_promote(&standby).await?,
-        // The reference kills its primary instead of freezing it. The promotion would be just as quick, but its clients would not notice a
-        // freeze.
+        // In the baseline, a plain Postgres pair, the primary is killed instead of frozen. The promotion would be just as quick after a
+        // freeze, but the clients would not notice that the primary is frozen.
         Fault::NodeKilled | Fault::ControllerNodeKilled | Fault::NodeFrozen => {
             reference.kill_all_and_promote(&standby).await?;
         }

@@ -88,7 +88,7 @@ pub struct Report {
     pub proof: Proof,
     pub idle_seconds: u64,
     pub idle_fresh: Vec<Usage>,
-    /// The idle cost of each node while it runs five clusters.
+    /// The memory and CPU use of each idle node while it runs five clusters.
     pub idle_many: Vec<Usage>,
     pub idle_after_rounds: Vec<Usage>,
     pub elapsed_seconds: u64,
@@ -191,7 +191,7 @@ impl fmt::Display for Report {
 }
 
 impl Round {
-    /// Returns a round whose measurements are all still zero.
+    /// Returns the result of one benchmark round, with all measurements still zero.
     pub fn of(subject: Subject, fault: Fault, round: usize) -> Self {
         Self {
             subject,

@@ -251,7 +251,7 @@ async fn follow_until_confirmed(
     killed: WallTime,
 ) -> anyhow::Result<()> {
     loop {
-        // The request can fail while the surviving nodes elect a new controller, so retry.
+        // The request for the cluster's events can fail while the surviving nodes elect a new controller, so retry.
         let Ok(news) = client.events(seen, None, Duration::from_secs(1)).await else {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
@@ -298,7 +298,7 @@ async fn bring_back(bed: &mut Testbed, screen: &mut Screen, number: usize) -> an
 }
 
 fn describe(member: &MemberView) -> String {
-    // Ignore a report that is stale or still shows a primary, because it dates from before the node was killed.
+    // Ignore a member's report that is stale or still shows a primary, because it dates from before the demo killed the leader's node.
     let old = [MemberState::Primary, MemberState::StrayPrimary];
     let Some(seen) = member.observed.as_ref().filter(|seen| !seen.stale && !old.contains(&seen.state)) else {
         return String::new();

@@ -19,7 +19,8 @@ async fn backups_need_no_right_to_delete_and_retention_runs_with_another_key() -
     bed.run_command("cluster update app --repository far").await?;
     bed.wait_protected("app").await?;
     bed.insert(1).await?;
-    // The hosts could not delete the draft objects of the first backup. The second backup must still be incremental.
+    // The hosts had no permission to delete the first backup's draft objects from the repository. The second backup must still be
+    // incremental.
     let second = bed.take_backup().await?;
     ensure!(second.read_bytes < second.size_bytes / 3, "{second:?}");
     let view = bed.client()?.cluster("app").await?;

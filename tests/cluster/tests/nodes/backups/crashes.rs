@@ -77,14 +77,14 @@ async fn a_restore_resumes_after_a_failure_of_the_store_and_the_death_of_its_hos
     bed.wait_for("all pages are restored, and the WAL is tried again", LATER, is_stuck).await?;
     bed.kill_node(1)?;
 
-    // The S3 server now refuses large reads of packs, so a restore that started from scratch would never finish. Only the index is smaller
-    // than 300 kB.
+    // The S3 server now refuses reads of 300 kB or more from the backup's pack files, which leaves only the backup's index readable. So a
+    // restore that started from scratch, instead of resuming, would never finish.
     refuse_reads(&mut s3, r"/packs/\S+ bytes=\d+-([3-9]|\d\d)\d{5}")?;
     bed.start_daemon(1)?;
     bed.wait_healthy("copy", LATER).await?;
     bed.has_rows("copy", "1").await?;
 
-    // The store now refuses one backup's object permanently. Commands that do not need this object must still work.
+    // The S3 server now permanently refuses to serve an object of one backup. Commands that do not need this object must still work.
     refuse_reads(&mut s3, "")?;
     bed.wait_healthy("app", LATER).await?;
     let oldest = bed.client()?.backups("app", None).await?.remove(0).backups.remove(0).id;
@@ -104,8 +104,8 @@ async fn a_second_replay_does_not_copy_later_rows_of_a_template() -> anyhow::Res
     bed.take_backup().await?;
     bed.as_superuser(1, "create database early template model strategy file_copy").await?;
     bed.as_superuser_in(1, ("app", "model"), "insert into t values (2)").await?;
-    // Replay flushes the template's pages to disk for this second copy. It then stops at the prepared transaction, because
-    // `max_prepared_transactions` is too low.
+    // Copy the template database a second time. Replaying this `CREATE DATABASE` flushes the template's pages to disk. Replay then stops at
+    // the prepared transaction, because `max_prepared_transactions` is too low.
     bed.as_superuser(1, "create database late template model strategy file_copy").await?;
     bed.run_command("cluster update app --set max_prepared_transactions=2 --restart now").await?;
     bed.as_superuser(1, "begin; insert into t values (3); prepare transaction 'p'").await?;

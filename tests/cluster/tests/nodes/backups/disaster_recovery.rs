@@ -82,12 +82,12 @@ async fn a_new_deployment_backup_fetch_and_the_script_each_restore_a_lost_cluste
         let found = rows_in(&bed, folder).await?;
         ensure!(found == format!("{rows}|t|11|Europe/Berlin|5000\n"), "{folder} has {found}");
     }
-    // Zero the last pack, which holds the index of the newest backup. The next fetch must then start from an older backup.
+    // Zero the repository's newest pack file, which holds the newest backup's index. `backup fetch` must then start from an older backup.
     let archive = std::fs::read_dir(bed.folder().join("near/clusters"))?.next().context("no cluster")??.path();
     let packs = std::fs::read_dir(archive.join("packs"))?.flatten();
     let pack = packs.max_by_key(|pack| pack.metadata().and_then(|found| found.modified()).ok()).context("no pack")?;
     std::fs::write(pack.path(), vec![0; pack.metadata()?.len() as usize])?;
-    // The command writes its output to a pipe whose reader has already exited.
+    // Run `backup fetch` with its output going to a pipe whose reader has already exited. The command must not report the broken pipe.
     let unread = "exec > >(:); wait $!; \"$0\" backup fetch app --url \"$1/near\" --recovery-key-file \"$1/key\" --into \"$1/unread\"";
     let [binary, folder] = [bed.binary(), bed.folder()].map(|path| path.display().to_string());
     let said = run(Path::new("bash"), &["-c", unread, &binary, &folder], &[]).await?;

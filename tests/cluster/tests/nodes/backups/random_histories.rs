@@ -82,7 +82,7 @@ async fn run_history(bed: Bed, seed: u64) -> anyhow::Result<()> {
             0 => bed.crash_leader("app").await.map(drop)?,
             1 => bed.lead_from(bed.standbys("app").await?[0]).await?,
             _ => {
-                // The fork sends different WAL with the same LSNs to the same repository.
+                // The fork and its source send different WAL with the same LSNs to the same backup repository.
                 bed.run_command("cluster fork app side").await?;
                 bed.run_command("cluster update side --repository near").await?;
                 bed.sql("side", "update h set v = 7").await?;

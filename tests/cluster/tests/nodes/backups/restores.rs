@@ -10,7 +10,8 @@ async fn a_dropped_table_is_restored_at_every_kind_of_target_and_by_a_rollback()
     let first = bed.insert(1).await?;
     bed.insert(2).await?;
     bed.run_command("backup mark app two-rows").await?;
-    // The WAL gets raised settings at which a hot standby would pause replay, and a prepared transaction that needs one of these settings.
+    // Make the WAL hard to replay: raise two settings, which would make a hot standby pause replay, and prepare a transaction, which needs
+    // the raised `max_prepared_transactions`.
     bed.run_command("cluster update app --set max_connections=150 --set max_prepared_transactions=2 --restart now")
         .await?;
     bed.sql("app", "begin; insert into t values (3); prepare transaction 'p'").await?;
@@ -26,7 +27,7 @@ async fn a_dropped_table_is_restored_at_every_kind_of_target_and_by_a_rollback()
     let next: u64 = bed.sql("app", "select pg_current_xact_id()").await?.parse::<u64>()? + 1;
     bed.as_superuser(1, "drop database doomed").await?;
     let mut said = String::new();
-    // Autovacuum may have used some transaction ids too, so try every id in the range.
+    // The id of the transaction that dropped the database is uncertain, because autovacuum may have used ids too. So try every possible id.
     for xid in next..bed.sql("app", "select pg_current_xact_id()").await?.parse()? {
         said += &format!(
             "{:?}",

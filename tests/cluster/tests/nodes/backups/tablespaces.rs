@@ -23,7 +23,7 @@ async fn no_restore_crosses_the_creation_of_a_tablespace_and_backups_resume_afte
     }
     bed.expect_refusal("cluster restore app copy", "CREATE TABLESPACE").await?;
 
-    // Hide the repository's tablespace marks: version 0.2.0 stored such WAL without them.
+    // Hide the repository's marker files for WAL that creates a tablespace, because pgstead 0.2.0 stored such WAL without marker files.
     let id = bed.client()?.cluster("app").await?.id;
     let (marks, hidden) = (bed.folder().join(format!("near/clusters/{id}/tablespaces")), bed.folder().join("marks"));
     std::fs::rename(&marks, &hidden)?;

@@ -78,7 +78,7 @@ async fn a_drill_loses_no_data_of_an_existing_cluster_unless_the_loss_is_accepte
     let shop = ClusterSpec { replace_after: "11s".parse()?, ..ClusterSpec::named("shop") };
     bed.create_cluster(&shop).await?;
     bed.refuses_drill("host-lost --confirm=app,shop", "would be replaced after 11s").await?;
-    // This fault has no `for` duration, so it would normally last until the failover.
+    // The drill file gives the freeze no duration (`for`), so the host would normally stay frozen until the failover.
     let freeze = format!("{} --cluster=app --confirm=app,shop", bed.drill_file("[[fault]]\ndo = 'freeze-host'")?);
     let said = bed.drill(&freeze, &[&bed.via("{node}")], 1).await?;
     ensure!(said.stdout.contains("has lasted 1s, and a member would soon be replaced"), "{said:?}");

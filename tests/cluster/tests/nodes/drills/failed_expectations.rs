@@ -20,26 +20,27 @@ fn misses(bed: &Bed, measures: &[&str]) -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_timeout_of_twenty_seconds_fails_the_drill_and_the_application() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
-    // A new controller does not apply the 20 s of suspicion to a node that never reported to it, so the Raft election is made equally slow.
-    // The leader is then replaced because its standbys have lost it, which takes more than the 5 s that `host-frozen` allows.
+    // Make the failover slow with a suspicion timeout of 20 s. A new controller does not apply that timeout to a node that never reported
+    // to it, so the Raft election is made equally slow. The leader is then replaced because its standbys have lost contact with it, which
+    // takes more than the 5 s that the drill `host-frozen` allows.
     let file = bed.drill_file(
         "[timing]\nsuspicion_ms = 20000\nraft_election_ms_min = 20000\nraft_election_ms_max = 21000\n\
          [[fault]]\ndo = 'freeze-host'\n[expect]\nwrite_gap = '5s'\nclient_gap = '5s'\nerrors = 1\nrecovery = '1ms'",
     )?;
-    // This application fails as soon as its connection reaches a different server than the first time.
+    // The drill's `--command` plays an application that fails as soon as its connection reaches a different server than the first time.
     let server = "timeout 30 psql -XAtc 'select inet_server_addr() from pg_sleep(0.5)'";
     let (setup, command) = (format!("{server} >$TMPDIR/first"), format!("{server} | cmp $TMPDIR/first"));
     bed.drill(&file, &["--setup", &setup, "--command", &command, "--repeat"], 1).await?;
     misses(&bed, &["write_gap", "client_gap", "errors", "recovery", "command_failures"])
 }
 
-/// The application uses the gateway of the first host, which is the only host in the leader's zone.
+/// The drill's `--command` connects through the gateway of the first host. That host is frozen, as the only host in the leader's zone.
 #[tokio::test]
 async fn an_application_cannot_pass_by_starting_late_or_by_waiting_for_a_frozen_host() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
     let file = bed.drill_file("[[fault]]\ndo = 'freeze-host'\non = 'leader-zone'")?;
-    // The command connects only after the built-in load has passed its warm-up. It succeeds however its session ends, unless the session
-    // hangs.
+    // The drill's `--command` connects only after the built-in load has passed its warm-up. The command succeeds however its session ends,
+    // unless the session hangs.
     let command = "until [ \"$(psql -XAtc 'select sum(cardinality(list)) > 1500 from lists, pg_sleep(0.2)' pgstead_drill)\" = t ]; do :; done; \
                    echo connecting with $PGPASSWORD >/dev/stderr; timeout 25 psql -Xc 'select pg_sleep(600)'; [ $? != 124 ]";
     let said = bed.drill(&file, &["--command", command], 1).await?;
@@ -73,8 +74,8 @@ async fn commits_that_wait_for_no_standby_are_found_lost() -> anyhow::Result<()>
 async fn a_needless_change_of_leader_and_a_slow_restore_fail_and_are_a_regression() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
     let file = bed.drill_file("[[fault]]\ndo = 'restore'\n[expect]\nleader_changes = 0\nrestore = '1ms'")?;
-    // The command waits until the restored copy is deleted, restarts the cluster, and waits until the drill's clients write to the new
-    // leader.
+    // The drill's `--command` waits until the restored copy is deleted, restarts the cluster, and waits until the drill's clients write to
+    // the new leader.
     let command = "rows() { psql -XAtc 'select sum(cardinality(list)) from lists' pgstead_drill; }; \
                    until \"$PGSTEAD_BIN\" operation list | grep -q 'delete.*succeeded'; do psql -Xqc 'select pg_sleep(0.2)'; done; \
                    \"$PGSTEAD_BIN\" cluster restart \"$PGSTEAD_CLUSTER\"; \

@@ -45,7 +45,8 @@ async fn nodes_die(bed: &mut Bed, armed: &[(usize, Vec<String>)], at_least: usiz
     nodes_die_while(bed, armed, at_least, async |_| "nothing more is done".to_string()).await
 }
 
-/// Works like `nodes_die`, and calls `provoke` to reach a kill point whenever the cluster is healthy and too few nodes have died.
+/// Kills and restarts each node whose daemon aborts at a kill point. Whenever the cluster is healthy and too few nodes have died, calls
+/// `provoke` to make a daemon reach a kill point.
 async fn nodes_die_while(
     bed: &mut Bed,
     armed: &[(usize, Vec<String>)],
@@ -148,7 +149,7 @@ async fn arm_standbys(bed: &mut Bed, moment: &str) -> anyhow::Result<(usize, Vec
     }
 }
 
-/// At the second kill point the new leader dies just after its promotion, before any standby of its sync set follows it.
+/// In the second round of this test, the new leader dies just after its promotion, before any standby of its sync set follows it.
 #[test]
 fn new_leaders_die_before_and_right_after_they_promote() -> anyhow::Result<()> {
     in_lab(lab_setup(), async |bed| {
@@ -156,7 +157,8 @@ fn new_leaders_die_before_and_right_after_they_promote() -> anyhow::Result<()> {
         for moment in [before(Step::Promote), after(Step::Promote), before(Step::OpenClients)] {
             let (leader, others, armed) = arm_standbys(bed, &moment).await?;
             bed.kill_node(leader)?;
-            // One standby dies as the new leader. Only one of three nodes is then left, so the old leader must return.
+            // The standby that is elected dies at its kill point. Only one of three nodes is then left, so the old leader's node must be
+            // restarted.
             let mut died = false;
             let dies = until(LATER, async || {
                 died = others.iter().any(|node| !bed.daemon_runs(*node));

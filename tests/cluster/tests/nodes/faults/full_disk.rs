@@ -55,9 +55,8 @@ async fn repeat_until_error(bed: &Bed, session: &tokio_postgres::Client, stateme
     }
 }
 
-/// The first statement finds no space for its table, and the primary survives. The second finds no space for WAL, which crashes the
-/// primary.
-/// Another member then leads, and the old primary cannot start until space is freed.
+/// With the primary's disk full, one statement finds no space for its table, and the primary survives. A second statement finds no space
+/// for WAL, which crashes the primary. Another member then leads, and the old primary cannot start until space is freed.
 #[test]
 fn a_full_disk_on_the_primary_loses_no_commit_and_freeing_space_heals_it() -> anyhow::Result<()> {
     let setup = Setup { disk: Some(Disk::Memory { mib: DISK_MIB }), ..Setup::default() };
@@ -118,7 +117,8 @@ fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_dis
             bed.lab()?.cut(&between(&[leader], &[behind]))?;
             clients.all_write_through(bed, &[leader, holder], Tick::now()).await?;
             bed.kill_node(leader)?;
-            // Keep the partition for now: otherwise the kernel would still deliver the WAL that the dead leader had sent.
+            // Keep the lagging standby partitioned for now: otherwise the kernel would still deliver the WAL that the dead leader had sent
+            // to it.
             for death in 1..=if daemon_dies { 2 } else { 0 } {
                 let ended =
                     until(LATER, async || if bed.daemon_runs(behind) { Err("it runs".to_string()) } else { Ok(()) });
@@ -137,7 +137,7 @@ fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_dis
             fs::remove_file(&ballast)?;
             bed.start_daemon(leader)?;
             bed.wait_healthy("app", LATER).await?;
-            // Wait until the finding has cleared, so that the next round waits for a new finding.
+            // Wait until the finding about the full disk has cleared, so that the test's next round cannot mistake it for a new finding.
             let has_room = async || {
                 let view = bed.client().map_err(|error| error.to_string())?.cluster("app").await;
                 let findings = view.map_err(|error| error.to_string())?.findings;

@@ -22,7 +22,8 @@ fn is_long_run() -> bool {
     std::env::var_os("PGSTEAD_DRILL").is_some()
 }
 
-/// How long the pinned client may wait for an acknowledgement before the test checks that its primary still leads.
+/// How long a client that connects to only one primary may wait for an acknowledgement, before the test checks that this primary still
+/// leads.
 const PINNED_CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns how many times a test repeats its sequence of faults.
@@ -30,15 +31,15 @@ fn rounds() -> usize {
     if is_long_run() { 5 } else { 1 }
 }
 
-/// Options for the nodes and the cluster that `in_lab` starts.
+/// Options for the nodes and the cluster of a fault test.
 #[derive(Default)]
 pub(crate) struct LabSetup {
     pub(crate) setup: Setup,
     /// Postgres settings of the cluster `app`.
     pub(crate) settings: BTreeMap<String, String>,
     pub(crate) logical_replication: bool,
-    /// Gives every node the leader of an extra cluster. Raft's leadership normally moves to a node that leads no cluster. With this option
-    /// it stays, so a test can choose whether both leaders share a node.
+    /// Creates extra clusters, so that every node runs a cluster's leader. Raft's leadership normally moves to a node without such a
+    /// leader. With this option it stays, so a test can choose whether the Raft leader and the leader of `app` share a node.
     pub(crate) every_node_leads: bool,
 }
 
@@ -136,7 +137,7 @@ impl Clients {
         let appends = Appends::start([target]);
         let acknowledged = async || {
             let Err(why) = appends.all_append_again(Tick::now(), PINNED_CLIENT_TIMEOUT).await else { return Ok(()) };
-            // The member may have lost the leadership since the test arranged it, so switch back.
+            // Another member may have become the leader since the test chose this client's primary, so switch back to that primary.
             bed.lead_from(node).await.map_err(|error| format!("{error:#}"))?;
             Err(format!("{why:#}"))
         };
@@ -192,8 +193,8 @@ impl PinnedClient {
         self.tried = self.appends.tried();
     }
 
-    /// Waits until `healthy_nodes` report another leader, and saves that leader's timeline. An acknowledgement by the isolated primary on
-    /// an earlier timeline is wrong. On a later timeline it may have been elected again.
+    /// Waits until `healthy_nodes` report a new leader in place of the isolated primary, and saves the new leader's timeline. A commit that
+    /// the isolated primary acknowledges on an earlier timeline is an error. On a later timeline that primary may have been elected again.
     async fn is_replaced(&mut self, bed: &Bed, healthy_nodes: &[usize]) -> anyhow::Result<()> {
         let client = bed.client_of_any(healthy_nodes)?;
         let leads = async || {
@@ -208,7 +209,7 @@ impl PinnedClient {
         Ok(())
     }
 
-    /// Checks that the pinned client kept trying and that the isolated primary acknowledged none of its appends.
+    /// Checks that the client of the isolated primary kept trying to write, and that the primary acknowledged none of these writes.
     async fn check_nothing_acknowledged(self, bed: &Bed, clients: &mut Clients) -> anyhow::Result<()> {
         let until = Tick::now();
         let tries = async || match self.appends.tried() {
