@@ -44,7 +44,7 @@ impl PlacementWeights {
             _ => None,
         }
     }
-    fn sum(&self) -> u16 {
+    pub(crate) fn sum(&self) -> u16 {
         self.latency + self.free + self.health + self.idle
     }
 }
