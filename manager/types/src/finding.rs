@@ -8,11 +8,11 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Explains normal activity.
+    /// The finding only explains normal activity.
     Info,
-    /// Something is unusual, and pgstead handles it.
+    /// The finding reports something unusual, which pgstead handles by itself.
     Warning,
-    /// An operator must investigate.
+    /// The finding reports a problem that an operator must investigate.
     Error,
 }
 

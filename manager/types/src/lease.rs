@@ -69,14 +69,14 @@ pub struct LeaseGrant {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RefusalRequest {
     pub cluster: ClusterId,
-    /// The member that is asked to refuse elections.
+    /// The member that the leader asks not to join any election for a limited time.
     pub member: MemberId,
-    /// The leader that sends the request. `epoch` is the epoch in which it leads.
+    /// The leader that asks the member not to join elections. `epoch` is the epoch in which it leads.
     pub leader: Incarnation,
     pub epoch: Epoch,
     /// The cluster's revision, as the leader knows it.
     pub revision: u64,
-    /// All members that the leader knows and could send this request to.
+    /// All members that the leader knows of, and so could ask not to join elections.
     pub members: BTreeSet<MemberId>,
     pub for_ms: u64,
 }
@@ -84,8 +84,8 @@ pub struct RefusalRequest {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "answer")]
 pub enum RefusalAnswer {
-    /// The member has durably stored that it will promise no newer epoch until `for_ms` after the request.
+    /// The member agrees, and has stored on disk that it will join no election of a newer epoch until `for_ms` after the leader's request.
     Refuses,
-    /// The member declines the request, and may join an election.
+    /// The member declines the leader's request to stay out of elections, and may join one.
     DoesNot { why: String },
 }

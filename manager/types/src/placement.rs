@@ -19,7 +19,7 @@ pub struct Judgement {
 }
 
 impl Judgement {
-    /// The chosen nodes, best first.
+    /// The nodes that were chosen for new members, best first.
     pub fn chosen(&self) -> impl Iterator<Item = &Judged> {
         self.nodes.iter().filter(|node| node.chosen.is_some())
     }
@@ -46,7 +46,7 @@ pub struct Judged {
     pub load: Load,
 }
 
-/// The members that a node already runs.
+/// A node's load for placement: how many members and leaders it already runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Load {
     /// The node's members of all clusters, including leaders.
@@ -113,7 +113,7 @@ pub enum Against {
 }
 
 impl Against {
-    /// A stable code for API clients.
+    /// A stable code that tells API clients which rule excluded the node from a placement.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::NotReachable => "not_reachable",

@@ -46,7 +46,7 @@ pub struct Lsn(pub u64);
 pub struct BadLsn(String);
 
 impl Lsn {
-    /// Bytes from `earlier` to `self`; 0 when `earlier` is ahead.
+    /// The bytes of WAL from the LSN `earlier` to this LSN; 0 if `earlier` is ahead.
     pub const fn bytes_since(self, earlier: Self) -> Bytes {
         Bytes(self.0.saturating_sub(earlier.0))
     }

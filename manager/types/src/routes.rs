@@ -22,14 +22,15 @@ pub struct ClusterRoute {
     pub name: String,
     /// The gateway closes connections that were made in an older epoch.
     pub epoch: Epoch,
-    /// Addresses to listen on, `host:port`.
+    /// The gateway's listen address for read-write connections, as `host:port`. `read_only` has the same form.
     pub read_write: String,
     pub read_only: String,
     /// The leader, once its epoch is confirmed. New read-write connections wait while this is `None`.
     pub leader: Option<Endpoint>,
     /// The streaming standbys, for read-only connections. If there are none, the leader serves those connections.
     pub replicas: Vec<Endpoint>,
-    /// If set, clients are rejected at once. The text follows the cluster's name in the error: "is deleted, and kept until …".
+    /// If set, the gateway rejects the cluster's clients at once. Its error message is the cluster's name followed by this text, such as
+    /// "is deleted, and kept until …".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<String>,
     pub certificate_pem: String,
@@ -42,7 +43,7 @@ pub struct ClusterRoute {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Endpoint {
     pub member: crate::ids::MemberId,
-    /// Host name or IP address as in the certificate.
+    /// The host name or IP address of the member, as its server certificate names it.
     pub host: String,
     pub port: u16,
     /// The address to connect to instead of `host` for a member on the gateway's own node, because a NAT may not route back to it.

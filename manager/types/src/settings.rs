@@ -97,7 +97,7 @@ pub struct PostgresVersions {
 pub struct Overrides {
     /// The names of the overridden settings, without values, which may hold secrets. Empty if they were reset before the node looked.
     pub names: BTreeSet<String>,
-    /// The member may have acknowledged commits that no standby had.
+    /// Because of the overridden settings, the member may have acknowledged commits that no standby had.
     pub commits_at_risk: bool,
 }
 
@@ -113,14 +113,15 @@ impl Overrides {
         }
     }
 
-    /// The names of the overridden settings, joined for a message.
+    /// The names of the Postgres settings that were changed outside the spec, separated by commas for a message.
     pub fn listed(&self) -> String {
         let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
         if names.is_empty() { "unknown settings".to_string() } else { names.join(", ") }
     }
 }
 
-/// The settings that were last found changed outside the spec on a member. The node reports them until the record has their `number`.
+/// The Postgres settings that a node last found changed outside the spec on a member. The node repeats this report until the record
+/// has stored the report's `number`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OverridesSeen {
     /// A counter that rises each time the node finds settings on this member that were changed outside the spec.

@@ -17,7 +17,7 @@ pub const WAL_BUDGET_MAX: Bytes = Bytes(1 << 50);
 /// The amount of WAL that a slot may retain. Beyond it, Postgres removes the WAL and the slot is lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum WalBudget {
-    /// The budget is a share of the volume's space, and is recalculated when that space changes significantly.
+    /// A slot may retain WAL up to a share of the volume's space. The limit is recalculated when that space changes significantly.
     #[default]
     Auto,
     Fixed(Bytes),
@@ -78,7 +78,7 @@ impl Serialize for WalBudget {
 }
 impl<'de> Deserialize<'de> for WalBudget {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Do not check the range: a recorded value must stay readable, even if a later version has other limits.
+        // Deserialising accepts a WAL budget of any size: a recorded spec must stay readable, even if a later version has other limits.
         let text = from_text::read(deserializer, "`auto`, or a size with its unit in quotes, such as \"8GB\"")?;
         Self::parse(&text).map_err(serde::de::Error::custom)
     }

@@ -30,7 +30,7 @@ steps! {
     CreateVolume = "create_volume",
     /// Run `initdb` and create the roles. Only the first member does this, and only while the record has no system identifier.
     InitDatabase = "init_database",
-    /// Turn the source's data on a fork's first volume into the fork's own data.
+    /// Make the data on a fork's first volume, which is a copy of the source cluster's data, belong to the fork.
     AdoptData = "adopt_data",
     /// Remove what an interrupted `initdb` or copy has left, never a complete data directory.
     DiscardPartial = "discard_partial",
@@ -50,8 +50,8 @@ steps! {
     FetchLog = "fetch_log",
     /// SIGKILL every process of the Postgres until none is left.
     Fence = "fence",
-    /// Load the sync set, a `pg_hba.conf` without clients, and the epoch's replication identities and slots.
-    /// Write history files for skipped timelines, so that Postgres promotes to the recorded one.
+    /// Prepare the chosen leader for promotion: load the sync set, a `pg_hba.conf` that admits no clients, and the epoch's replication
+    /// identities and slots. Write history files for skipped timeline numbers, so that Postgres promotes to the timeline in the record.
     PreparePromotion = "prepare_promotion",
     /// Promote Postgres, and verify that it runs on the recorded timeline.
     Promote = "promote",

@@ -25,14 +25,14 @@ pub struct Location {
     /// The path of a file on every host that holds the current S3 access key, or a command that prints the key. It replaces `credentials`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_credentials_file: Option<String>,
-    /// Requests name the bucket in the host name, and not in the path.
+    /// S3 requests name the bucket in the host name, and not in the URL's path.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_hosted: bool,
     /// The only certificates that are trusted for the S3 server: those of CAs, or the server's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_pem: Option<String>,
-    /// Objects are stored under the prefix as it is written. Version 0.2.0 percent-encoded characters such as `~` and `ä` in it.
-    /// This is set only for a prefix that has such characters.
+    /// S3 objects are stored under the URL's prefix exactly as written. Version 0.2.0 percent-encoded characters such as `~` and `ä` in
+    /// the prefix. This flag is set only for a prefix that has such characters.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub literal_prefix: bool,
 }
@@ -60,7 +60,7 @@ pub enum Place<'a> {
     Bucket { bucket: &'a str, prefix: &'a str, key: AccessKey<'a> },
 }
 
-/// True if the text is of a sane length, and has only ASCII letters, digits and `others`.
+/// True if the text has 1 to `URL_BYTES_MAX` bytes, and only ASCII letters, digits and the characters in `others`.
 fn is_made_of(text: &str, others: &str) -> bool {
     (1..=URL_BYTES_MAX).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
 }

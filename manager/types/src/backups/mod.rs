@@ -30,15 +30,15 @@ pub enum Target {
     Latest,
     /// Stops after the last commit up to this time.
     Time(Moment),
-    /// Stops after the last WAL record that ends at or before this LSN.
+    /// The restore stops after the last WAL record that ends at or before this LSN.
     Position(Lsn),
-    /// Stops after the commit of this transaction.
+    /// The restore stops after the commit of the transaction with this id.
     Transaction(u64),
-    /// Stops before the commit of this transaction.
+    /// The restore stops before the commit of the transaction with this id.
     BeforeTransaction(u64),
-    /// Stops at the newest restore point of this name.
+    /// The restore stops at the newest restore point of this name.
     Named(String),
-    /// Stops at the end of this base backup.
+    /// The restore stops at the end of this base backup.
     Backup(BackupId),
 }
 
@@ -62,7 +62,8 @@ pub struct BackupsSeen {
     pub archives: Vec<ArchiveSeen>,
     /// Finished restore drills and failed restores, by the id of the cluster that was created for them.
     pub ended: BTreeMap<ClusterId, RestoreEnd>,
-    /// Facts about running restores that the controller has yet to record as events, by the id of the new cluster. The restores wait.
+    /// Facts about running restores, by the id of the new cluster. Each restore waits until the controller has recorded its fact as an
+    /// event.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub notes: BTreeMap<ClusterId, BackupNote>,
 }

@@ -11,7 +11,7 @@ use std::fmt;
 pub enum BackupNote {
     /// The backup chosen for a restore is unusable. The restore reaches the same WAL position from an older backup.
     OlderBackup { why: String, older: OlderBackup },
-    /// The restored data has `count` prepared transactions. `names` has the first of them.
+    /// The restored data has `count` prepared transactions. `names` lists only the first few.
     PreparedTransactions { count: usize, names: Vec<String> },
     /// A cluster was deleted although this repository may lack commits. `until` is its last known restorable time.
     NotBackedUp { repository: String, until: Option<Moment> },
@@ -21,7 +21,7 @@ pub enum BackupNote {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OlderBackup {
     pub backup: BackupId,
-    /// The size of the backup's files. `wal` is the WAL from that backup to the restore target.
+    /// The size of the backup's files. The field `wal` is the amount of WAL between that backup and the restore target.
     pub size: Bytes,
     pub wal: Bytes,
 }
@@ -31,7 +31,7 @@ impl BackupNote {
     pub const PREPARED_TRANSACTIONS: &str = "restored_prepared_transactions";
     pub const NOT_BACKED_UP: &str = "deleted_with_incomplete_backup";
 
-    /// The kind of the event that records this note.
+    /// The `kind` of the event that tells the operator this fact about a restore or a deletion.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::OlderBackup { .. } => Self::OLDER_BACKUP,

@@ -44,7 +44,8 @@ pub struct RecoveryWindow(pub Duration);
 pub struct DrillSchedule(pub Option<Duration>);
 
 impl BackupRule {
-    /// The number of intervals for which a backup is kept. An age is converted to intervals too, so a clock jump expires only one interval.
+    /// The number of this rule's intervals (days, for `daily`) that each keep one backup. A retention that is given as an age is counted
+    /// in intervals too, so a jump of the clock expires only one interval's backup.
     pub fn periods(&self) -> u64 {
         match self.keep {
             Keep::Count(count) => count,
@@ -79,12 +80,12 @@ impl BackupSchedule {
         &self.0
     }
 
-    /// The time between two backups.
+    /// The time between two scheduled backups: the shortest interval of all rules.
     pub fn interval(&self) -> Duration {
         self.0.iter().map(|rule| rule.every).min().unwrap_or(DAY)
     }
 
-    /// The schedule with its units spelled out, for users. `Display` gives the stored form.
+    /// The backup schedule as text for users, with its time units spelled out. `Display` gives the form that the record stores.
     pub fn in_words(&self) -> String {
         self.0.iter().map(BackupRule::in_words).collect::<Vec<_>>().join(", ")
     }
@@ -109,7 +110,7 @@ impl BackupSchedule {
 }
 
 impl RecoveryWindow {
-    /// The window with its unit spelled out, for users. `Display` gives the stored form.
+    /// The recovery window as text for users, with its time unit spelled out. `Display` gives the form that the record stores.
     pub fn in_words(&self) -> String {
         in_words(self.0)
     }
@@ -127,7 +128,7 @@ impl DrillSchedule {
 
 /// Parses a duration, in which `m` is a minute. A month has 30 days and a year 365; both are stored as days, which every version reads.
 fn time(text: &str) -> Option<Duration> {
-    // The limits on digits keep the number of days within the six digits that `snapshot_schedule::time` reads.
+    // Weeks, months and years may have only so many digits that the result in days fits the six digits of `snapshot_schedule::time`.
     for (unit, days, digits_max) in [("w", 7, 4), ("mo", 30, 4), ("y", 365, 3)] {
         if let Some(count) = text.strip_suffix(unit).filter(|count| count.len() <= digits_max) {
             return snapshot_schedule::time(&format!("{count}d")).map(|time| time * days);

@@ -126,7 +126,8 @@ pub enum Command {
         /// The operator who declared the other nodes lost.
         by: String,
         lost: BTreeSet<NodeId>,
-        /// Event numbers jump ahead, past those of the lost entries. Recoveries by version 0.2.0 did not do that.
+        /// If true, this recovery of the record makes event numbers jump past those that the lost Raft entries may have used.
+        /// Recoveries by version 0.2.0 did not do that.
         #[serde(default, skip_serializing_if = "is_false")]
         skips_events: bool,
     },
@@ -225,7 +226,7 @@ pub enum ClusterChange {
     UpdateSpec {
         operation: OperationId,
         spec: Box<ClusterSpec>,
-        /// The password for `pgstead_consumer`, if this change turns logical replication on.
+        /// The password for the role `pgstead_consumer`, if the new spec turns logical replication on.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         consumer_password: Option<Secret>,
     },
@@ -233,22 +234,22 @@ pub enum ClusterChange {
     ChangeMembers {
         operation: OperationId,
         spec: Box<ClusterSpec>,
-        /// The new members, which already have their nodes.
+        /// The members to add to the cluster, each with the node that placement chose for it.
         #[serde(default)]
         added: Vec<MemberRecord>,
-        /// The password for `pgstead_consumer`, if this change turns logical replication on.
+        /// The password for the role `pgstead_consumer`, if the new spec turns logical replication on.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         consumer_password: Option<Secret>,
     },
     /// Changes Postgres settings, roles or databases, and possibly other parts of the spec.
-    /// This is a separate kind, because an older voter would refuse a change that the other voters accept.
+    /// This is a separate kind of Raft entry, because a voter of an older version would otherwise refuse a change that the others accept.
     ChangeSettings {
         operation: OperationId,
         spec: Box<ClusterSpec>,
-        /// The new members, if the number of members changes too.
+        /// The members to add, if the new spec changes the number of members as well as the settings.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         added: Option<Vec<MemberRecord>>,
-        /// The password for `pgstead_consumer`, if this change turns logical replication on.
+        /// The password for the role `pgstead_consumer`, if the new spec turns logical replication on.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         consumer_password: Option<Secret>,
         /// When to restart the members, if a changed setting needs a restart.
@@ -300,7 +301,7 @@ pub enum ClusterChange {
     /// Marks a member for removal, because the cluster has more members than its spec asks for.
     MarkLeaving {
         member: MemberId,
-        /// A member that was marked for removal and now stays, because `member` has been lost.
+        /// Another member that was marked for removal and now stays in the cluster, because the lost `member` leaves in its place.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         instead_of: Option<MemberId>,
     },
@@ -310,15 +311,15 @@ pub enum ClusterChange {
         member: MemberId,
         added: MemberRecord,
     },
-    /// Begins a further move while one is running. After several hosts are lost, commits may wait until all their members are replaced.
-    /// This is a separate kind, so that an older voter stops at it instead of refusing the second move.
+    /// Begins to move a member while another move is running. After several hosts are lost, commits may wait until all their members are
+    /// replaced. This is a separate kind of Raft entry, so that a voter of an older version stops instead of refusing the second move.
     AlsoMoveMember {
         operation: OperationId,
         member: MemberId,
         added: MemberRecord,
     },
-    /// Begins to move a member although another operation is pending. This is a separate kind, because `MoveMember` and `AlsoMoveMember`
-    /// are refused then, and stored entries must replay with the same result. Needs the format version [`super::SAFEGUARDS`].
+    /// Begins to move a member although another operation is pending. `MoveMember` and `AlsoMoveMember` are refused in that case, and must
+    /// stay so for stored Raft entries to replay with the same result. Needs the format version [`super::SAFEGUARDS`].
     ReplaceMember {
         operation: OperationId,
         member: MemberId,
@@ -343,7 +344,7 @@ pub enum ClusterChange {
     /// Lets a reachable node delete a removed member's volume, because the remaining members are healthy and have all the data.
     ReleaseData {
         member: MemberId,
-        /// The run of the node's daemon that may delete the volume. A restarted daemon needs a new permission.
+        /// Identifies the daemon process that may delete the removed member's volume. A restarted daemon needs a new permission.
         session: u64,
         /// The snapshots that are deleted with the volume, so that an event can report them. Needs the format version
         /// [`super::SAFEGUARDS`].

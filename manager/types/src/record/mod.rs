@@ -118,7 +118,7 @@ pub struct NodeRecord {
     pub name: String,
     /// Host name or IP address for everything on this node: daemon, Postgres, gateway.
     pub host: String,
-    /// Port of the daemon.
+    /// The port on which the node's daemon listens.
     pub port: u16,
     pub region: String,
     pub zone: String,
@@ -161,7 +161,7 @@ impl NodeService {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct JoinToken {
     pub id: TokenId,
-    /// SHA-256 of the secret, hexadecimal.
+    /// The SHA-256 of the join token's secret, in hexadecimal.
     pub secret_sha256: String,
     pub expires_at: WallTime,
     /// The node that has joined with this token, if any.

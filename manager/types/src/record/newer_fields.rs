@@ -2,7 +2,7 @@
 
 use super::Record;
 
-/// One check for each kind of state that version 0.2.0 would drop.
+/// One check for each kind of data in the record that version 0.2.0 does not know, and would drop when it reads the record.
 const CHECKS: &[fn(&Record) -> bool] = &[Record::has_overrides, Record::has_newer_repositories, |record| {
     record.clusters.values().any(|cluster| cluster.spec.has_newer_object_options())
 }];

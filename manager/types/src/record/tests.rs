@@ -106,7 +106,7 @@ pub(super) fn fork_of(record: &Record) -> (NewCluster, Forked) {
 fn a_fork_begins_above_every_timeline_that_its_source_was_given() {
     let mut record = confirmed();
     change(&mut record, begin(2)).unwrap();
-    // Timeline 3 is assigned, but no promotion has used it yet.
+    // Choosing a leader assigns timeline 3. The fork must skip that number, although no promotion has used it yet.
     change(&mut record, choice(2, 2, &[1, 3], 3)).unwrap();
     let (new, forked) = fork_of(&record);
     let id = new.id;
@@ -228,7 +228,7 @@ fn wal_that_ends_inside_the_new_leaders_last_partial_record_has_not_diverged() {
     change(&mut record, promotion(1, 2, 1, 300)).unwrap();
     change(&mut record, ClusterChange::Confirm { epoch: Epoch(1) }).unwrap();
     change(&mut record, begin(2)).unwrap();
-    // The leader is chosen at LSN 500, in the middle of a WAL record that began at 480.
+    // The new leader's WAL ends at LSN 500, inside a WAL record that began at 480, so its timeline branches at 480.
     change(&mut record, choice(2, 2, &[3], 3)).unwrap();
     change(&mut record, promotion(2, 3, 2, 480)).unwrap();
     let cluster = &record.clusters[&APP];

@@ -28,7 +28,8 @@ impl Trouble {
     pub fn needs_rebuild(&self) -> bool {
         match self {
             Trouble::StreamRefused { .. } | Trouble::RecoveryStuck { .. } | Trouble::Corrupted { .. } => true,
-            // These problems may come from a setting or the host, and then a rebuilt member would fail in the same way.
+            // No rebuild helps against a crash loop, a hang or unusable storage that comes from a setting or the host: the rebuilt member
+            // would fail in the same way.
             Trouble::CrashLoop { .. }
             | Trouble::Hung { .. }
             | Trouble::Unwritable { .. }
@@ -47,7 +48,7 @@ impl Trouble {
             Trouble::StreamRefused { .. } => false,
         }
     }
-    /// A stable code for findings.
+    /// The stable code of the finding that reports this health problem of a member.
     pub fn code(&self) -> &'static str {
         match self {
             Trouble::StreamRefused { .. } => "stream_refused",

@@ -30,7 +30,7 @@ pub struct NodeReport {
     pub session: u64,
     /// The report's number, counted since the daemon started. The controller drops a report whose number is older than one it has seen.
     pub sequence: u64,
-    /// Revision of the record that the node had applied.
+    /// The revision of the record that the node had applied when it made this report.
     pub revision: u64,
     pub members: Vec<MemberReport>,
     /// Facts about the node itself, such as a gateway that does not run.
@@ -61,8 +61,8 @@ pub struct NodeReport {
 pub struct MemberReport {
     pub cluster: ClusterId,
     pub member: MemberId,
-    /// The cluster revision at or after which this report was observed. No step that an older revision ordered is still running.
-    /// Older daemons report 0.
+    /// The node observed the member at this cluster revision or later, and no agent step that an older revision ordered was still running.
+    /// Daemons of older versions report 0.
     #[serde(default)]
     pub revision: u64,
     /// Whether the member's volume is on this node.
@@ -76,9 +76,10 @@ pub struct MemberReport {
     pub data: DataSeen,
     /// The promised epoch on the node's disk. The member streams only from the leader of this epoch or a newer one.
     pub promised: Epoch,
-    /// The member's answer in the election of the epoch `promised`, once its promise is complete.
+    /// The WAL position with which the member stands in the election of the epoch `promised`. It is set once the member can no longer
+    /// acknowledge WAL of an older epoch.
     pub answer: Option<PromiseAnswer>,
-    /// The last epoch in which the member finished, or gave up, an order to copy WAL from another member.
+    /// The last epoch in whose election this member finished, or gave up, copying WAL from another member as the controller had ordered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fetched: Option<Epoch>,
     pub postgres: PostgresSeen,
@@ -88,7 +89,8 @@ pub struct MemberReport {
     /// The switchover for which the leader has written a checkpoint.
     #[serde(default)]
     pub checkpointed: Option<OperationId>,
-    /// The record version from which this member, as leader, last loaded a sync set. It never loads a set from an older version.
+    /// The version of the cluster's record from which this member, as leader, last loaded a sync set into Postgres. The member never loads
+    /// a sync set from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set_by: Option<SetBy>,
     /// The lease that the member's guard enforces by stopping Postgres at its end. `None` if the guard enforces no lease.
@@ -105,7 +107,7 @@ pub struct MemberReport {
     /// The state of the member's Postgres settings. `None` while Postgres is changing its state, and from older daemons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<SettingsSeen>,
-    /// Settings that the node has removed and that the record does not know of yet.
+    /// Postgres settings that the node found changed outside the spec and has removed. They are reported until the record notes them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overrides: Option<OverridesSeen>,
     /// The member's replication slots, as read some seconds ago. `None` before the first reading.
@@ -114,7 +116,7 @@ pub struct MemberReport {
     /// The state of the spec's roles and databases. Only a leader reports it, after its first check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<ObjectsSeen>,
-    /// Identifies the run of the daemon that made this observation. It is random for each start.
+    /// A random number that identifies the daemon process that observed the member. It changes at each start of the daemon.
     #[serde(default)]
     pub session: u64,
     /// The numbers of abandoned incarnations whose data is kept on the volume for an operator.
@@ -141,7 +143,7 @@ pub struct LeaseSeen {
     pub remaining_ms: u64,
 }
 
-/// A durable refusal: until it ends, this member promises no epoch newer than `epoch`.
+/// A member's agreement, stored on disk, to join no election of an epoch newer than `epoch` for a limited time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RefusalSeen {
     pub epoch: Epoch,
@@ -155,7 +157,7 @@ pub enum DataSeen {
     Absent,
     /// An `initdb`, a copy or a rewind was interrupted. Only a marker file beside the data directory shows that.
     Partial,
-    /// The node's own notes, which are outside the volume, say that this incarnation's data was complete. The data is now missing.
+    /// The member's data is missing, although the node's own state files, which are outside the volume, say that it was complete.
     Lost {
         incarnation: Incarnation,
     },
@@ -175,7 +177,7 @@ pub struct DataIdentity {
     pub postgres_major: u16,
 }
 
-/// A complete promise: from now on this incarnation acknowledges nothing of an older epoch.
+/// A member's answer in an election. From now on this incarnation acknowledges no WAL of an older epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PromiseAnswer {
     pub epoch: Epoch,
@@ -215,16 +217,16 @@ pub struct CleanStop {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientAccess {
-    /// Only the node itself and replication may connect.
+    /// `pg_hba.conf` admits only the node's own connections and replication, and no clients.
     Holding,
-    /// Clients may connect too, with the cluster's roles.
+    /// `pg_hba.conf` also admits clients, which log in with the cluster's roles.
     Open,
 }
 
 /// A Postgres that is out of recovery.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct PrimarySeen {
-    /// The epoch in which the node promoted this postmaster, from its own notes. `None` if the node did not promote it.
+    /// The epoch in which the node promoted this postmaster, according to the node's own state. `None` if the node did not promote it.
     pub epoch: Option<Epoch>,
     pub timeline: Timeline,
     /// The end of the WAL that the primary has flushed.
@@ -234,7 +236,7 @@ pub struct PrimarySeen {
     /// The parent timeline, according to the timeline history file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<Timeline>,
-    /// A position at or beyond the end-of-recovery record of this promotion.
+    /// An LSN at or beyond the end-of-recovery WAL record that this primary wrote when it was promoted.
     pub end_of_recovery: Lsn,
     pub access: ClientAccess,
     /// New transactions are read-only by default, because the storage pool is nearly full.
@@ -268,8 +270,8 @@ pub struct SenderSeen {
 pub struct StandbySeen {
     /// The configured upstream and its epoch. `None` means that `primary_conninfo` was seen to be empty.
     pub upstream: Option<Upstream>,
-    /// Set if a change of the standby's upstream, or of the standbys that it relays to, was interrupted. Until the change is repeated,
-    /// `upstream` and `relays_to` show the worse of the old and the new state, and neither state is certain.
+    /// Set if a change of the standby's upstream, or of the standbys that it relays to, was interrupted. Either the old or the new
+    /// configuration may be in effect. Until the change is repeated, `upstream` and `relays_to` show the worse of the two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Unfinished>,
     /// `None` when no WAL receiver process exists.
@@ -295,11 +297,11 @@ pub struct StandbySeen {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unfinished {
-    /// The standby was being disconnected from its upstream.
+    /// The interrupted change was disconnecting the standby from its upstream.
     Cut,
-    /// The standby was being pointed at `upstream`.
+    /// The interrupted change was making the standby stream from `upstream`.
     Follow,
-    /// The standby streams from `upstream`, and the list of standbys that may stream from it was being changed.
+    /// The interrupted change was updating which cascaded standbys may stream from this standby, which itself streams from `upstream`.
     Relay,
 }
 

@@ -91,7 +91,7 @@ impl SoftwareUsed {
         let locales = spec.databases.values().filter_map(|database| database.locale.as_deref());
         Self {
             epoch: Epoch::default(),
-            // An empty version accepts any version that the host has.
+            // Require each extension with an empty version string, which matches any version that a host has installed.
             extensions: asked.map(|name| (name.clone(), String::new())).collect(),
             libraries: named.collect(),
             locales: locales.chain([spec.locale_choice().locale()]).map(locale_key).collect(),

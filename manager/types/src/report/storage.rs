@@ -95,13 +95,13 @@ pub struct SnapshotSeen {
 pub enum SnapshotWhy {
     /// An operator requested the snapshot.
     Asked,
-    /// The spec's snapshot schedule took the snapshot.
+    /// The snapshot was taken automatically, on the schedule in the cluster's spec.
     Scheduled,
-    /// The snapshot is the source of a fork.
+    /// The snapshot was taken in order to create a fork from it.
     Fork,
     /// The snapshot is a safety copy from before a rewind changed the member's data in place.
     Rewind,
-    /// A reason from a newer daemon that this build does not know.
+    /// A daemon of a newer version took the snapshot, for a reason that this build does not know.
     #[serde(other)]
     Other,
 }
@@ -190,11 +190,11 @@ pub struct Orphan {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OrphanState {
-    /// The volume is complete, and its tags name the member that owned it.
+    /// The orphaned volume is complete, and its tags name the member that owned it.
     Whole { deployment: DeploymentId, cluster: ClusterId, member: MemberId, created: WallTime, size: Option<Bytes> },
     /// The volume was removed, but some or all of its data is still on disk.
     SetAside { member: Option<MemberId> },
-    /// The entry is named like a volume, but its tags cannot be read.
+    /// Something in the pool is named like a volume, but the tags that would name its member cannot be read.
     Unreadable { why: String },
 }
 

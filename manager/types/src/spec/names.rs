@@ -13,7 +13,8 @@ pub fn check_name(what: &'static str, text: &str) -> Result<(), SpecError> {
     if good { Ok(()) } else { Err(SpecError::BadName { what, text: text.chars().take(80).collect() }) }
 }
 
-/// The cluster's own database and owner follow the rule for all databases and roles. Stored specs may have any plain identifier.
+/// Validates the name of the cluster's own database or owner like any other database or role name. It also accepts every plain
+/// identifier ([`is_plain_identifier`]), because stored specs may have one.
 pub(super) fn check_identifier(kind: Kind, text: &str) -> Result<(), SpecError> {
     if is_plain_identifier(text) { Ok(()) } else { check_object(kind, text) }
 }

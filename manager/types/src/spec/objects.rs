@@ -160,7 +160,7 @@ fn check_granted_role(role: &str) -> Result<(), SpecError> {
 pub struct ObjectsSeen {
     /// The cluster revision whose roles and databases the leader has applied.
     pub revision: u64,
-    /// Postgres' error messages for objects that could not be created.
+    /// Postgres' error messages for the spec's roles, databases and extensions that could not be created.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<String>,
     /// Roles whose password differs from the recorded one, because a user has changed it by SQL.

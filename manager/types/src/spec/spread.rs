@@ -4,7 +4,8 @@ use super::{ClusterSpec, Durability, SpecError};
 use crate::survival::Place;
 
 impl ClusterSpec {
-    /// The number of zones or regions whose members cannot acknowledge commits: the leader's, and with `strict` also the lost one.
+    /// How many zones or regions are left out when counting the standbys that can acknowledge a commit: the leader's own, and with `strict`
+    /// durability also one that is assumed to be lost.
     fn domains_not_counted(&self) -> usize {
         if self.durability == Durability::Strict { 2 } else { 1 }
     }
@@ -18,7 +19,8 @@ impl ClusterSpec {
         let mut sizes = self.survive.sizes(members);
         let (placed, wanted) = (sizes.iter().sum::<usize>(), usize::from(self.members));
         for _ in wanted..placed {
-            // Take a surplus member from the fullest zone or region. `max` returns the last of equal counts, so the counts stay sorted.
+            // Assume that a surplus member leaves the zone or region with the most members. `max` picks the last of equal counts, so
+            // `sizes` stays sorted.
             if let Some(largest) = sizes.iter_mut().max() {
                 *largest -= 1;
             }

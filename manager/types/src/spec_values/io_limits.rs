@@ -49,7 +49,7 @@ pub enum BadIoLimit {
 }
 
 impl IoLimits {
-    /// Whether nothing is limited.
+    /// True if no limit on disk I/O is set.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }

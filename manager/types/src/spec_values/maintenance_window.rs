@@ -75,7 +75,7 @@ impl Window {
     /// The start and end of the first window that has not ended at `now`. It may already be open.
     pub fn next(&self, now: WallTime) -> (WallTime, WallTime) {
         let today = now.0.div_euclid(DAY_MINUTES * MINUTE_MS);
-        // Yesterday's window may still be open. At least one weekday is set, so the next eight days contain a window.
+        // Search from yesterday, whose maintenance window may still be open. At least one weekday is set, so eight days contain a window.
         let mut all = (today - 1..=today + 7).filter(|day| self.days[weekday(*day)]).map(|day| {
             let from = WallTime((day * DAY_MINUTES + self.from) * MINUTE_MS);
             (from, from.plus(Duration::from_secs(self.minutes.unsigned_abs() * 60)))
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn the_next_window_is_the_one_that_is_not_over() {
-        // 2026-11-29 is a Sunday.
+        // The maintenance window of Sunday, 2026-11-29.
         let sunday = pair("2026-11-29T02:00:00Z", "2026-11-29T04:00:00Z");
         for now in ["2026-11-22T04:00:00Z", "2026-11-26T12:00:00Z", "2026-11-29T01:59:59Z", "2026-11-29T03:59:59Z"] {
             assert_eq!(next("Sun 02:00-04:00", now), sunday, "{now}");

@@ -82,7 +82,7 @@ impl Serialize for MemorySize {
 }
 impl<'de> Deserialize<'de> for MemorySize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Do not check the range: a recorded value must stay readable, even if a later version has other limits.
+        // Deserialising accepts any memory size: a recorded spec must stay readable, even if a later version has other limits.
         let text = String::deserialize(deserializer)?;
         size::parse(&text).map(Self).ok_or_else(|| serde::de::Error::custom(BadMemory::Form { text }))
     }

@@ -39,7 +39,7 @@ pub(crate) fn parse(text: &str) -> Option<Bytes> {
         None => 0,
         Some(part) if part.len() <= 9 => {
             let parts: u32 = part.parse().ok()?;
-            // Calculate in kB, so that the product fits into 64 bits.
+            // Convert the decimal fraction of the size in kB, not in bytes, so that the multiplication fits into 64 bits.
             u64::from(parts) * (unit / 1024) / 10_u64.pow(part.len() as u32) * 1024
         }
         Some(_) => return None,
@@ -90,7 +90,7 @@ impl Serialize for VolumeSize {
 }
 impl<'de> Deserialize<'de> for VolumeSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Do not check the range: a recorded value must stay readable, even if a later version has other limits.
+        // Deserialising accepts any volume size: a recorded spec must stay readable, even if a later version has other limits.
         let text = from_text::read(deserializer, "a size with its unit in quotes, such as \"200GB\"")?;
         parse(&text).map(Self).ok_or_else(|| serde::de::Error::custom(BadSize::Form { text }))
     }

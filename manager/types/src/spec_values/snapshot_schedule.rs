@@ -102,7 +102,7 @@ impl Serialize for SnapshotSchedule {
 }
 impl<'de> Deserialize<'de> for SnapshotSchedule {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Do not check the range: a recorded value must stay readable, even if a later version has other limits.
+        // Deserialising skips the limits on snapshot schedules: a recorded spec must stay readable, even if a later version changes them.
         let text = from_text::read(deserializer, "\"off\", or a schedule in quotes, such as \"every 6h keep 7d\"")?;
         Self::parse(&text).map_err(|why| serde::de::Error::custom(BadSchedule { text, why }))
     }

@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 /// The smallest growth step. Less than an LVM extent or two is not worth a change of LVM's metadata.
 const STEP_MIN: Bytes = Bytes(64 << 20);
-/// With a higher threshold of free space, a volume would grow all the time.
+/// The highest percentage of free space below which a volume may be set to grow. With a higher one, it would grow all the time.
 const BELOW_MAX: u8 = 90;
 
 /// Grows a volume by `add` when less than `below_percent` of it is free.
@@ -21,7 +21,7 @@ pub struct VolumeGrowth {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GrowthStep {
-    /// A percentage of the volume's current size.
+    /// The volume grows by this percentage of its current size.
     Percent(u16),
     Size(Bytes),
 }
@@ -107,7 +107,7 @@ impl Serialize for VolumeGrowth {
 }
 impl<'de> Deserialize<'de> for VolumeGrowth {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Do not check the range: a recorded value must stay readable, even if a later version has other limits.
+        // Deserialising skips the limits on growth rules: a recorded spec must stay readable, even if a later version changes them.
         let text = from_text::read(deserializer, "a rule in quotes, such as \"below 20% add 25%\"")?;
         Self::parse(&text).map_err(|why| serde::de::Error::custom(BadGrowth { text, why }))
     }

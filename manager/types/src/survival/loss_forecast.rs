@@ -22,7 +22,7 @@ pub struct Host {
     pub votes: bool,
     pub part: Part,
     pub reachable: bool,
-    /// The host's member is a running leader or a streaming standby.
+    /// True if the cluster's member on this host is a running leader or a streaming standby.
     pub serves: bool,
 }
 
@@ -30,7 +30,7 @@ pub struct Host {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Spread {
     pub hosts: Vec<Host>,
-    /// Acknowledgements that a commit needs now.
+    /// The number of standbys that must currently acknowledge a commit.
     pub needed: usize,
     pub survive: Survive,
     pub asynchronous: bool,

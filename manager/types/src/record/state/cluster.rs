@@ -48,7 +48,7 @@ pub struct ClusterRecord {
     /// The cluster's forced failovers, oldest first.
     #[serde(default)]
     pub forced: Vec<ForcedEpoch>,
-    /// Set permanently when the record is recovered from one surviving node's copy.
+    /// Set when the record is recovered from one surviving node's copy after the loss of most voters. It is never cleared.
     #[serde(default)]
     pub recovered: Option<Recovered>,
     /// The operation that changed the spec, until the cluster matches the new spec.
@@ -89,12 +89,12 @@ pub struct ClusterRecord {
     pub overrides: OverridesNoted,
 }
 
-/// What the record knows of settings that were changed outside the spec.
+/// The record's bookkeeping of Postgres settings that nodes found changed outside the spec, usually by `ALTER SYSTEM`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct OverridesNoted {
-    /// For each member, the sequence number of its last recorded report of overridden settings.
+    /// For each member, the number of the last recorded report of Postgres settings that were changed outside the spec.
     pub numbers: BTreeMap<MemberId, u32>,
-    /// The epoch in which an overridden setting may have let the leader commit without a standby.
+    /// The epoch in which a setting that was changed outside the spec may have let the leader commit without a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_risk_in: Option<Epoch>,
 }
@@ -104,7 +104,7 @@ impl OverridesNoted {
         *self == Self::default()
     }
 
-    /// The sequence number of the member's last recorded report of overridden settings, or 0.
+    /// The number of the member's last recorded report of Postgres settings that were changed outside the spec, or 0.
     pub fn number_of(&self, member: MemberId) -> u32 {
         self.numbers.get(&member).copied().unwrap_or(0)
     }
@@ -135,7 +135,7 @@ pub struct Forked {
     pub cluster: ClusterId,
     /// The source cluster's name at the time of the fork.
     pub name: String,
-    /// The source's member whose volume was snapshotted.
+    /// The member of the source cluster whose volume was snapshotted for the fork.
     pub member: MemberId,
     pub snapshot: SnapshotId,
     /// The time at which the snapshot was taken.
@@ -151,7 +151,8 @@ pub struct Forked {
     /// Standbys of the fork that start from a snapshot on their own node. The other standbys are copied from the first member.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub seeds: BTreeMap<MemberId, Seed>,
-    /// The fork's first own timeline. It is set when the fork is recorded, and only if the fork has seeds.
+    /// The first timeline that belongs to the fork and not to its source cluster. It is set when the fork is recorded, and only if some of
+    /// the fork's standbys start from snapshots of their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begins_on: Option<Timeline>,
     /// In a rollback, the password hashes of the replaced cluster, by role. They override the passwords in the snapshot.
@@ -159,10 +160,11 @@ pub struct Forked {
     pub verifiers: Option<BTreeMap<String, Secret>>,
 }
 
-/// A snapshot of one of the source's standbys. It was taken before [`Forked::snapshot`], so its WAL is a prefix of that snapshot's WAL.
+/// A snapshot of a standby of the source cluster, from which a standby of the fork starts. It was taken before the fork's main snapshot
+/// ([`Forked::snapshot`]), so its WAL is a prefix of that snapshot's WAL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Seed {
-    /// The source's standby whose volume was snapshotted.
+    /// The standby of the fork's source cluster whose volume was snapshotted.
     pub member: MemberId,
     pub snapshot: SnapshotId,
 }
@@ -215,9 +217,9 @@ impl ClusterRecord {
         let begins_on = self.forked.as_ref().and_then(|forked| forked.begins_on);
         is_seeded && begins_on.is_some_and(|first| position.timeline < first)
     }
-    /// The Postgres system identifier of a renumbered fork. Every call returns the same value.
+    /// The Postgres system identifier of a fork that does not keep its source's identifier. Every call returns the same value.
     pub fn own_identifier(&self) -> Option<u64> {
-        // Use the random half of the cluster's id. Clear the top bit, because Postgres sometimes shows the identifier as signed.
+        // The system identifier is the random half of the cluster's UUID. Clear the top bit, as Postgres sometimes shows it as signed.
         let own = (self.id.as_uuid().as_u64_pair().1 << 1) >> 1;
         self.forked.as_ref().filter(|forked| forked.renumbered).map(|_| own)
     }
@@ -272,12 +274,12 @@ impl ClusterRecord {
     pub fn may_follow(&self, position: Position) -> Option<bool> {
         let config = self.config()?;
         if position.timeline == config.timeline {
-            // The member is already on this epoch's timeline, which only the leader writes.
+            // The member is already on this epoch's timeline. Only the leader writes that timeline, so the member cannot have diverged.
             return Some(true);
         }
         let end = match self.promotion() {
-            // The new leader's WAL may have ended inside a WAL record, which the promotion discarded. A member whose WAL ends at or before
-            // that point has the same bytes, and cannot have replayed that record either.
+            // The new leader's WAL may have ended inside a WAL record, which its promotion discarded. A member whose WAL ends no later than
+            // the leader's did may still follow: it has the same bytes, and cannot have replayed that incomplete record either.
             Some(promotion) if promotion.parent == config.start.timeline => {
                 Position { timeline: promotion.parent, lsn: promotion.fork_lsn.max(config.start.lsn) }
             }

@@ -21,7 +21,7 @@ pub enum Leadership {
     Chosen { leader: MemberId },
     /// The leader runs on its new timeline, and waits for its sync set to flush past the end of recovery.
     Promoted { leader: MemberId },
-    /// The leader accepts clients.
+    /// The change of leader is complete: the epoch is confirmed, and the leader accepts clients.
     Confirmed { leader: MemberId },
 }
 
@@ -102,7 +102,8 @@ pub struct EpochConfig {
     /// It is false if an operator caused the lower number, or if the number is still being raised.
     #[serde(default, skip_serializing_if = "is_false")]
     pub degraded: bool,
-    /// The sync set that Postgres should load, while it differs from the recorded set. The change is settled once Postgres uses it.
+    /// The new sync set that Postgres should load, while it differs from the set that elections use. The change of the sync set is
+    /// complete once Postgres uses the new set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<SetChange>,
 }
@@ -161,10 +162,10 @@ pub struct HistoryEntry {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogFetch {
     pub epoch: Epoch,
-    /// The member that has the most WAL but is too unhealthy to lead.
+    /// The member from which the WAL is copied. It has the most WAL in the election, but is too unhealthy to lead.
     pub from: Incarnation,
     pub to: Incarnation,
-    /// The end of the WAL on `from`, according to its promise. `to` is on the same timeline.
+    /// The end of the WAL to copy: the position that the member `from` reported in the election. The member `to` is on the same timeline.
     pub upto: Position,
 }
 
@@ -174,15 +175,15 @@ pub struct ForcedEpoch {
     pub epoch: Epoch,
     pub at: WallTime,
     pub operation: OperationId,
-    /// The name that the requester gave.
+    /// The name of the person who forced the failover, as given in the request.
     pub by: String,
-    /// The member that the requester wanted as leader.
+    /// The member that the request for the forced failover named as the new leader.
     pub to: MemberId,
     pub loss: ForcedLoss,
     /// The incarnations that the failover declared lost. Empty until a leader is chosen, or if enough members promised after all.
     #[serde(default)]
     pub retired: BTreeSet<Incarnation>,
-    /// The forced epoch is confirmed, or another forced failover has superseded it.
+    /// True once the forced failover is over: its epoch is confirmed, or another forced failover has superseded it.
     #[serde(default)]
     pub ended: bool,
 }
@@ -196,7 +197,7 @@ pub struct ForcedLoss {
     pub known_end: Option<Position>,
     /// The WAL position of the member that is to become leader.
     pub best: Option<Position>,
-    /// The bytes of WAL between `best` and `known_end`, if both are known and on the same timeline.
+    /// The bytes of WAL that the intended leader lacks: from `best` to `known_end`, if both are known and on the same timeline.
     pub bytes: Option<Bytes>,
 }
 
@@ -205,13 +206,13 @@ pub struct ForcedLoss {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Recovered {
     pub recovery: RecoveryId,
-    /// The epoch that the recovery opened. A leader of this or a later epoch was chosen with regard to all surviving data.
+    /// The epoch that the recovery of the record opened. An election in this or a later epoch has considered all surviving data.
     pub epoch: Epoch,
     /// The nodes that an operator declared lost. Elections do not wait for their members.
     pub lost: BTreeSet<NodeId>,
-    /// The known incarnations on the lost nodes. Their data no longer belongs to the cluster.
+    /// The known incarnations on the nodes that the recovery of the record declared lost. Their data no longer belongs to the cluster.
     pub retired: BTreeSet<Incarnation>,
-    /// An epoch was confirmed after the recovery, so the record again knows every sync set that matters.
+    /// True once an epoch was confirmed after the recovery of the record. The record then knows every sync set that an election needs.
     pub ended: bool,
 }
 
@@ -234,7 +235,7 @@ impl SyncSet {
     /// Whether an election that satisfies this set finds every commit that the set `loaded` acknowledged.
     pub fn covers(&self, loaded: &SyncSet) -> bool {
         let union = self.members.union(&loaded.members).count();
-        // With `k` = 0 the election needs the leader's own promise, and the leader has all WAL.
+        // If commits need no standby (`k` = 0), an election waits for the old leader's own promise, and so finds every commit.
         self.needed == 0 || self.promises_needed() + usize::from(loaded.needed) > union
     }
 
@@ -252,7 +253,7 @@ impl SyncSet {
 pub struct SetChange {
     /// The sync set that Postgres should load.
     pub set: SyncSet,
-    /// The cluster revision that recorded the change. A report from an older revision may describe an earlier change to the same set, with
-    /// another change in between.
+    /// The cluster revision that recorded this change of the sync set. A leader's report from an older revision cannot complete the
+    /// change: it may describe an earlier change to the same set, with a different set in between.
     pub revision: u64,
 }

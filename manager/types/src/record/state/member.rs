@@ -36,7 +36,7 @@ pub(crate) fn is_false(value: &bool) -> bool {
 pub enum Standing {
     #[default]
     Settled,
-    /// The running spec change or move added this member, and waits for it to catch up. Otherwise it is a normal member.
+    /// A spec change or a move has added this member, and waits for it to catch up. In all other respects it is a normal member.
     Joining,
     /// The member will be removed. It leaves the sync set once enough other standbys stream, and leads only if no other member can.
     Leaving,
@@ -54,17 +54,17 @@ pub struct Departed {
     pub member: MemberRecord,
     /// The cluster revision that removed the member. A report from an older revision may predate the creation of its volume.
     pub revision: u64,
-    /// The run of the node's daemon that may delete the volume, as granted while a healthy leader was reachable.
+    /// Identifies the daemon process that may delete the removed member's volume, as permitted while a healthy leader was reachable.
     /// A daemon that starts much later must not delete the volume, which may be the last copy of the data by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub released: Option<u64>,
-    /// The member was removed while its node was unreachable. Its volume may hold the only copy of some data, so only an operator deletes
-    /// it.
+    /// The member was removed while its node was unreachable. Its volume may hold the only copy of some data, so only an operator may
+    /// delete the volume.
     #[serde(default, skip_serializing_if = "is_false")]
     pub lost: bool,
 }
 
-/// A move: `member` is being replaced by `to` on another node. Both are members until the new one has caught up.
+/// A member's move to another node: the new member `to` is replacing `member`. Both belong to the cluster until `to` has caught up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Moving {
     pub operation: OperationId,

@@ -20,7 +20,7 @@ pub struct Switchover {
     pub epoch: Epoch,
     /// False while the leader runs its checkpoint. True once it must disconnect its clients and stop cleanly.
     pub draining: bool,
-    /// Set when this switchover is the leader's part of a restart. Then `to` may be the leader itself.
+    /// True if this switchover serves to restart the leader in a rolling restart. The target `to` may then be the leader itself.
     pub for_restart: bool,
 }
 
@@ -28,11 +28,11 @@ pub struct Switchover {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Restart {
     pub operation: OperationId,
-    /// Members still to be restarted.
+    /// The members that the rolling restart has yet to restart.
     pub remaining: BTreeSet<MemberId>,
     /// The standby that is being restarted now.
     pub current: Option<MemberId>,
-    /// The epoch that this restart opened to restart a leader that had no standby to hand over to.
+    /// The epoch that this rolling restart opened in order to restart the leader, if the leader had no standby to hand over to.
     #[serde(default)]
     pub leader_restarted_in: Option<Epoch>,
 }
@@ -42,7 +42,7 @@ pub struct Restart {
 pub struct Planned {
     #[serde(default)]
     pub scheduled: Option<ScheduledSwitchover>,
-    /// The last successful switchover. Undoing a switchover reverses this one.
+    /// The last successful switchover, which a request to undo a switchover would reverse.
     #[serde(default)]
     pub last: Option<PastSwitchover>,
     /// The operation that restarts all members in the next maintenance window.
@@ -54,7 +54,7 @@ pub struct Planned {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ScheduledSwitchover {
     pub operation: OperationId,
-    /// The new leader. If absent, the standby with the least lag at that time is chosen.
+    /// The target of the scheduled switchover. If absent, the standby with the least lag when the switchover begins is chosen.
     pub to: Option<MemberId>,
     pub not_before: WallTime,
     /// A switchover that has not begun by this time is recorded as missed.
@@ -66,7 +66,7 @@ pub struct ScheduledSwitchover {
 pub struct PastSwitchover {
     pub from: MemberId,
     pub to: MemberId,
-    /// The epoch that the switchover opened.
+    /// The epoch that began with this switchover, in which its target became leader.
     pub epoch: Epoch,
 }
 
@@ -82,9 +82,9 @@ pub struct TakesPlace {
 /// Marks a cluster that a rollback replaces. Such a cluster rejects clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Aside {
-    /// The cluster that replaces, or has replaced, this cluster.
+    /// The cluster that replaces, or has replaced, this cluster in a rollback.
     pub to: ClusterId,
-    /// The cluster revision that set this cluster aside.
+    /// The cluster revision from which this cluster rejects clients, because a rollback replaces it.
     pub revision: u64,
 }
 
@@ -93,15 +93,15 @@ pub struct Aside {
 pub struct Unproven {
     /// The last settings that all members ran with.
     pub before: Settings,
-    /// The spec's memory size that belongs to the settings in `before`.
+    /// The spec's memory size before the change of settings. It is restored with the old settings if a member fails to start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<MemorySize>,
-    /// The cluster revision that recorded the new settings. A report from an older revision says nothing about them.
+    /// The cluster revision that recorded the new settings. A member's report from an older revision cannot show that they work.
     pub revision: u64,
 }
 
 impl Unproven {
-    /// The effective Postgres settings before the change.
+    /// The Postgres settings that members ran with before the spec was changed, including those derived from the memory size.
     pub fn effective(&self, spec: &ClusterSpec) -> Settings {
         ClusterSpec { settings: self.before.clone(), memory: self.memory, ..spec.clone() }.effective_settings()
     }
@@ -109,14 +109,14 @@ impl Unproven {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Deleted {
-    /// The deletion's operation, until every member has been seen stopped.
+    /// The operation that tracks the cluster's reversible deletion. It is cleared once every member has been seen stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationId>,
-    /// The operation that will delete the volumes when the retention ends.
+    /// The operation that will delete the volumes of the deleted cluster when the time to undelete it is over.
     pub removal: OperationId,
-    /// The end of the retention, by the clock of the node that received the request.
+    /// The time until which the deleted cluster is kept, by the clock of the node that received the request to delete it.
     pub until: WallTime,
-    /// The length of the retention. The controller also measures it itself, so that a clock set forward deletes nothing early.
+    /// How long the deleted cluster is kept. The controller also times this itself, so that a clock set forward deletes nothing early.
     pub keep_ms: u64,
 }
 

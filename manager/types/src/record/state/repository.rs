@@ -31,17 +31,17 @@ impl RepositoryRecord {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Restored {
     pub repository: String,
-    /// The cluster that was backed up. It may be gone, or belong to another deployment.
+    /// The cluster whose backup is restored. It may no longer exist, or belong to another deployment.
     pub cluster: ClusterId,
     pub name: String,
     pub backup: BackupId,
-    /// The WAL position at which the restore's replay must end exactly.
+    /// The exact WAL position at which the restore must stop replaying.
     pub stop: Position,
     /// The point in time at which the restore stops, for display.
     pub moment: Moment,
     /// The highest timeline that is known to have been assigned in the source cluster.
     pub last_timeline: Timeline,
-    /// The size of the backup's files. `wal` is the amount of WAL to replay.
+    /// The size of the files of the backup that is restored. The field `wal` is the amount of WAL to replay after it.
     pub size: Bytes,
     pub wal: Bytes,
     /// If false, the passwords of the users' roles are removed before the restored cluster accepts clients.
@@ -49,7 +49,7 @@ pub struct Restored {
     pub verifiers: Option<BTreeMap<String, Secret>>,
     /// The restore is a drill: the data is checked and deleted, and never serves clients.
     pub drill: bool,
-    /// A user's query that the drill runs.
+    /// A query from the user that the restore drill runs on the restored data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sql: Option<String>,
 }
@@ -65,9 +65,9 @@ impl Restored {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Drilled {
     pub last_at: WallTime,
-    /// The reason why the last drill failed, if it did.
+    /// The reason why the last restore drill failed, if it did.
     pub failure: Option<String>,
-    /// The last drill that succeeded.
+    /// The last restore drill that succeeded.
     pub proven: Option<Proven>,
 }
 

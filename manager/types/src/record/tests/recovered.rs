@@ -88,7 +88,7 @@ fn events_after_a_recovery_get_numbers_that_no_reader_has_seen() {
     let before = confirmed().next_event;
     let first = |record: &Record| record.events.iter().find(|event| event.kind == "quorum_recovered").unwrap().sequence;
     assert_eq!(first(&recovered(&[1])), before + 1_000_000);
-    // An entry that version 0.2.0 stored replays as it did then.
+    // A recovery entry that version 0.2.0 stored in the Raft log must replay as it did then, without skipping event numbers.
     let (recovery, node) = (RecoveryId::from_u128(1), NodeId::from_u128(3));
     let body = serde_json::json!({ "at": WallTime(0), "recovery": recovery, "node": node, "by": "ann", "lost": [] });
     let stored = serde_json::from_value(serde_json::json!({ "kind": "recover_quorum", "body": body })).unwrap();

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A cluster of four with cascading allowed. Member 1 leads with an empty sync set, so any standby may be cascaded.
+/// Builds a record whose cluster has four members and allows cascading replication. Member 1 leads with an empty sync set, so any standby
+/// may be cascaded.
 fn cascading() -> Record {
     let mut record = confirmed();
     if let Some(cluster) = record.clusters.get_mut(&APP) {
@@ -48,7 +49,8 @@ fn a_return_to_the_leader_is_recorded_until_the_epoch_or_the_incarnation_ends() 
     change(&mut record, upstreams(&[(4, 2)])).unwrap();
     let first = record.clusters[&APP].revision;
     assert_eq!(record.clusters[&APP].returned, [(first_incarnation(3), first)].into());
-    // A cascaded standby is also listed as returned to the leader when its relay is rebuilt. Cascading it again takes it off the list.
+    // The map `returned` lists standbys that went back from a relay to the leader, also if the relay was rebuilt. A standby that is
+    // cascaded again is taken off the list.
     change(&mut record, upstreams(&[(3, 2), (4, 2)])).unwrap();
     assert!(record.clusters[&APP].returned.is_empty());
     change(&mut record, ClusterChange::Rebuild { member: member(2), incarnation: 2, why: "it diverged".into() })
@@ -132,7 +134,7 @@ fn joining_and_leaving_members_take_no_part_in_cascading() {
         let refused = change(&mut record, upstreams(&[(3, 2)])).unwrap_err().to_string();
         assert!(refused.contains("joining or leaving"), "{who} {standing:?}: {refused}");
     }
-    // The cluster has one member more than its spec asks for.
+    // Give the cluster one member more than its spec asks for, so that a cascaded standby can be marked as leaving.
     let mut record = cascading();
     record.clusters.get_mut(&APP).unwrap().spec.members = 3;
     change(&mut record, upstreams(&[(3, 2), (4, 2)])).unwrap();

@@ -57,8 +57,7 @@ impl Record {
                 let expired = |end: WallTime| *at >= end;
                 let held = self.join_tokens.get_mut(token).ok_or(Refusal::BadToken { why: "unknown".into() })?;
                 match held.used_by {
-                    // A node that has already joined with this token repeats its request because the answer was lost. It gets the same
-                    // answer.
+                    // A node that has already joined with this token repeats its request because the answer was lost. Report success again.
                     Some(by) if by == node.id => return Ok(Applied { revision: self.revision }),
                     Some(_) => return Err(Refusal::BadToken { why: "used already".into() }),
                     None if expired(held.expires_at) => return Err(Refusal::BadToken { why: "expired".into() }),

@@ -134,7 +134,7 @@ impl ClusterRecord {
                     self.note_switchover_done(ended.from, ended.to);
                 }
                 if ended.for_restart {
-                    // The leader was restarted first and leads again. The standbys are restarted next.
+                    // The leader was restarted before its standbys and leads again, so the rolling restart continues with the standbys.
                     if let (None, Some(restart), true) = (failure, &mut self.restart, ended.from == ended.to) {
                         restart.remaining.remove(&ended.from);
                         return Ok(());

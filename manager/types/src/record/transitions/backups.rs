@@ -123,7 +123,8 @@ impl Record {
         if self.pending_rollback_of(id).is_some() {
             return Err(conflict("another cluster is about to take its place"));
         }
-        // End the cluster's creation and rollback with the restore's result first. Deleting the cluster would end them with another reason.
+        // First end the operations that create the cluster and roll back to it, with the restore's result. Deleting the cluster would end
+        // those operations with another reason.
         for operation in cluster.creating.into_iter().chain(cluster.takes_place.as_ref().map(|place| place.operation)) {
             self.end_operation(at, operation, end.failure.clone());
         }

@@ -22,7 +22,7 @@ impl ClusterRecord {
         self.upstreams.get(&current).filter(|_| self.is_confirmed()).map(|relay| relay.member)
     }
 
-    /// The standbys that are ordered to stream from `relay`.
+    /// The cascaded standbys that the record tells to stream from the standby `relay`.
     pub fn relayed_by(&self, relay: MemberId) -> BTreeSet<Incarnation> {
         let fed = |(member, by): (&Incarnation, &Incarnation)| {
             (by.member == relay && self.relay_of(member.member).is_some()).then_some(*member)
@@ -30,7 +30,7 @@ impl ClusterRecord {
         self.upstreams.iter().filter_map(fed).collect()
     }
 
-    /// The reason why `member` cannot stream from `relay`, given the other orders in `upstreams`. `None` if it can.
+    /// The reason why `member` cannot stream from the standby `relay`, if the other standbys cascade as `upstreams` says. `None` if it can.
     fn cascade_obstacle(
         &self,
         upstreams: &BTreeMap<Incarnation, Incarnation>,
@@ -57,7 +57,7 @@ impl ClusterRecord {
             let name = self.member_name(moving.member);
             return Some(format!("{name} is joining or leaving: it streams from the leader and feeds nobody"));
         }
-        // A relay must stream from the leader. This also rules out cycles.
+        // A standby that relays WAL must itself stream directly from the leader. This also rules out cycles of standbys.
         if upstreams.keys().any(|fed| fed.member == relay.member) {
             return Some(format!("{from} does not stream from the leader itself, so nobody streams from it"));
         }
@@ -107,7 +107,8 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// Records which standbys stopped cascading since `before`. Call it after the change has raised the revision.
+    /// Records which cascaded standbys a change has sent back to the leader. `before` is the cluster's record before the change.
+    /// Call this after the change has raised the cluster's revision.
     pub(crate) fn note_returned(&mut self, before: &ClusterRecord) {
         if self.epoch != before.epoch {
             self.returned.clear();

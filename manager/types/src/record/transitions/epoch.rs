@@ -17,7 +17,7 @@ impl ClusterRecord {
         preferred: Option<MemberId>,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
-        // Epoch numbers may be skipped only if members may know epochs that the record lacks.
+        // A new epoch may skip numbers only in a forced failover or when the record is behind: members may then know higher epochs.
         let may_skip = matches!(reason, EpochReason::Forced | EpochReason::RecordBehind);
         if epoch != self.epoch.next() && !(may_skip && epoch > self.epoch) {
             return Err(Refusal::StaleEpoch { asked: epoch, found: self.epoch });
@@ -87,7 +87,7 @@ impl ClusterRecord {
         }
         self.note_missed_promotion(config.start.timeline);
         self.last_timeline = config.timeline;
-        // A leaving member that had to be chosen as leader stays. Another member will leave instead.
+        // If a member that was marked for removal had to be chosen as leader, it stays in the cluster. Another member will leave instead.
         if let Some(held) = self.members.get_mut(&leader.member).filter(|held| held.standing == Standing::Leaving) {
             held.standing = Standing::Settled;
         }
@@ -111,8 +111,9 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// Adds a promotion to the history that was never recorded, because its leader failed first.
-    /// The new leader's WAL ends on that timeline, and the configuration that describes it is dropped at the next confirmation.
+    /// Adds an earlier promotion to the timeline history, if the promoted member failed before the promotion was recorded.
+    /// The new leader's WAL ends on that promotion's timeline, and the only other trace of it, its entry in `configs`, is dropped when the
+    /// next epoch is confirmed.
     fn note_missed_promotion(&mut self, timeline: Timeline) {
         if self.history.iter().any(|entry| entry.timeline == timeline) {
             return;
@@ -165,7 +166,7 @@ impl ClusterRecord {
             return Err(conflict("only a promoted and unconfirmed epoch can be confirmed"));
         }
         self.leadership = Leadership::Confirmed { leader };
-        // This epoch contains all earlier acknowledged commits, so elections no longer need the older sync sets.
+        // The confirmed epoch contains all earlier acknowledged commits, so elections no longer need the sync sets of older epochs.
         let keep = self.configs.len() - 1;
         self.configs.drain(..keep);
         self.end_forced(leader, outcome);

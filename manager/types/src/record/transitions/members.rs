@@ -40,7 +40,8 @@ impl ClusterRecord {
         }
     }
 
-    /// Prepares the cluster for `asked` members. Call it before the new spec is stored.
+    /// Changes the number of members to `asked`: records the members in `added`, and keeps leaving members that are needed again.
+    /// Call this before the new spec is stored.
     pub(crate) fn change_members(
         &mut self,
         asked: u8,
@@ -71,7 +72,7 @@ impl ClusterRecord {
             )));
         }
         self.check_added(added)?;
-        // Leaving members stay if the new spec needs them again.
+        // Members that were marked for removal stay in the cluster if the new spec needs them again.
         let surplus = self.members.len().saturating_sub(usize::from(asked));
         let marked: Vec<MemberId> = self.members.keys().copied().filter(|id| self.is_leaving(*id)).collect();
         for id in marked.into_iter().skip(surplus) {

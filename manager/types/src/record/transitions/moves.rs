@@ -83,9 +83,9 @@ impl ClusterRecord {
         }
     }
 
-    /// Begins a move although other operations are pending, because they may be waiting for this very member.
+    /// Begins to move a member although other operations are pending, because they may be waiting for the member that is replaced.
     ///
-    /// A change of the spec continues. A restart ends, and so does a switchover that is scheduled to this member.
+    /// A pending change of the spec continues. A rolling restart ends, and so does a switchover that is scheduled to this member.
     pub(crate) fn replace_member(
         &mut self,
         operation: OperationId,
@@ -203,7 +203,7 @@ impl ClusterRecord {
     pub(crate) fn end_obsolete_moves(&mut self, stays: Option<MemberId>, goes: MemberId, outcome: &mut Outcome) {
         let why = format!("{} has been lost and leaves instead", self.member_name(goes));
         for moving in self.take_moves(|moving| goes == moving.to || stays == Some(moving.member)) {
-            // The move's new member becomes a normal member, unless it is leaving.
+            // The move has failed, so its new member no longer counts as joining. If that member is marked for removal, the mark stays.
             if let Some(held) = self.members.get_mut(&moving.to).filter(|held| held.standing == Standing::Joining) {
                 held.standing = Standing::Settled;
             }

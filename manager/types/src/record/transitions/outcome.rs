@@ -8,7 +8,7 @@ use crate::record::OperationKind;
 pub(crate) struct Outcome {
     pub start: Option<(OperationId, OperationKind)>,
     pub end: Option<(OperationId, Option<String>)>,
-    /// Further operations that the change ends, each with its failure, if any.
+    /// Operations that the cluster change ends in addition to `end`, each with an error message if it failed.
     pub also_end: Vec<(OperationId, Option<String>)>,
     pub(crate) events: Vec<(&'static str, String)>,
 }

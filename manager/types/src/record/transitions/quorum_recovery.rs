@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 /// can have been lost, so that no number is assigned twice.
 const NUMBERS_SKIPPED: u32 = 1000;
 
-/// Readers may have seen events of the lost entries. Their cursors must stay below the events that follow a recovery.
+/// A recovery of the record skips this many event numbers. Clients may have read events from the lost Raft entries, and would miss new
+/// events that reused those numbers.
 const EVENTS_SKIPPED: u64 = 1_000_000;
 
 impl Record {
@@ -67,7 +68,7 @@ impl ClusterRecord {
             let message = format!("the data of {} was on a lost node and is not the cluster's any more", member.name);
             outcome.event("data_retired", message);
         }
-        // A member's removal may be an entry that was never committed, so its volume may hold the newest remaining data.
+        // The Raft entry that removed a member may never have been committed, so the member's volume may hold the newest remaining data.
         retired.extend(self.departed.values().map(|departed| departed.member.current()));
         let mut recovered = Recovered { recovery, epoch: self.epoch, lost: lost.clone(), retired, ended: false };
         if let Some(former) = self.recovered.take() {
@@ -77,7 +78,8 @@ impl ClusterRecord {
             }
         }
         if let Lifecycle::Deleted(deleted) = self.lifecycle {
-            // This copy of the record may not know that the cluster was undeleted, or that the deletion was never committed.
+            // Undelete the cluster. The surviving copy of the record may lack a later undeletion, or hold a deletion that was never
+            // committed.
             self.lifecycle = Lifecycle::Active;
             outcome.end = deleted.operation.map(|stops| (stops, Some("the record was recovered".to_string())));
             let name = &self.spec.name;
@@ -111,7 +113,7 @@ impl ClusterRecord {
 
     /// Whether a forced failover or a recovery declared this incarnation lost. It may hold commits that no other member has.
     pub fn is_abandoned(&self, incarnation: Incarnation) -> bool {
-        // Lost Raft entries may have assigned later incarnations. They count as abandoned with the last one in the recovered record.
+        // Lost Raft entries may have given a member later incarnations. These count as abandoned if the recovered record's last one does.
         let unknown = if self.recovered.is_some() { NUMBERS_SKIPPED } else { 1 };
         let covers = |abandoned: &Incarnation| {
             abandoned.member == incarnation.member
@@ -131,7 +133,7 @@ impl ClusterRecord {
             .any(|incarnation| incarnation.member == member)
     }
 
-    /// Accepts a member's incarnation number that was assigned in lost Raft entries.
+    /// After a recovery of the record, accepts the incarnation number that a member got from Raft entries that are now lost.
     pub(crate) fn adopt(&mut self, member: MemberId, incarnation: u32, outcome: &mut Outcome) -> Result<(), Refusal> {
         let open = matches!(self.leadership, Leadership::Electing { .. });
         let Some(lost) = self.recovering().filter(|_| open).map(|recovered| recovered.lost.clone()) else {
@@ -152,7 +154,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    /// Ends the recovery when an epoch is confirmed, because that epoch has all surviving data.
+    /// Marks the recovery of the record as ended. It is called when an epoch is confirmed, because that epoch has all surviving data.
     pub(crate) fn end_recovery(&mut self) {
         if let Some(recovered) = &mut self.recovered {
             recovered.ended = true;

@@ -206,7 +206,7 @@ impl Record {
             let meant = only.is_none_or(|only| only == Some(held.id));
             let Some(aside) = held.aside.filter(|aside| meant && aside.to == before.id) else { continue };
             held.revision += 1;
-            // If the deleted cluster was itself kept aside by a later rollback, its replacement now also replaces the cluster before it.
+            // Rollbacks can form a chain: B replaced A, and C replaced B. If B is deleted, C counts as the replacement of A.
             match (&before.aside, only) {
                 (Some(next), None) => held.aside = Some(Aside { to: next.to, ..aside }),
                 _ => {

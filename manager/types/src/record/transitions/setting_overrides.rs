@@ -70,7 +70,8 @@ impl ClusterRecord {
         }
         config.target = Some(SetChange { set: config.loaded().clone(), revision: self.revision + 1 });
         config.sync_set.needed = 0;
-        // Mark the epoch as degraded. Otherwise the next leader of a strict cluster would inherit `k` = 0, and commit without a standby.
+        // The recorded sync set now needs no acknowledgement (`k` = 0), so mark the epoch as degraded. Otherwise the next leader of a
+        // cluster with `strict` durability would inherit `k` = 0, and commit without a standby.
         config.degraded = true;
         self.overrides.at_risk_in = Some(config.epoch);
         true

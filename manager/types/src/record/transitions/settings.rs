@@ -139,7 +139,8 @@ impl ClusterRecord {
         if let Some(updating) = self.updating.take() {
             outcome.also_end.push((updating, Some(why.clone())));
         }
-        // The leader may have been stopped for the restart, and has since returned or handed over. Its switchover has nothing left to do.
+        // Drop the switchover that served to restart the leader. If the leader was stopped for it, the leader has since returned or handed
+        // over, so nothing is left to do.
         self.switchover.take_if(|switchover| switchover.for_restart);
         if self.restart.is_some() { self.end_restart(Some(why), outcome) } else { Ok(()) }
     }

@@ -59,7 +59,8 @@ impl ClusterRecord {
         };
         self.lifecycle = Lifecycle::Active;
         self.begin_epoch(self.epoch.next(), EpochReason::Undeleted, self.leadership.leader(), outcome)?;
-        // Undeleting ends when the cluster serves clients. Other problems, such as a member lost meanwhile, are repaired as usual.
+        // The undelete operation ends as soon as the cluster serves clients. Other problems, such as a member that was lost while the
+        // cluster was deleted, are repaired as usual.
         self.creating = Some(operation);
         outcome.start = Some((operation, OperationKind::UndeleteCluster));
         outcome.end = deleted.operation.map(|stops| (stops, Some("the cluster was asked back".to_string())));

@@ -47,7 +47,7 @@ impl ClusterRecord {
         if config.loaded() == set {
             return Err(conflict("the sync set already matches the request"));
         }
-        // The cluster revision that this change will create.
+        // The revision that the cluster's record will have once this change of the sync set is applied.
         let revision = self.revision + 1;
         let before = config.sync_set.clone();
         let recorded = before.widened(set);
@@ -99,14 +99,15 @@ impl ClusterRecord {
         }
         if set.needed > before.needed {
             let text = format!("a commit needs {} of {}", set.needed, self.names_of(set));
-            // If commits need more acknowledgements because the spec changed, the event does not report that as restored durability.
+            // If commits need more acknowledgements only because the spec changed, the event is not `durability_restored`.
             let restored = set.needed >= self.spec.needed() && self.updating.is_none();
             outcome.event(if restored { "durability_restored" } else { "sync_set_changed" }, text);
         }
         Ok(())
     }
 
-    /// Whether a leader chosen with `set` inherits its predecessor's degraded state, with fewer acknowledgements than the spec asks for.
+    /// Whether the cluster stays degraded under a new leader with the sync set `set`: it was degraded before, `set` needs fewer
+    /// acknowledgements than the spec asks for, and the failover was not forced.
     pub(crate) fn stays_degraded(&self, set: &SyncSet) -> bool {
         let forced = matches!(self.leadership, Leadership::Electing { reason: EpochReason::Forced, .. });
         let before = self.configs.last().is_some_and(|config| config.degraded);
@@ -156,7 +157,8 @@ mod tests {
         });
         all.collect()
     }
-    /// Whether an election by the set `recorded`, without the leader, can miss a commit that the set `loaded` acknowledged.
+    /// Whether an election among the standbys of the sync set `recorded` can miss a commit that the sync set `loaded` acknowledged.
+    /// The old leader takes no part in that election.
     fn misses(recorded: &SyncSet, loaded: &SyncSet) -> bool {
         if recorded.needed == 0 {
             return false; // Nobody elects but the leader itself.

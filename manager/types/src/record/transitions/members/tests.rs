@@ -293,8 +293,8 @@ fn a_recovered_record_keeps_the_data_of_departed_members() {
     remove(&mut record, 3).unwrap();
     change(&mut record, ClusterChange::ReleaseData { member: member(3), session: 5, snapshots: Vec::new() }).unwrap();
     assert!(!record.clusters[&APP].is_abandoned(first_incarnation(3)));
-    // The record is recovered from one node's copy. The lost voters may never have agreed on the member's removal, and may have kept the
-    // member, even in a later incarnation.
+    // Recover the record from one node's copy. The lost voters may never have agreed to remove member 3, and may even have rebuilt it.
+    // So both its known incarnation and the next one must count as abandoned.
     let (at, recovery, by) = (WallTime(0), crate::ids::RecoveryId::from_u128(1), "ann".to_string());
     let lost = [1, 2].map(NodeId::from_u128).into();
     record
@@ -388,7 +388,7 @@ fn a_move_ends_when_it_is_cancelled_or_another_member_leaves_instead() {
     let cluster = &record.clusters[&APP];
     assert!(cluster.is_leaving(member(4)) && !cluster.is_leaving(member(3)) && cluster.moving.is_none());
     assert!(matches!(state(&record), OperationState::Failed { why, .. } if why == "no"));
-    // The member that was being replaced stays, because another member is lost.
+    // A move fails and its old member stays in the cluster, if another member is lost and leaves instead.
     let mut record = five_nodes();
     move_to(&mut record, 3, 4).unwrap();
     mark(&mut record, 3).unwrap();
@@ -397,7 +397,7 @@ fn a_move_ends_when_it_is_cancelled_or_another_member_leaves_instead() {
     assert!(matches!(state(&record), OperationState::Failed { why, .. } if why.contains("app-2")));
     let cluster = &record.clusters[&APP];
     assert_eq!((cluster.moving, cluster.members[&member(4)].standing), (None, Standing::Settled));
-    // Deleting the cluster ends the move too.
+    // Deleting a cluster makes its running move of a member fail.
     let mut record = five_nodes();
     move_to(&mut record, 3, 4).unwrap();
     change(&mut record, ClusterChange::RequestDelete { operation: OperationId::from_u128(80) }).unwrap();

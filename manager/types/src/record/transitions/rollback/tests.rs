@@ -17,7 +17,7 @@ fn roll_back(record: &mut Record, takes_place: TakesPlace) -> Result<Applied, Re
     like(record, APP, &mut cluster);
     record.apply(&Command::RollBackCluster { at: WallTime(9), cluster: Box::new(cluster), forked, takes_place })
 }
-/// Gives the new cluster the spec of the cluster `of`, but keeps its own name and first member.
+/// Gives the cluster `new` the spec, secrets and nodes of the cluster `of`. Its name is `app-rollback`, and it keeps its first member.
 fn like(record: &Record, of: ClusterId, new: &mut NewCluster) {
     let held = &record.clusters[&of];
     new.spec = ClusterSpec { name: "app-rollback".into(), snapshots: SnapshotSchedule::Off, ..held.spec.clone() };
@@ -179,8 +179,8 @@ fn a_second_rollback_can_use_a_snapshot_of_the_replaced_cluster() {
     change_of(&mut record, NEW, ClusterChange::SetAside { to: third }).unwrap();
     take(&mut record, third, NEW).unwrap();
     assert_eq!(known_by(&record.clusters[&third]).0, "app");
-    // Undoing the newest rollback brings back only the cluster before it. The oldest of the three clusters cannot take its name back,
-    // because its replacement is kept aside too.
+    // Two rollbacks have left a chain of three clusters. Undoing the last rollback brings back only the middle cluster. The oldest cannot
+    // take its name back, because the cluster that replaced it is kept aside too.
     let back = ClusterChange::TakeBackPlace { operation: OPERATION, kept_as: "app-undone".into() };
     assert!(change(&mut record, back.clone()).unwrap_err().to_string().contains("is kept aside"));
     let mut middle = record.clone();

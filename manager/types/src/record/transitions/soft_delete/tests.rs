@@ -83,7 +83,7 @@ fn the_stop_ends_once() {
     assert_eq!(serde_json::from_str::<Record>(&text).unwrap(), record);
 }
 
-/// The recovered copy of the record may be older than the command that undeleted the cluster.
+/// A record that was recovered from one node's copy may lack the command that undeleted a cluster, so it must not delete the volumes.
 #[test]
 fn a_recovered_record_deletes_nothing_automatically() {
     let mut record = deleted();
