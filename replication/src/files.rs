@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 /// How durable a write must be when the function returns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Survives {
-    /// The write survives a crash of the daemon, without fsync. This is enough for files that every start of Postgres rewrites.
+    /// The file is written without fsync, so it survives only a crash of the daemon. This is enough for files that every start of Postgres
+    /// rewrites.
     Processes,
     /// The write is fsynced and survives a power loss.
     PowerLoss,

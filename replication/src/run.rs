@@ -39,7 +39,7 @@ pub struct Output {
     pub stderr: String,
 }
 
-/// A program about to be run.
+/// A builder for running an external program, with its arguments, OS user, input and deadline.
 pub struct Run<'a> {
     program: PathBuf,
     args: Vec<String>,
@@ -148,7 +148,7 @@ impl KillGroup {
 impl Drop for KillGroup {
     fn drop(&mut self) {
         if let Some(group) = self.0 {
-            // The process group may be gone already.
+            // Ignore a failed kill, because the process group may have exited already.
             let _ = rustix::process::kill_process_group(group, Signal::KILL);
         }
     }

@@ -86,7 +86,7 @@ pub fn all() -> io::Result<Vec<Stat>> {
         let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else { continue };
         match fs::read_to_string(format!("/proc/{pid}/stat")) {
             Ok(text) => found.extend(Stat::of(pid, &text)),
-            // The process has exited since the listing, or belongs to another user and is hidden.
+            // Skip a process that has exited since `/proc` was listed, or that belongs to another user and is hidden.
             Err(error) if is_gone(&error) || error.kind() == io::ErrorKind::PermissionDenied => {}
             Err(error) => return Err(error),
         }

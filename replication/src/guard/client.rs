@@ -118,7 +118,7 @@ impl GuardClient {
                     Ok(_) | Err(_) => tracing::warn!(%line, "a guard sent an unknown message"),
                 }
             }
-            // Dropping the senders makes every pending request fail at once.
+            // The connection to the guard has closed. Drop the reply channels, so that every pending request fails at once.
             listener.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
             drop(events.send(GuardEvent::GuardLost));
         });
@@ -152,14 +152,16 @@ impl GuardClient {
         if let (Some(group), Some(pid)) = (&launch.cgroup, child.id())
             && let Err(error) = cgroup::enter(group, pid.cast_signed())
         {
-            // The daemon moves the guard into the cgroup later. A member without resource limits is better than no member.
+            // Start the guard outside its cgroup, because a member without resource limits is better than no member. The daemon moves the
+            // guard into the cgroup later.
             tracing::warn!(group = %group.display(), %error, "a guard cannot be moved into its cgroup");
         }
         let begun = Tick::now();
         loop {
             match Self::connect(run_dir, events.clone()).await {
                 Ok(client) if i64::from(client.guard.pid) == child.id().map_or(-1, i64::from) => return Ok(client),
-                // If an earlier guard of this member answered, the guard just spawned will fail to lock the run directory and exit.
+                // Keep waiting for the guard just spawned. If an earlier guard of this member answered instead, the new guard will fail to
+                // lock the run directory and exit.
                 Ok(_) | Err(_) => {}
             }
             let waited = Tick::now().since(begun);

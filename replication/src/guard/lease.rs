@@ -132,10 +132,11 @@ mod tests {
         let end = Tick::now() + Duration::from_secs(3600);
         let later = end + Duration::from_secs(3600);
         assert!(timer.try_set(end, true, end_before(end)).unwrap());
-        // The lease expired before the guard was scheduled to read the renewal.
+        // The guard refuses a renewal that it reads only after the lease has expired.
         assert!(!timer.try_set(later, true, end).unwrap());
         assert_eq!((timer.end(), timer.over(end).unwrap()), (Some(end), Some("its lease is over")));
-        // A lease that a clock jump has ended is not renewed either, although a renewal would reset the clock offset.
+        // The guard also refuses to renew a lease that a jump of the wall clock has ended. A renewal would reset the saved clock offset and
+        // hide the jump.
         let lease = timer.lease.as_mut().unwrap();
         lease.wall_ahead = lease.wall_ahead.saturating_sub(Duration::from_secs(5));
         assert!(!timer.try_set(later, true, end_before(end)).unwrap());

@@ -74,7 +74,7 @@ struct Guard {
     clients: Vec<Client>,
     /// The fence requests to answer when no Postgres process is left, as client id and request id.
     fencing: Vec<(u64, u64)>,
-    /// While true, the guard kills processes until none is left, even if the requesting client has disconnected.
+    /// While true, the guard kills Postgres processes until none is left, even if the client that requested the fence has disconnected.
     killing: bool,
     next_client: u64,
     quit: bool,

@@ -148,7 +148,8 @@ fn absent_or_lost(config: &InstanceConfig) -> DataSeen {
     match files::read_json::<Incarnation>(&config.completed_note()) {
         Ok(None) => DataSeen::Absent,
         Ok(Some(incarnation)) if incarnation == config.incarnation => DataSeen::Lost { incarnation },
-        // The missing data was an earlier incarnation's. A new incarnation is expected to start empty.
+        // The empty data directory is no data loss: the last complete data was an earlier incarnation's, and a new incarnation starts
+        // empty.
         Ok(Some(_)) => DataSeen::Absent,
         Err(error) => {
             DataSeen::Foreign { why: format!("{} cannot be understood: {error}", config.completed_note().display()) }

@@ -42,7 +42,7 @@ pub struct InstanceConfig {
 /// The member's server certificate with its key, and the CA that the member trusts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerTls {
-    /// The cluster's own CA.
+    /// The certificate of the cluster's own certificate authority, in PEM format.
     pub ca_pem: String,
     pub cert_pem: String,
     pub key_pem: Secret,

@@ -47,7 +47,7 @@ async fn a_standby_copies_wal_from_another_standby_and_is_promoted_with_it() {
     assert!(matches!(refused, InstanceError::StillRunning), "{refused}");
     behind.stop().await;
     assert_eq!(take_all(&ahead, &behind, own, upto).await.unwrap(), 2, "the rest of one, and the next");
-    // Copy the same segments again, as a daemon does that died during the first attempt.
+    // Copying the same WAL segments again must succeed, because a daemon that died during the first attempt repeats it.
     assert_eq!(take_all(&ahead, &behind, own, upto).await.unwrap(), 2);
     behind.start().await;
     assert_eq!(behind.until_position().await, upto);

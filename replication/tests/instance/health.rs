@@ -39,10 +39,10 @@ async fn a_standby_whose_wal_was_removed_is_refused_and_its_slot_no_longer_count
     leader.instance.update_sync_set(pgstead_types::Epoch(1), &set, &set.members).await.unwrap();
     assert_eq!(leader.primary().await.slots, set.members);
     standby.instance.follow(&source).await.unwrap();
-    // The removed WAL must be recognized in whatever language the leader reports the error.
+    // pgstead must find that the leader has removed the WAL that the standby needs, in whatever language the leader writes its errors.
     let why = standby.instance.stream_refusal(&source, position).await.unwrap();
     assert!(why.as_ref().is_some_and(|why| why.contains("has been removed")), "{why:?}");
-    // A standby that was just copied from the same leader is not refused.
+    // pgstead finds no obstacle to streaming for a standby that was just copied from the same leader.
     let other = cluster.member(3).await;
     leader.instance.update_sync_set(pgstead_types::Epoch(1), &set, &incarnations(&[&standby, &other])).await.unwrap();
     cluster.join(&leader, &other, 1).await;

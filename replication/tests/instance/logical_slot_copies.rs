@@ -139,7 +139,7 @@ async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     let seen = slots(&two).await;
     assert!(seen.iter().all(|slot| slot.synced && slot.temporary), "nobody has looked at it yet: {seen:?}");
     until_ready(&cluster, (&one, 1), &two, &mut got, &mut next).await;
-    // A restart keeps a slot copy that is already verified, and copies nothing.
+    // When the standby restarts, it keeps its verified copy of the logical slot, and does not copy the slot again.
     assert_eq!(restart(&cluster, &one, &two, 1).await, Vec::<String>::new());
     assert!(slots(&two).await.iter().any(SlotSeen::is_ready_copy));
 
@@ -161,7 +161,7 @@ async fn a_consumer_misses_no_change_over_a_failover_and_a_failback() {
     let all = |next: i32| (0..next).chain([1_000_000]).collect::<BTreeSet<_>>();
     assert_eq!(got, all(next), "a change was missed");
 
-    // The former leader still has its old slot, which serves as a copy once it has been verified.
+    // The former leader still has its old logical slot. Once verified, that slot serves as its copy of the new leader's slot.
     let seen = slots(&one).await;
     assert!(!seen.iter().any(SlotSeen::is_ready_copy), "{seen:?}");
     until_ready(&cluster, (&two, 2), &one, &mut got, &mut next).await;
@@ -182,7 +182,8 @@ async fn an_unverified_slot_copy_is_dropped_before_consumers_are_admitted() {
     let refused = consume(&reader_of(&two).await, &mut BTreeSet::new()).await.unwrap_err();
     assert_eq!(refused.code(), Some(&SqlState::UNDEFINED_OBJECT), "{refused:?}");
 
-    // A leader keeps its own slots when it restarts and leads again. The former leader's old slot does not count as a verified copy.
+    // A leader keeps its own logical slots when it restarts and leads again. On the former leader, the old slot is not ready for a
+    // failover.
     make_slot(&reader_of(&two).await, "mine").await;
     two.stop().await;
     two.start().await;
@@ -219,7 +220,8 @@ async fn a_leader_verifies_no_slot_copy_until_its_own_unverified_copies_are_drop
     }
     two.open_settled().await;
     assert_eq!(slots(&two).await, vec![]);
-    // The former leader's slot is dropped too: no user can create a logical slot on this standby, and no consumer could continue from it.
+    // Once the new leader has dropped its incomplete copy, the former leader drops the original logical slot too. No user can create a
+    // logical slot on this standby, and no consumer could continue from it.
     let gone = async || {
         one.instance.sync_slot_copies(&source).await.unwrap();
         slots(&one).await.is_empty().then_some(())

@@ -78,7 +78,7 @@ async fn no_setting_of_a_database_disturbs_a_management_session_on_a_newer_postg
     is_undisturbed(true).await;
 }
 
-/// Postgres 17 and later run login event triggers for every new session.
+/// Postgres 17 and later run login event triggers for every new session, so a user's trigger could lock pgstead out.
 #[tokio::test]
 async fn a_login_trigger_does_not_refuse_management_sessions() {
     let cluster = Cluster::new();

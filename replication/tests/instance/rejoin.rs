@@ -6,7 +6,7 @@ use pgstead_types::Bytes;
 use pgstead_types::report::DataSeen;
 use pgstead_types::{Epoch, Tick, Timeline};
 
-/// Unlimited free space in the storage pool below the file system.
+/// A free-space value for the storage pool that is so large that only the file system limits a safety copy.
 const EMPTY_POOL: Bytes = Bytes(u64::MAX);
 
 /// Returns a leader with unacknowledged WAL, and its disconnected standby, which will take over.
@@ -14,7 +14,7 @@ async fn diverged(cluster: &Cluster) -> (Member, Member) {
     let new = cluster.member(2).await;
     let old = cluster.leader(1, &[&new], 1).await;
     cluster.join(&old, &new, 1).await;
-    // Dirty enough pages that a spread checkpoint takes most of a minute.
+    // Dirty enough pages that a checkpoint which Postgres spreads over time takes most of a minute.
     let pages = "CREATE TABLE pages AS SELECT generate_series(1, 100000) AS id";
     let rows = format!("{pages}; CREATE TABLE rows (id int); INSERT INTO rows VALUES (1)");
     old.app().await.unwrap().batch_execute(&rows).await.unwrap();

@@ -58,7 +58,7 @@ async fn a_standby_advances_slots_for_other_members_and_keeps_them_when_promoted
     cluster.join(&leader, &standby, 1).await;
     let others = incarnations(&[&leader, &third]);
     let none = incarnations(&[]);
-    // On the leader, `keep_slots` neither creates nor drops a slot.
+    // `keep_slots` maintains members' slots only on standbys. On the leader, it neither creates nor drops a slot.
     retry_if_slow(async || {
         leader.instance.keep_slots(&[Incarnation { number: 2, ..third.incarnation() }].into(), &none).await
     })

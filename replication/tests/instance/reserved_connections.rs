@@ -75,7 +75,8 @@ async fn connections_that_never_log_in_do_not_keep_pgstead_out() {
     drop(silent);
 }
 
-/// The autoprewarm worker appears in no statistics view, and Postgres starts it only once.
+/// The autoprewarm worker appears in no statistics view, so pgstead could mistake it for a client that is logging in and terminate it.
+/// Postgres would not start the worker again.
 #[tokio::test]
 async fn a_background_worker_without_a_database_is_not_terminated_with_the_clients() {
     let cluster = Cluster::new();

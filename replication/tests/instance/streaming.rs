@@ -180,7 +180,7 @@ async fn a_changed_upstream_ends_the_stream_of_the_old_one() {
     new.app().await.unwrap().batch_execute("CREATE TABLE rows (id int)").await.unwrap();
     let moved = async || (other.instance.position().await.unwrap()?.timeline == Timeline(5)).then_some(());
     until("the standby is on the new timeline", moved).await;
-    // The standby must also restart although timelines 3 and 4 were skipped.
+    // The standby must be able to restart on timeline 5, although the cluster never used timelines 3 and 4.
     other.stop().await;
     other.start().await;
     assert_eq!(other.until_position().await.timeline, Timeline(5));
@@ -260,13 +260,13 @@ async fn a_standby_relays_wal_until_it_promises() {
     let slot = format!("SELECT active::text FROM pg_replication_slots WHERE slot_name = '{}'", cascaded.incarnation());
     assert_eq!(value(&relay.admin().await, &slot).await, "true");
 
-    // A restarted daemon sees that the standby relays, and can repeat the step without harm.
+    // A restarted daemon sees that the standby is a relay, and can admit the cascaded standby again without harm.
     let again = relay.reopened().await;
     assert_eq!(again.try_standby().await.unwrap().relays_to, incarnations(&[&cascaded]));
     again.instance.relay(Epoch(1), &incarnations(&[&cascaded])).await.unwrap();
 
-    // An empty list of cascaded standbys terminates the WAL sender. The slot stays as one of the slots that every standby keeps, until that
-    // incarnation leaves the cluster.
+    // A relay that is given no cascaded standbys terminates the WAL sender of its former one. It keeps that member's slot, as every standby
+    // does, until the incarnation leaves the cluster.
     let none = incarnations(&[]);
     again.instance.relay(Epoch(1), &none).await.unwrap();
     let seen = again.try_standby().await.unwrap();
@@ -339,7 +339,7 @@ async fn an_interrupted_cut_is_reported_and_repeated() {
         standby = standby.reopened().await;
         let seen = standby.try_standby().await.unwrap();
         assert_eq!((seen.upstream, seen.unfinished), (Some(source.of), Some(Unfinished::Cut)), "{last:?}");
-        // The standby reports its disconnection from the upstream as unfinished. Admitting clients must not clear that report.
+        // The standby reports that its disconnection from the upstream was interrupted. It must still report that after admitting clients.
         standby.instance.open_clients().await.unwrap();
         assert_eq!(standby.try_standby().await.unwrap().unfinished, Some(Unfinished::Cut), "{last:?}");
         standby.instance.cut_upstream().await.unwrap();
@@ -362,8 +362,8 @@ async fn a_standby_with_too_low_max_connections_is_promoted_after_a_restart() {
     leader.settings(&[("max_connections", "150")]);
     leader.start().await;
     leader.lead(2, 3, &[&standby], 1).await;
-    // The leader started with a higher `max_connections` than its control file had. Lowering the setting must be compared with the running
-    // value.
+    // The leader was started with a higher `max_connections` than its control file had. pgstead must compare the spec with the running
+    // value to notice that the setting was lowered.
     assert!(leader.instance.settings_above_spec().await.unwrap().is_empty());
     leader.settings(&[("max_connections", "100")]);
     assert_eq!(leader.instance.settings_above_spec().await.unwrap(), ["max_connections".to_string()].into());

@@ -7,7 +7,8 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 
-/// Content of the symlinks' target. It has six lines, because `postmaster.pid` holds the listen address in line 6.
+/// The content of the file that the test's symlinks point to. It has six lines so that it could pass for `postmaster.pid`, which holds the
+/// listen address in line 6.
 const CANARY: &str = "canary\ncanary\ncanary\ncanary\ncanary\ncanary\n";
 
 /// Replaces `path` with a symlink to `target` while `check` runs.
@@ -36,7 +37,7 @@ async fn root_follows_no_symlink_in_a_members_directories() {
     let config = member.instance.config();
     let (run, data) = (&config.run_dir, &config.data_dir);
 
-    // A restarted daemon still manages the member, and reports the symlink.
+    // With the TLS directory replaced by a symlink, a restarted daemon still manages the member, and reports the symlink.
     for target in [directory, &file] {
         with_link(&run.join("tls"), target, async || {
             let again = member.reopened().await;

@@ -169,7 +169,7 @@ async fn a_checkpoint_between_two_snapshots_matters_only_if_it_removes_needed_wa
         admin.batch_execute("SELECT pg_switch_wal(); CHECKPOINT").await.unwrap();
     }
     assert!(!leader.instance.still_has_wal(&needed).await.unwrap());
-    // The WAL of a stopped member does not change, and a member without data needs no WAL.
+    // A stopped member keeps the WAL that its snapshot needs, and a member without data needs no WAL for a snapshot.
     leader.stop().await;
     let needed = leader.instance.wal_needed().await.unwrap().unwrap();
     assert!(leader.instance.still_has_wal(&needed).await.unwrap());

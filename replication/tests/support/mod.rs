@@ -165,7 +165,7 @@ impl Cluster {
         self.begin(&leader, standbys, needed).await;
         leader
     }
-    /// Initializes, promotes and opens a first member whose configuration the test has already adjusted.
+    /// Creates and promotes a cluster's first member, and admits clients. The test has already adjusted the member's configuration.
     pub async fn begin(&self, leader: &Member, standbys: &[&Member], needed: u8) {
         leader.init_from_template().await;
         leader.start().await;
@@ -283,7 +283,7 @@ impl Member {
         let held = (*self.instance.config()).clone();
         self.instance.set_config(InstanceConfig { bin_dir: newer_postgres(), major: 17, ..held });
     }
-    /// Opens the member again without any in-memory state, as a restarted daemon does.
+    /// Returns a new handle on the same member without any in-memory state, as a restarted daemon has.
     pub async fn reopened(&self) -> Member {
         Member { instance: Arc::new(Instance::open((*self.instance.config()).clone()).await.unwrap()) }
     }
@@ -307,8 +307,8 @@ impl Member {
         };
         until("it has replayed everything and is prepared", prepared).await.unwrap();
     }
-    /// Admits clients, and waits until the logical slots are settled and consumers are admitted too. If Postgres is slow, settling needs a
-    /// separate step.
+    /// Admits clients, and waits until the leader has dropped its incomplete copies of logical slots and admits consumers too. If Postgres
+    /// is slow, dropping the copies needs a separate call.
     pub async fn open_settled(&self) {
         self.instance.open_clients().await.unwrap();
         retry_if_slow(async || self.instance.settle_waiting_consumers().await).await;

@@ -21,15 +21,16 @@ const APPLICATION_NAME: &str = "pgstead_login_check";
 /// The values of `pg_settings.context` for the settings that a superuser may set in the startup packet of a login.
 const SESSION_CONTEXTS: [&str; 4] = ["user", "superuser", "backend", "superuser-backend"];
 
-/// The result of one login.
+/// The result of a test login to Postgres.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoginResult {
     Works,
-    /// The role or its password was not accepted. Other roles may still log in.
+    /// Postgres refused the test login because of the role or its password. Other roles may still log in.
     RoleRefused,
     /// The login failed for another reason. The text is Postgres' error message.
     Fails(String),
-    /// Postgres did not answer, had no free connection, or was shutting down. Other checks report these states.
+    /// The test login proves nothing: Postgres did not answer, had no free connection, or was shutting down. Other checks report these
+    /// states.
     Unknown,
 }
 
@@ -76,7 +77,7 @@ impl Instance {
         let tls = builder.with_root_certificates(roots).with_no_client_auth();
         let mut options = Config::new();
         options.host(host).port(config.port).ssl_mode(SslMode::Require);
-        // Behind NAT, Postgres listens on another address.
+        // Connect to the listen address, because behind NAT it differs from the host name in the node's certificate.
         if let Ok(address) = config.listen_host.parse() {
             options.hostaddr(address);
         }

@@ -26,7 +26,8 @@ impl Instance {
     pub async fn ensure_session_memory(&self, memory: Option<Bytes>) -> Result<bool, InstanceError> {
         let Some(postmaster) = self.guard_status().await?.and_then(|status| status.postmaster) else { return Ok(true) };
         let Some(guard) = self.guard_if_any().await else { return Ok(true) };
-        // The guard's limit is the one that the administrator has set for the service. A session's limit never exceeds it.
+        // The guard has inherited the memory limit that the administrator set for the service. A Postgres session never gets a higher
+        // limit.
         let (Some(inherited), Some(present)) = (data_limit(guard.process().pid), data_limit(postmaster.pid)) else {
             return Ok(false);
         };

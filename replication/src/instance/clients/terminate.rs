@@ -29,10 +29,10 @@ const LISTED: &str = "SELECT json_build_array(pid, state IS DISTINCT FROM 'start
 #[derive(Clone, Copy)]
 pub(crate) enum Senders<'a> {
     All,
-    /// The senders of members, and of any client that uses a member's name. Consumers of logical slots are spared, because one that is
-    /// stuck in decoding must not delay a promise.
+    /// Terminate the WAL senders of members, and of any client that uses a member's name. Consumers of logical slots are spared, because a
+    /// consumer that is stuck in decoding must not delay a promise.
     Members,
-    /// All senders except those whose client certificate names one of these incarnations.
+    /// Terminate all WAL senders except those whose client certificate names one of these incarnations.
     AllBut(&'a applied_config::Admitted),
 }
 
@@ -46,7 +46,7 @@ impl Instance {
         // clients keep retrying.
         let mut logging_in = self.backends_logging_in(sql).await?;
         loop {
-            // SIGTERM makes a backend exit whether or not its login has finished.
+            // Send SIGTERM to the backends that were logging in. It makes a backend exit whether or not its login has finished since.
             self.signal_backends(&logging_in)?;
             // Check the logins before counting the clients, so that a login that has just succeeded appears in the count.
             logging_in.retain(|backend| backend.is_alive());
@@ -95,7 +95,8 @@ impl Instance {
             return Err(InstanceError::NotRunning);
         };
         let data_dir = self.config().data_dir.clone();
-        // List the processes before querying `pg_stat_activity`. A backend that is forked after the listing has the new rules.
+        // List the processes before querying `pg_stat_activity`. A backend that is forked after the listing uses the new `pg_hba.conf`, so
+        // it may be missed.
         let children =
             proc::children_of(postmaster.pid).map_err(InstanceError::file("look for processes in", &data_dir))?;
         let listed = sql.values("list the backends", LISTED).await?.into_iter().flatten();
@@ -149,8 +150,8 @@ pub(crate) async fn end_senders(sql: &Sql, which: Senders<'_>) -> Result<(), Ins
         let rows = rows.into_iter().flatten().filter_map(|text| serde_json::from_str::<Row>(&text).ok());
         let unkept = rows.filter(|row| !row.dn.as_ref().is_some_and(|dn| names.contains(dn)));
         let unkept: Vec<Row> = unkept.filter(|row| !(row.consumes && matches!(which, Senders::Members))).collect();
-        // WAL senders that started after the termination began already have the new configuration. They are terminated only in the mode
-        // `Senders::AllBut`, and only if they do not serve a consumer of a logical slot.
+        // WAL senders that connected after this function's first pass already have the new configuration. They are terminated only if the
+        // caller has listed the incarnations to keep, and only if they do not serve a consumer of a logical slot.
         let was_there = |row: &&Row| doomed.as_ref().is_none_or(|doomed| doomed.contains(&row.pid));
         let counts = |row: &&Row| was_there(row) || (keep.is_some() && !row.consumes);
         let found: BTreeSet<i32> = unkept.iter().filter(counts).map(|row| row.pid).collect();

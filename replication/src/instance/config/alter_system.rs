@@ -17,7 +17,8 @@ pub(crate) const AUTO_CONF: &str = "postgresql.auto.conf";
 
 const SYNC_NAMES: &str = "synchronous_standby_names";
 
-/// Settings on the postmaster's command line, which wins over every file. Roles and sessions can still set `synchronous_commit`.
+/// The settings that pgstead passes on the postmaster's command line, so that no configuration file can override them. Roles and sessions
+/// can still set `synchronous_commit`.
 const PINNED: [(&str, &str); 4] =
     [("fsync", "on"), ("full_page_writes", "on"), ("synchronous_commit", "on"), ("restart_after_crash", "off")];
 
@@ -61,7 +62,8 @@ impl Instance {
                 Ok(bytes) if bytes.is_empty() => return Ok(None),
                 Ok(bytes) => bytes,
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-                // The file is unreadable, for example a symlink. Postgres follows symlinks, so any setting may have been overridden.
+                // `postgresql.auto.conf` is unreadable, for example because it is a symlink. Postgres follows symlinks, so assume that any
+                // setting may have been overridden.
                 Err(_) => Vec::new(),
             };
             files::replace(&path, b"", owner, Survives::Processes)?;
@@ -69,18 +71,19 @@ impl Instance {
         })
         .await?;
         match found {
-            // `initdb` leaves a file with only comments. Every start empties it.
+            // While Postgres is stopped, a `postgresql.auto.conf` with only comments is no override, because `initdb` leaves such a file.
+            // Every start of Postgres empties the file.
             Some(names) if server == Server::Running || !names.is_empty() => self.note_overrides(names),
             _ => Ok(()),
         }
     }
 
-    /// The overrides that were removed since [`Instance::forget_overrides`].
+    /// The `ALTER SYSTEM` settings that pgstead has removed since the last call of [`Instance::forget_overrides`].
     pub fn overrides(&self) -> Option<Overrides> {
         self.applied.lock().unwrap_or_else(PoisonError::into_inner).overrides.clone()
     }
 
-    /// Clears the list of removed overrides, after the caller has saved it.
+    /// Clears the list of removed `ALTER SYSTEM` settings, after the caller has saved that list.
     pub fn forget_overrides(&self) -> Result<(), InstanceError> {
         self.change_applied(|applied| applied.overrides = None)
     }
@@ -88,7 +91,8 @@ impl Instance {
     fn note_overrides(&self, names: BTreeSet<String>) -> Result<(), InstanceError> {
         self.change_applied(|applied| {
             let waits = matches!(&applied.wanted.sync_names, SyncNames::Set(set) if set.needed > 0);
-            // A reboot empties the run directory, and then it is unknown whether this member was the leader.
+            // Generation 0 means an empty run directory, as after a reboot. This member may then have been the leader, so assume that it
+            // was.
             let may_have_led = waits || applied.generation == 0;
             let commits_at_risk = may_have_led && affect_commits(&names);
             applied.set_overridden |= waits && commits_at_risk;

@@ -13,7 +13,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time limit for each network operation with the Postgres on this host.
+/// The time limit for each connect, read and write while the local Postgres is asked for its TLS certificate.
 const STEP_TIME_MAX: Duration = Duration::from_secs(3);
 /// The `SSLRequest` message of Postgres' protocol: its length and its request code.
 const ASK_FOR_TLS: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];

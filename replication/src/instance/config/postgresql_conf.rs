@@ -69,7 +69,8 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     set("hot_standby_feedback", if applied.logical && !cascaded { "on" } else { "off" });
     let copies_slots = keeps_slots && follow.is_some() && !cascaded;
     if keeps_slots {
-        // Slot synchronization is off without an upstream, because a promotion waits for its worker. It cannot run from a relay either.
+        // Postgres' slot synchronization is off without an upstream, because a promotion would wait for the slotsync worker. It is also off
+        // on a cascaded standby, which cannot synchronize slots from a relay.
         set("sync_replication_slots", if copies_slots { "on" } else { "off" });
         set("synchronized_standby_slots", &sync_standby_names::slots(&dynamic.sync_names));
     }
@@ -114,7 +115,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     if dynamic.read_only {
         set("default_transaction_read_only", "on");
     }
-    // Override settings that delay or reject every login, and that a session cannot change in its startup packet.
+    // Turn off the settings that would delay or reject every login, because a session cannot override them in its startup packet.
     set("pre_auth_delay", "0");
     // pgstead needs process titles to distinguish logins in progress from background workers.
     set("update_process_title", "on");
@@ -167,7 +168,7 @@ pub fn shared_with_standbys(config: &InstanceConfig) -> Vec<(String, String)> {
 
 /// pgstead's default settings. The spec can override them.
 const DEFAULTS: &[(&str, &str)] = &[
-    // Lets a standby catch up after a short absence, even before a new leader has a slot for it.
+    // `wal_keep_size` lets a standby catch up after a short absence, even before a new leader has a slot for it.
     ("wal_keep_size", "256MB"),
     // A member that never returns must not fill the leader's volume. This limit applies until the node has measured the available space.
     ("max_slot_wal_keep_size", "4GB"),

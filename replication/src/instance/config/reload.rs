@@ -52,7 +52,8 @@ impl Instance {
         forget_seen: bool,
     ) -> Result<Applied, InstanceError> {
         let config = self.config();
-        // Writing the files empties `postgresql.auto.conf`, so record its overrides for the daemon's report first.
+        // Writing the configuration files empties `postgresql.auto.conf`, so first record its `ALTER SYSTEM` settings for the daemon's
+        // report.
         self.remove_overrides(if forget_seen { Server::Stopped } else { Server::Running }).await?;
         let (may_have_copies, leads) = (may_have_copies(&self.config()), was_promoted(&self.config()));
         let applied = {
@@ -75,7 +76,7 @@ impl Instance {
         Ok(applied)
     }
 
-    /// Records that the wanted configuration is in effect, unless a newer generation has been written since.
+    /// Records that Postgres uses the configuration files of this generation, unless newer files have been written since.
     pub(crate) fn note_seen(&self, generation: u64) -> Result<(), InstanceError> {
         let config = self.config();
         let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
@@ -86,7 +87,7 @@ impl Instance {
         Ok(())
     }
 
-    /// Records that the sync set of this generation is in effect. See [`Applied::note_set_seen`].
+    /// Records that Postgres uses the sync set from this generation of the configuration files. See [`Applied::note_set_seen`].
     pub(crate) fn note_set_seen(&self, generation: u64) -> Result<(), InstanceError> {
         let config = self.config();
         let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
@@ -97,7 +98,8 @@ impl Instance {
         Ok(())
     }
 
-    /// Records that the client access of this generation is in effect. See [`Applied::note_access_seen`].
+    /// Records that Postgres admits or rejects clients as this generation of the configuration files says. See
+    /// [`Applied::note_access_seen`].
     pub(crate) fn note_access_seen(&self, generation: u64) -> Result<(), InstanceError> {
         let config = self.config();
         let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
@@ -125,7 +127,8 @@ impl Instance {
             let waited = Tick::now().since(begun);
             NoConnection::Other(InstanceError::NotInEffect { what, waited })
         };
-        // Only the first connection attempt may report that Postgres is still starting. If a later one fails, Postgres has stopped.
+        // While waiting for the reload, only the first failed connection can mean that Postgres is still starting. A failure after a
+        // successful connection means that Postgres has stopped.
         let gone = |why: NoConnection| NoConnection::Other(why.into());
         let mut first = true;
         loop {
@@ -197,8 +200,8 @@ impl Instance {
     /// Reloads a running Postgres with the current settings and certificates of the [`InstanceConfig`](crate::InstanceConfig).
     pub async fn reload(&self) -> Result<(), InstanceError> {
         let _changing = self.changing.lock().await;
-        // If an earlier change of configuration was interrupted, this reload must leave it marked as unfinished. Only the step that
-        // verifies that change may clear the mark.
+        // If an earlier change of configuration was interrupted, this reload must not record it as verified. Only the step that began the
+        // change may do so, after checking its effect.
         let applied = self.applied();
         let settled = !applied.senders_pending && applied.seen.as_ref() == Some(&applied.wanted);
         let (_, generation) = self.load_config(self.wanted()).await?;

@@ -71,7 +71,8 @@ pub(crate) fn repair_query(major: u16) -> String {
              AND NOT pg_has_role(oid, 'pg_use_reserved_connections', 'USAGE')"
         );
     }
-    // A comment on the rewind role remembers the limit that pgstead set last, so that an administrator's lower limit is kept.
+    // pgstead stores the databases' last `CONNECTION LIMIT` that it set as an SQL comment on the rewind role. So it can tell its own limit
+    // from a lower one that an administrator has set, and keeps the latter.
     format!(
         "WITH now AS (SELECT {} AS most WHERE NOT pg_is_in_recovery()), \
          before AS (SELECT substring(shobj_description(oid, 'pg_authid') FROM '^clients ([0-9]+)$')::int AS most \
@@ -93,8 +94,8 @@ impl Instance {
             [role_names::SUPERUSER, role_names::OWN_SUPERUSER, role_names::REPLICATION_ROLE, role_names::REWIND_ROLE]
                 .map(|role| format!("'{role}'"))
                 .join(", ");
-        // All sessions count against the limit that `reserved_connections` sets. Postgres 15 has a per-database limit instead, for which
-        // the sessions of pgstead's own roles are not counted.
+        // From Postgres 16 on, all sessions count against the clients' connection limit, which `reserved_connections` sets. Postgres 15 has
+        // a per-database limit instead, for which the sessions of pgstead's own roles are not counted.
         let counts = if self.config().major >= RESERVED_CONNECTIONS_SINCE {
             "true".to_string()
         } else {

@@ -39,7 +39,8 @@ pub fn running_logins(config: &InstanceConfig) -> io::Result<Vec<ProcessId>> {
     // Refuse a data directory that is a symlink, because the processes behind it may be another user's.
     pgstead_nofollow::metadata(&config.data_dir)?;
     let ours = proc::postgres_in(&config.data_dir)?;
-    // Consider only children of a Postgres process, because the postmaster's own title looks like that of a login.
+    // Consider only children of a Postgres process, because the postmaster's own process title looks like that of a backend that is still
+    // logging in.
     let children = ours.iter().filter(|stat| ours.iter().any(|other| other.pid == stat.parent));
     Ok(children.filter(|stat| is_login(&title_of(stat.pid))).map(proc::Stat::id).collect())
 }

@@ -12,12 +12,12 @@ pub enum LoginRole {
     Member,
 }
 
-/// Settings that every version from 15 on knows, and that every role may set.
+/// The settings that every session of pgstead passes at login. Postgres 15 and later know them all, and any role may set them.
 const ALWAYS: &[(&str, &str)] = &[
     ("search_path", "pg_catalog"),
     ("role", "none"),
     ("client_encoding", "UTF8"),
-    // A standby refuses every statement of a serializable transaction.
+    // Force `read committed`, because a standby refuses every statement of a serializable transaction.
     ("default_transaction_isolation", "read committed"),
     ("default_transaction_read_only", "off"),
     ("default_transaction_deferrable", "off"),
@@ -27,20 +27,20 @@ const ALWAYS: &[(&str, &str)] = &[
     ("idle_in_transaction_session_timeout", "0"),
     ("tcp_user_timeout", "0"),
     ("post_auth_delay", "0"),
-    // A library that does not exist would make the login fail.
+    // Preload no library in pgstead's sessions, because a configured library that does not exist would make the login fail.
     ("local_preload_libraries", ""),
     // JIT and parallel workers could turn pgstead's millisecond queries into queries of a second.
     ("jit", "off"),
     ("max_parallel_workers_per_gather", "0"),
     // By default, pgstead's own commits must not wait for standbys.
     ("synchronous_commit", "local"),
-    // pgstead's quoting and its parsing of results depend on these formats.
+    // Fix the formats of string literals and `bytea`, because pgstead's quoting and its parsing of query results depend on them.
     ("standard_conforming_strings", "on"),
     ("bytea_output", "hex"),
     ("client_min_messages", "warning"),
 ];
 
-/// Settings that only a superuser may pass, each with the first major version that has it.
+/// The settings that only pgstead's superuser sessions may pass at login, each with the first Postgres major version that has it.
 const SUPERUSERS: &[(u16, &str, &str)] = &[
     (15, "session_preload_libraries", ""),
     // `pg_stat_statements` would show verifiers in `ALTER ROLE` to monitoring roles. Without that library the name is a placeholder.
@@ -48,7 +48,7 @@ const SUPERUSERS: &[(u16, &str, &str)] = &[
     (17, "event_triggers", "off"),
 ];
 
-/// Settings that every role may pass, each with the first major version that has it.
+/// The settings that every session of pgstead passes at login on newer Postgres versions, each with the first major version that has it.
 const NEWER: &[(u16, &str, &str)] = &[(17, "transaction_timeout", "0")];
 
 /// The value of the connection parameter `options` for this major version and role.
@@ -56,7 +56,7 @@ pub fn options(major: u16, who: LoginRole) -> String {
     settings(major, who).map(|(name, value)| option(name, value)).collect::<Vec<_>>().join(" ")
 }
 
-/// The settings of [`options`] as pairs of name and value.
+/// The settings that a session of pgstead passes at login, as pairs of name and value.
 pub fn settings(major: u16, who: LoginRole) -> impl Iterator<Item = (&'static str, &'static str)> {
     let superusers = SUPERUSERS.iter().filter(move |_| who == LoginRole::Superuser);
     let newer = superusers.chain(NEWER).filter(move |(since, ..)| major >= *since);

@@ -17,12 +17,12 @@ use std::io;
 /// The content of the unfinished-data marker while the data of a seed snapshot is being adopted.
 const SEED: &str = "beginning with a snapshot";
 
-/// The result of one call of [`Instance::adopt_seed`].
+/// The outcome of one step in turning a seed snapshot into this member's data. See [`Instance::adopt_seed`].
 #[derive(Debug)]
 pub enum Seeded {
     Marked,
     Adopted,
-    /// The data directory was removed. `why` is the error if an attempt to adopt it failed.
+    /// The data directory was removed instead of being used as a seed. `why` is the error if an attempt to use it failed.
     Discarded {
         why: Option<InstanceError>,
     },

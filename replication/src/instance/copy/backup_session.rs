@@ -28,7 +28,7 @@ pub struct BackupEnd {
     /// Replaying the WAL from `start` to `stop` makes the copied files consistent.
     pub start: Lsn,
     pub stop: Lsn,
-    /// The timeline at the start of the backup, and the newest timeline that has changed a file by its end.
+    /// The timeline at the start of the backup, and the newest timeline on which a data file was changed before the backup ended.
     pub timelines: (Timeline, Timeline),
 }
 

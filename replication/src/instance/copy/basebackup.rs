@@ -12,7 +12,8 @@ use crate::postgres_programs::Program;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use std::time::Duration;
 
-/// In effect no limit, because the duration depends on the size of the data. The caller cancels a copy by dropping the future.
+/// The time limit for `pg_basebackup`. It is practically unlimited, because the duration depends on the size of the data. The caller
+/// cancels a copy by dropping the future.
 const COPY_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Instance {
@@ -58,7 +59,8 @@ impl Instance {
         let args = args.into_iter().chain(prepare_waldir_option(&self.config()).await?);
         let run = config.programs().command(Program::PgBasebackup, args);
         let copied = run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await;
-        // `follow` writes the certificates for streaming later, for the epoch that is current then.
+        // Remove the client certificate that `pg_basebackup` used. `Instance::follow` later writes the certificate for streaming, for the
+        // epoch that is current then.
         remove_upstream_certificates(&self.config(), None)?;
         copied?;
         finish_wal_link(&self.config()).await?;

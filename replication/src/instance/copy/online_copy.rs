@@ -22,7 +22,7 @@ use std::time::Duration;
 /// The time limit for `pg_backup_start`, whose checkpoint must write all dirty pages.
 pub(crate) const BEGIN_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// Numbers the temporary slots, so that concurrent copies of one member do not collide.
+/// A counter for the names of temporary replication slots, so that concurrent copies of one member's data use different slots.
 static COPIES: AtomicU64 = AtomicU64::new(1);
 
 /// The result of `pg_backup_stop`: the backup label, and the LSN at which the backup ends.
@@ -104,12 +104,13 @@ impl Instance {
                 if number.is_some_and(|number| needed.contains(&number)) || name.ends_with(".history") {
                     copy_file(&entry.path(), &to)?;
                 } else if number.is_some_and(|number| number < *needed.start()) {
-                    // Keep older segments only if a reflink makes them free. A standby that starts from an older copy can stream them.
+                    // Copy WAL segments from before the backup's start only if a reflink makes them take no space. A standby that starts
+                    // from an older copy of the data can then stream them.
                     let shared = share(&entry.path(), &to).and_then(|shared| match shared {
                         true => own(&to, &entry.path()).and_then(|()| fs::open(&to)?.sync_all()).map(|()| true),
                         false => Ok(false),
                     });
-                    // No slot retains this older segment, so Postgres may remove it during the copy.
+                    // Skip an older WAL segment whose reflink failed. No slot retains it, so Postgres may have removed it during the copy.
                     if !matches!(shared, Ok(true)) {
                         files::remove(&to)?;
                     }
@@ -129,7 +130,8 @@ impl Instance {
             Some(segment) => Err(InstanceError::WalRemoved { segment: *segment }),
             None => Ok(()),
         })?;
-        // If the connection is still alive, the temporary slot retained the WAL and Postgres ran throughout the copy.
+        // Check that the backup's connection is still alive. That proves that Postgres ran and that the temporary slot retained the WAL
+        // throughout the copy.
         sql.value("complete the copy", "SELECT 1").await?;
         let found = self.present_data().await?.incarnation;
         match found == identity.incarnation {

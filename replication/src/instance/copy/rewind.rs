@@ -23,7 +23,7 @@ const REWIND_TIME_MAX: Duration = Duration::from_secs(1800);
 /// The time limit for the checkpoint on the leader, and for crash recovery before the rewind.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// What the record knows about the divergence of this member from the leader.
+/// The record's facts about where this member's WAL has diverged from the leader's, as input for a rewind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Divergence {
     /// The timeline of the leader's epoch.

@@ -12,14 +12,14 @@ use pgstead_types::Bytes;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8};
 
-/// The result of an attempt to make a safety copy.
+/// The result of an attempt to copy the data directory before `pg_rewind` changes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SafetyCopy {
-    /// The copy was made. If `shared` is true, it consists of reflinks and its `bytes` take no extra space.
+    /// The safety copy of the data directory was made. If `shared` is true, it consists of reflinks and its `bytes` take no extra space.
     Made { bytes: u64, shared: bool },
-    /// A copy of the same data exists, or the data already belongs to the new incarnation.
+    /// No safety copy is needed: a copy of the same data exists, or the data already belongs to the new incarnation.
     AlreadyThere,
-    /// No copy was made, because it would have left the file system too full.
+    /// No safety copy of the data directory was made, because it would have left the file system too full.
     NoRoom { needed: u64, free: u64 },
 }
 
@@ -44,7 +44,7 @@ impl Instance {
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;
         let (from, to) = (config.data_dir.clone(), self.kept_data());
-        // The copy's identity file is beside the copy, so that the copy holds only the original files.
+        // Keep the identity file of the safety copy outside its directory, so that the copy holds only the data directory's own files.
         let label = config.beside_data("previous-identity");
         if fs::exists(&to) && files::read_json(&label).ok().flatten().as_ref() == Some(&identity) {
             return Ok(SafetyCopy::AlreadyThere);

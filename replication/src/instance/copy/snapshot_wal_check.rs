@@ -17,7 +17,8 @@ pub struct WalNeeded {
     history: History,
 }
 
-/// Detects a promotion between the two snapshots, after which recovery could choose a timeline that does not match the data.
+/// The timelines of a Postgres, compared to detect a promotion between the snapshot of its data and that of its WAL. Recovery from such
+/// snapshots could choose a timeline that does not match the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct History {
     timeline: Timeline,

@@ -52,7 +52,7 @@ impl ControlData {
             if let Some(read) = Self::parse(&output.stdout) {
                 return Ok(read);
             }
-            // A running Postgres may have been writing the file during the read, so retry.
+            // Retry, because a running Postgres may have been writing its control file while `pg_controldata` read it.
             if Tick::now().since(begun) > WRITE_TIME_MAX {
                 return Err(InstanceError::ForeignData { why: "its control file is not readable".to_string() });
             }

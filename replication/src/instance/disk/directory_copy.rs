@@ -57,10 +57,10 @@ pub struct NoRoom {
     pub free: u64,
 }
 
-/// The files that a copy leaves out.
+/// Selects the files that are left out when a directory is copied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Exclude {
-    /// Every file is copied.
+    /// The copy of the directory leaves out no file.
     Nothing,
     /// Leaves out the files that the Postgres manual excludes from a low-level base backup. It also leaves out the WAL and the control
     /// file, which the caller copies last. Files may disappear during the copy.
@@ -113,7 +113,7 @@ pub fn share(from: &Path, to: &Path) -> io::Result<bool> {
     Ok(rustix::fs::ioctl_ficlone(&to, &from).is_ok())
 }
 
-/// One copy of a directory tree, with its total size, progress and stop flag.
+/// One operation that copies a directory tree, with its total size, its progress, and a flag that cancels it.
 pub struct DirectoryCopy<'a> {
     pub stopped: &'a AtomicBool,
     pub percent: &'a AtomicU8,
@@ -135,8 +135,8 @@ impl DirectoryCopy<'_> {
         Ok(Self { stopped: &NEVER_STOPPED, percent: &UNUSED_PERCENT, shares: false, bytes, exclude })
     }
 
-    /// Returns `Some` if the copy would not fit. `pool_free` is the free space of the storage pool, which may be less than the file system
-    /// reports.
+    /// Returns the needed and the free bytes if a copy of the directory would not fit. `pool_free` is the free space of the storage pool,
+    /// which may be less than the file system reports.
     pub fn no_room(&self, from: &Path, pool_free: Bytes) -> io::Result<Option<NoRoom>> {
         let StatVfs { f_frsize, f_bavail, f_blocks, .. } = statvfs(from)?;
         Ok(self.no_room_in((f_bavail * f_frsize).min(pool_free.0), f_blocks * f_frsize))
@@ -157,13 +157,13 @@ impl DirectoryCopy<'_> {
             let within = path.strip_prefix(from).map_err(io::Error::other)?;
             let target = to.join(within);
             if metadata.is_symlink() {
-                // The caller of an online copy creates `pg_wal` itself, as a real directory instead of a symlink.
+                // Skip the `pg_wal` symlink when copying a running Postgres, because the caller creates `pg_wal` as a real directory.
                 if self.exclude == Exclude::RuntimeFiles && within == Path::new("pg_wal") {
                     return Ok(());
                 }
                 fs::symlink(fs::read_link(path)?, &target)?;
             } else if metadata.is_dir() {
-                // The top directory of the target exists already.
+                // Ignore "already exists", because the caller has created the top directory of the copy.
                 match fs::create_dir(&target) {
                     Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                     _ => {}

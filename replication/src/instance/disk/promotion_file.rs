@@ -15,11 +15,11 @@ pub struct Promotion {
     pub timeline: Timeline,
     /// The postmaster that is promoted. The promotion does not apply to a postmaster that was started later.
     pub postmaster: ProcessId,
-    /// `None` until Postgres was observed to have left recovery.
+    /// The result of the promotion. `None` until Postgres was observed to have left recovery.
     pub outcome: Option<Promoted>,
 }
 
-/// The outcome of a completed promotion.
+/// The new timeline and the WAL positions that a completed promotion has produced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Promoted {
     pub timeline: Timeline,
@@ -57,7 +57,7 @@ pub(crate) fn save_promotion(config: &InstanceConfig, promotion: &Promotion) -> 
     .map_err(InstanceError::file("write", &path))
 }
 
-/// True if the running Postgres was observed to have been promoted. Every start resets this.
+/// True if pgstead has seen the running Postgres finish a promotion. False again after every start of Postgres.
 pub(crate) fn was_promoted(config: &InstanceConfig) -> bool {
     let note = files::read_json::<StoredPromotion>(&promotion_path(config));
     note.is_ok_and(|note| note.is_some_and(|note| note.outcome.is_some()))

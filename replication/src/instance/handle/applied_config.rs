@@ -150,7 +150,7 @@ impl Applied {
             overrides: None,
         })
     }
-    /// A state for tests, with defaults for all other fields.
+    /// Builds an `Applied` for tests from the wanted and the verified configuration, with defaults for all other fields.
     #[cfg(test)]
     fn fresh(wanted: &DynamicConfig, seen: Option<&DynamicConfig>) -> Self {
         let (wanted, seen) = (wanted.clone(), seen.cloned());
@@ -183,8 +183,8 @@ impl Applied {
         self.logical && major < 17
     }
 
-    /// Updates the flags for logical slots before the configuration is written. Only a member without an upstream blocks consumers or
-    /// declares its slots settled, because standbys copy slots only from the leader.
+    /// Updates `consumers_wait` and `slots_settled` before the configuration files are written. Only a member without an upstream blocks
+    /// consumers of logical slots or declares its slots safe to copy, because standbys copy slots only from the leader.
     pub fn note_slots(&mut self, major: u16, may_have_copies: bool) {
         let follows = self.wanted.upstream.is_some();
         self.consumers_wait &= !follows;
@@ -201,12 +201,13 @@ impl Applied {
         self.senders_pending |= for_senders(&wanted) != before || self.seen.as_ref().map(for_senders) != Some(before);
         self.wanted = wanted;
     }
-    /// Records that the whole wanted configuration is verified to be in effect.
+    /// Records that Postgres was verified to use the whole configuration that pgstead wrote last.
     pub fn note_seen(&mut self) {
         self.seen = Some(self.wanted.clone());
         self.senders_pending = false;
     }
-    /// Records that the sync set and the admitted incarnations are in effect. Client access and read-only mode stay unverified.
+    /// Records that Postgres was verified to use the last written sync set and replication access. A change of client access or of
+    /// read-only mode still counts as unverified.
     pub fn note_set_seen(&mut self) {
         let before = self.seen.as_ref();
         let access = before.map_or(ClientAccess::Open, |seen| seen.access);
@@ -214,11 +215,12 @@ impl Applied {
         self.note_seen();
         self.seen = Some(DynamicConfig { access, read_only, ..self.wanted.clone() });
     }
-    /// Records that client access and read-only mode are in effect. The state of the WAL senders stays unverified.
+    /// Records that Postgres was verified to use the last written client access and read-only mode. A change that concerns WAL senders
+    /// still counts as unverified.
     pub fn note_access_seen(&mut self) {
         let (access, read_only) = (self.wanted.access, self.wanted.read_only);
         self.seen = Some(match (&self.seen, self.senders_pending) {
-            // Keep the old upstream, because the exit of its WAL receiver has not been verified.
+            // Keep reporting the previous upstream, because the WAL receiver that streams from it may not have exited yet.
             (Some(seen), false) if self.wanted.upstream.is_none() => {
                 DynamicConfig { upstream: seen.upstream.clone(), ..self.wanted.clone() }
             }
@@ -240,7 +242,8 @@ impl Applied {
             }
         }
     }
-    /// The read-only mode to report: the wanted value once it is verified, and the opposite value before.
+    /// The read-only mode that the member reports. A change shows only after Postgres was verified to use it; until then this is the
+    /// opposite of the wanted value.
     pub fn read_only(&self) -> bool {
         let wanted = self.wanted.read_only;
         let is_seen = self.seen.as_ref().is_some_and(|seen| seen.read_only == wanted);
@@ -279,7 +282,7 @@ impl Applied {
     pub fn may_admit(&self) -> bool {
         self.wanted.admitted.is_some() || self.seen.as_ref().is_none_or(|seen| seen.admitted.is_some())
     }
-    /// The change of upstream or of cascaded standbys that was started and not verified, if any.
+    /// The change of this standby's upstream or of its cascaded standbys that pgstead has begun but not yet verified, if any.
     pub fn unfinished(&self) -> Option<Unfinished> {
         let seen = self.seen.as_ref();
         let upstream = |dynamic: &DynamicConfig| dynamic.upstream.as_ref().map(|follow| follow.of);

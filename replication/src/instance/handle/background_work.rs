@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 /// The reason for running checkpoints in the background. A request with another reason abandons the wait for those already running.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
-    /// The checkpoints make sure that Postgres' checkpointer has loaded this generation of the configuration files.
+    /// The background checkpoints make sure that Postgres' checkpointer has loaded the configuration files with this generation number.
     Generation(u64),
     Switchover(OperationId),
     /// The first checkpoint on the new timeline after a promotion.

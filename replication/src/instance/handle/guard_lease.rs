@@ -9,7 +9,8 @@ use std::sync::atomic::Ordering;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeaseEnforcement {
     Enforced,
-    /// The guard is missing, has refused the lease, for example because no postmaster runs, or is too old to know leases.
+    /// Nothing kills Postgres when the lease expires. The guard is missing, is too old to know leases, or has refused the lease, for
+    /// example because no postmaster runs.
     NotEnforced {
         why: String,
     },

@@ -12,7 +12,8 @@ impl Instance {
         doing: &'static str,
         text: &str,
     ) -> Result<Vec<Option<String>>, NoConnection> {
-        // Take the connection out while it is in use, so that a cancelled caller drops it instead of leaving it mid-query.
+        // Take the cached connection out of its mutex while it is in use. A cancelled caller then closes it, instead of leaving it
+        // mid-query for the next caller.
         let mut kept = self.kept.lock().await;
         if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())
             && let Ok(answer) = sql.values(doing, text).await

@@ -79,7 +79,7 @@ impl Follow {
             word("sslcert", &cert),
             word("sslkey", &key),
             word("gssencmode", "disable"),
-            // A login takes five round trips, and libpq may give up a second early.
+            // `connect_timeout` must allow for the five round trips of a login, and for libpq giving up as much as a second early.
             word("connect_timeout", "6"),
             // Detect a dead network within seconds, regardless of the kernel's keepalive defaults.
             word("keepalives_idle", "1"),

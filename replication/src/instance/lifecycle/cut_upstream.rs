@@ -26,17 +26,18 @@ const SLOT_WORKER: &str = "slotsync worker";
 /// The steps of [`Instance::cut_upstream`]. A test hook is called after each one, so that tests can inspect or pause the states in between.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum CutStep {
-    /// The client certificates of all epochs are removed, so no new replication connection can be made.
+    /// The first step of disconnecting a standby: the client certificates of all epochs are removed, so it can open no new replication
+    /// connection.
     CertificatesRemoved,
-    /// `primary_conninfo` is empty, and the postmaster has been signalled to reload.
+    /// The second step of disconnecting a standby: `primary_conninfo` is empty, and the postmaster has been signalled to reload.
     ConfigurationLoaded,
-    /// No WAL receiver and no slot synchronization worker is left.
+    /// The third step of disconnecting a standby: no WAL receiver and no slot synchronization worker is left.
     ReceiverEnded,
-    /// A new backend shows an empty `primary_conninfo`, and no WAL receiver has started again.
+    /// The last step of disconnecting a standby: a new backend shows an empty `primary_conninfo`, and no WAL receiver has started again.
     Verified,
 }
 
-/// A test hook that is called after each step of a cut. The next step waits for the hook's future.
+/// A test hook that is called after each step of disconnecting a standby from its upstream. The next step waits for the hook's future.
 pub type CutHook<'a> = &'a (dyn Fn(CutStep) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync);
 
 impl CutStep {
@@ -164,7 +165,8 @@ async fn ended_within(fd: OwnedFd, time: Duration) -> Result<bool, InstanceError
         let time = Timespec::try_from(time).map_err(std::io::Error::other)?;
         match poll(&mut fds, Some(&time)) {
             Ok(ready) => Ok(ready > 0),
-            // A signal interrupted the wait. Reporting an exit is safe, because the caller checks again whether the process exists.
+            // A signal interrupted the wait for the process's exit. Reporting an exit is safe, because the caller checks again whether the
+            // process exists.
             Err(rustix::io::Errno::INTR) => Ok(true),
             Err(error) => Err(error.into()),
         }

@@ -28,7 +28,7 @@ pub struct Bootstrap {
     /// The role that owns the database and logs in with a password. It has neither `SUPERUSER` nor `REPLICATION`.
     pub owner: String,
     pub owner_password: Secret,
-    /// The locale and encoding from the spec, if it names them.
+    /// The locale and encoding for a new cluster, if its spec names them.
     pub locale: Option<String>,
     pub encoding: Option<String>,
 }

@@ -104,7 +104,7 @@ impl Instance {
             // Save the epoch before promoting, so that a restarted daemon that finds a primary knows in which epoch it was promoted.
             save_promotion(&self.config(), &Promotion { epoch, timeline, postmaster, outcome: None })?;
             let asked = self.query_kept("promote", "SELECT pg_promote(wait => false)").await;
-            // `pg_promote` fails on a primary. That is fine if a promotion from an earlier call has just finished.
+            // Ignore the error of `pg_promote` if Postgres is a primary by now: a promotion from an earlier call has just finished.
             if asked.is_err() && self.is_in_recovery().await? {
                 asked?;
             }

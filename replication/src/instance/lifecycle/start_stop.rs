@@ -28,18 +28,18 @@ const ASK_ANYWAY: Duration = Duration::from_secs(1);
 /// How long the last process may take to exit after SIGKILL. Only a process that is stuck in the kernel, as on a dead disk, takes longer.
 const FENCE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// How a member is started.
+/// The options for starting a member's Postgres as a standby.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StartAs {
-    /// With `Open`, clients may connect and read as soon as the standby is consistent.
+    /// Whether clients are admitted after the start. With `Open`, they may connect and read as soon as the standby is consistent.
     pub access: ClientAccess,
-    /// True for a cluster of one member, whose sync set is known to be empty.
+    /// True if this is the cluster's only member, so that Postgres can start with an empty sync set.
     pub alone: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Started {
-    /// Postgres was already running, and nothing was changed.
+    /// The start did nothing, because Postgres was already running.
     Already,
     /// Postgres has started and accepts connections.
     Accepting,

@@ -92,8 +92,8 @@ impl Instance {
         ensure_slots(&self.config(), sql, wanted).await
     }
 
-    /// Makes every WAL sender use the new sync set. Returns the new configuration's generation, and true if commits now wait for standbys
-    /// and may not have waited before.
+    /// Makes every WAL sender use the new sync set. Returns the generation of the new configuration files, and true if this change may have
+    /// turned synchronous replication on.
     async fn load_sync_set(
         &self,
         sql: &Sql,
@@ -103,7 +103,7 @@ impl Instance {
     ) -> Result<(u64, bool), InstanceError> {
         // Create the slots first, so that every standby finds its slot as soon as it is admitted.
         ensure_slots(&self.config(), sql, &admitted.incarnations).await.or_else(InstanceError::without_slots)?;
-        // The previous sync set is known only if its change was completed. An interrupted change may have reached some WAL senders.
+        // Treat the previous sync set as unknown if the change to it was interrupted, because only some WAL senders may have loaded it.
         let applied = self.applied();
         let before = applied.seen.map(|seen| seen.sync_names).filter(|_| !applied.senders_pending);
         let (sql, generation) = self.load_config(dynamic).await?;
@@ -112,8 +112,8 @@ impl Instance {
             return Err(InstanceError::NotInEffect { what, waited: Duration::ZERO });
         }
         end_senders(&sql, Senders::AllBut(admitted)).await?;
-        // Each WAL sender reloads the configuration on its own, and with the old quorum size it would release commits too early. No view
-        // shows which size a sender uses, so all standbys must reconnect when the size grows.
+        // Make all standbys reconnect when the number of acknowledgements that a commit needs grows. Each WAL sender reloads the
+        // configuration on its own, and with the old number it would release commits too early. No view shows which number a sender uses.
         let before_needed = match &before {
             Some(SyncNames::Set(set)) => Some(set.needed),
             Some(SyncNames::Nobody) => Some(u8::MAX),

@@ -9,12 +9,12 @@ use std::time::Duration;
 const DATABASES_MAX: usize = 200;
 const TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How much of the catalog the collation check reads.
+/// Selects how thoroughly pgstead searches the databases for collations whose version has changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CollationScan {
     /// Connects to each database only if the default collation of some database has changed its version.
     Defaults,
-    /// Always connects to each database, and so also finds the collations of single columns and indexes.
+    /// The collation check always connects to each database, and so also finds changed collations of single columns and indexes.
     All,
 }
 

@@ -19,7 +19,7 @@ const FREE_MIN: Bytes = Bytes(48 << 20);
 pub struct RecoveryProgress {
     /// The title of the startup process, which names the WAL segment that it is replaying.
     pub title: String,
-    /// The MiB that the startup process has read so far.
+    /// The MiB that Postgres' startup process has read so far, as a sign that recovery is progressing.
     pub read_mib: u64,
 }
 

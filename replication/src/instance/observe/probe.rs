@@ -104,7 +104,8 @@ impl Instance {
 
     async fn observe_postgres(&self, postmaster: ProcessId) -> Result<PostgresSeen, InstanceError> {
         let mut kept = self.kept.lock().await;
-        // Take the connection out while it is in use, so that a probe that times out drops it.
+        // Take the cached connection out of its mutex while it is in use. A probe that times out then closes it, instead of leaving it
+        // mid-query.
         if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())
             && let Ok(seen) = self.ask(&sql, postmaster).await
         {

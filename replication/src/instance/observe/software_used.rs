@@ -33,7 +33,8 @@ impl Instance {
             let value = sql.value("ask for preloaded libraries", &text).await?;
             used.libraries.extend(value.iter().flat_map(|value| library_names(value)));
         }
-        // Every login sets both `LC_COLLATE` and `LC_CTYPE`, even in a database that uses ICU.
+        // List both `LC_COLLATE` and `LC_CTYPE` of each database. Postgres sets both at every login, so the host needs these locales even
+        // for a database that uses ICU.
         let locales = format!("SELECT DISTINCT unnest(ARRAY[datcollate, datctype]) FROM pg_database LIMIT {NAMES_MAX}");
         used.locales = sql
             .values("list the locales", &locales)

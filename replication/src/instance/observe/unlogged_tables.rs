@@ -4,7 +4,8 @@ use crate::instance::connection::local_sql::Sql;
 use crate::instance::{InstanceConfig, InstanceError};
 use std::time::Duration;
 
-/// The time limit for counting in all databases. It is short because the caller waits, although each database needs its own connection.
+/// The time limit for counting the unlogged tables of all databases. It is short because the caller waits, although each database needs its
+/// own connection.
 const TIME_MAX: Duration = Duration::from_secs(2);
 /// Counts the non-empty unlogged tables of one database, and estimates their rows from the statistics.
 const COUNT: &str = "SELECT count(*) || ' ' || coalesce(sum(pg_stat_get_live_tuples(oid)), 0) FROM pg_class \

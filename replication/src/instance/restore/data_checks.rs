@@ -30,14 +30,16 @@ const TEXT_INDEXES: &str = "SELECT indexrelid::regclass AS name, relowner FROM p
     WHERE c.oid >= 16384 AND indisvalid AND relkind = 'i' AND relpersistence = 'p' AND (indexprs IS NOT NULL OR indpred IS NOT NULL \
     OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = indrelid AND attnum = ANY (indkey) AND (attlen < 0 OR attcollation <> 0)))";
 
-/// The last statement of a script. An earlier error skips it, so `application_name` shows whether the script succeeded.
+/// The last statement of each script that runs in single-user mode. An earlier error skips it, so `application_name` shows whether the
+/// script succeeded.
 const DONE: &str = "SET application_name = pgstead_done";
 
-/// Limits for a user's query in a restore drill. The expiry of backups waits for the drill, and other clusters share its storage pool.
+/// Limits on the time and the temporary files of a user's query in a restore test. Old backups do not expire while the test runs, and other
+/// clusters share the test's storage pool.
 const QUERY_LIMITS: [&str; 2] = ["statement_timeout=1h", "temp_file_limit=1GB"];
 
-/// Creates the function that runs a user's query with the owner's rights. It cannot change its role, and is never committed. Each statement
-/// is on one line, for single-user mode.
+/// SQL that creates a function to run a user's query with the database owner's rights. The query cannot change its role, and the
+/// transaction is never committed. Each statement is on one line, for single-user mode.
 const AS_OWNER: &str = "BEGIN\n\
     CREATE EXTENSION IF NOT EXISTS plpgsql\n\
     CREATE FUNCTION pg_temp.drill(query text, path text) RETURNS void SECURITY DEFINER SET search_path = pg_catalog LANGUAGE plpgsql AS $$ \

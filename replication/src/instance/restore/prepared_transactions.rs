@@ -1,5 +1,5 @@
-//! Prepared transactions that came with restored or forked data. No transaction manager knows this cluster, so they hold their locks
-//! until an operator ends them.
+//! Handles prepared transactions that came with restored or forked data. No transaction manager knows the new cluster, so these
+//! transactions hold their locks until an operator commits them or rolls them back.
 
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};

@@ -21,7 +21,8 @@ use pgstead_types::report::{ClientAccess, DataSeen};
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// In effect no limit, because the duration depends on the amount of WAL. The caller cancels a replay by dropping the future.
+/// The time limit for replaying a restored backup. It is practically unlimited, because the duration depends on the amount of WAL. The
+/// caller cancels a replay by dropping the future.
 const SINGLE_USER_TIME_MAX: Duration = Duration::from_hours(7 * 24);
 
 const PREPARED: &str = "max_prepared_transactions";

@@ -2,7 +2,8 @@
 
 use crate::instance::{Instance, InstanceError};
 
-/// An SQL condition for placeholder slots. They retain no WAL, and are dropped when a member needs a slot.
+/// An SQL condition that matches placeholder slots, which reserve room in `max_replication_slots` for members. They retain no WAL, and are
+/// dropped when a member needs a slot.
 pub const IS_PLACEHOLDER: &str = "(slot_type = 'physical' AND slot_name ~ '^pgstead_place_[0-9]+$')";
 
 /// The number of placeholder slots: one for each other member of the largest cluster, and one for a member that returns as a new
@@ -13,7 +14,7 @@ pub fn is_placeholder(slot: &str) -> bool {
     slot.starts_with("pgstead_place_")
 }
 
-/// SQL that drops one placeholder slot if `slot` does not exist and `max_replication_slots` is exhausted.
+/// SQL that makes room for `slot` by dropping one placeholder slot, if `slot` does not exist and `max_replication_slots` is exhausted.
 pub fn drop_placeholder_for(slot: &str) -> String {
     format!(
         "SELECT pg_drop_replication_slot(slot_name) FROM (SELECT slot_name FROM pg_replication_slots WHERE {IS_PLACEHOLDER} AND NOT active \

@@ -30,7 +30,7 @@ fn statement(major: u16) -> String {
         16 => "(wal_status = 'lost' OR coalesce(conflicting, false))",
         _ => "coalesce(wal_status = 'lost', false)",
     };
-    // Placeholder slots are left out of the report.
+    // Leave placeholder slots, which only reserve room for members' slots, out of the list of slots and out of the slot limit.
     format!(
         "WITH there AS (SELECT * FROM pg_replication_slots WHERE NOT {IS_PLACEHOLDER}) \
          SELECT json_build_object('budget_mb', \

@@ -22,8 +22,8 @@ impl Instance {
             return Ok(());
         }
         let idle: BTreeSet<Incarnation> = others.difference(relayed).copied().collect();
-        // Also recreate an idle slot that has an `xmin`. It is stale feedback of a former standby, and would be passed on to the leader
-        // forever.
+        // Also recreate a member's idle slot that has an `xmin`. That value is stale `hot_standby_feedback` of a former standby, and this
+        // standby would pass it on to the leader forever.
         let stale = format!(
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE pg_is_in_recovery() \
              AND slot_type = 'physical' AND NOT active AND slot_name ~ '{MEMBER_NAME}' AND NOT {} AND (NOT {} \

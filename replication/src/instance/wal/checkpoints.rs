@@ -34,11 +34,11 @@ impl Instance {
         let Some(held) = under_way.as_mut() else { return Ok(false) };
         let Ok(ended) = tokio::time::timeout(patience, &mut held.task).await else { return Ok(false) };
         *under_way = None;
-        // The task is only cancelled when the async runtime shuts down.
+        // A join error means that the checkpoint task was cancelled, which happens only when the async runtime shuts down.
         ended.unwrap_or(Err(InstanceError::NotRunning)).map(|()| true)
     }
 
-    /// True if checkpoints for this purpose are running, or have finished and their result has not been collected.
+    /// True if background checkpoints were started for `purpose`, and no caller has collected their result yet.
     pub(crate) async fn checkpoints_for(&self, purpose: Purpose) -> bool {
         self.checkpointing.lock().await.as_ref().is_some_and(|held| held.purpose == purpose)
     }

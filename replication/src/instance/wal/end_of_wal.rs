@@ -12,12 +12,12 @@ use serde::Deserialize;
 use std::io;
 use std::path::Path;
 
-/// The wait events of a startup process that has replayed all valid WAL on disk, without or with a WAL receiver. Paused and delayed replay
-/// have other wait events.
+/// The wait events with which Postgres' startup process shows that it has replayed all valid WAL on disk: the first without a WAL receiver,
+/// the second with one. Paused and delayed replay have other wait events.
 const AT_THE_END: [&str; 2] = ["RecoveryRetrieveRetryInterval", "RecoveryWalStream"];
 
-/// A standby's wait event and WAL positions. The wait event must be read first. Replay that has reached the end stays there, unless the
-/// receiver brings more WAL, which `received` then includes.
+/// The wait event of a standby's startup process and its WAL positions, which together show where its WAL ends. The wait event must be read
+/// first. Replay that has reached the end stays there, unless the receiver brings more WAL, which `received` then includes.
 #[derive(Clone, Debug, Deserialize)]
 pub struct WalSeen {
     pub startup_wait: Option<String>,

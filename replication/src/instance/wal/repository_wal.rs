@@ -14,7 +14,7 @@ use std::path::PathBuf;
 pub struct WalOnDisk {
     pub directory: PathBuf,
     pub segment_size: Bytes,
-    /// The start LSN of the oldest segment in the directory.
+    /// The start LSN of the oldest WAL segment that the member has on disk.
     pub oldest: Lsn,
 }
 

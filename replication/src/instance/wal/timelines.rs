@@ -9,7 +9,8 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-/// The reason column of a placeholder history file, which only keeps Postgres from using that timeline number.
+/// The text that marks a timeline history file as a placeholder. pgstead writes such files only to make Postgres skip those timeline
+/// numbers at a promotion.
 const BURNED: &str = "burned by pgstead";
 
 /// The branch point of a timeline, from the last line of its history file.
@@ -17,7 +18,8 @@ const BURNED: &str = "burned by pgstead";
 pub struct Fork {
     pub parent: Timeline,
     pub at: Lsn,
-    /// True for a placeholder history file. The record gave this number to a promotion that happened on another member, or not at all.
+    /// True if pgstead wrote this history file only to make Postgres skip the timeline's number. The record gave that number to a promotion
+    /// that happened on another member, or not at all.
     pub burned: bool,
 }
 
@@ -123,15 +125,16 @@ pub fn timeline_at(pg_wal: &Path, end: Lsn) -> io::Result<Timeline> {
         }
         match read_fork(pg_wal, timeline)? {
             Some(fork) if fork.burned || fork.at >= end => {}
-            // A copied data directory may lack old history files. If a timeline has segments but no history file, it must have begun long
-            // before.
+            // A timeline with segments but no history file counts as having begun before `end`, because a copied data directory may lack
+            // the history files of old timelines.
             Some(_) | None => return Ok(timeline),
         }
     }
     Ok(Timeline(1))
 }
 
-/// The newest timeline after `own` that has a real history file. The member has received that file, but none of the timeline's WAL.
+/// The newest timeline after `own`, the timeline of this member's WAL, whose history file the member has received ahead of that timeline's
+/// WAL. Placeholder history files do not count.
 pub fn expected_after(pg_wal: &Path, own: Timeline) -> io::Result<Option<Timeline>> {
     for timeline in histories(pg_wal)?.into_iter().rev().take_while(|timeline| *timeline > own) {
         if !read_fork(pg_wal, timeline)?.is_some_and(|fork| fork.burned) {

@@ -11,14 +11,15 @@ use tokio_postgres::SimpleQueryMessage;
 
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Reads an upstream's WAL position, segment names and history with the rights of the rewind role. Only a primary reports its timeline.
+/// A query for an upstream's WAL position, segment names and timeline history, which needs only the rights of the rewind role. Only a
+/// primary reports its timeline.
 const UPSTREAM_WAL: &str = "SELECT json_build_object('ends', CASE WHEN pg_is_in_recovery() \
        THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) ELSE pg_current_wal_flush_lsn() END, \
      'file', file, 'files', (SELECT json_agg(name) FROM pg_ls_dir('pg_wal', true, false) AS name), \
      'history', convert_from(pg_read_binary_file('pg_wal/' || left(file, 8) || '.history', 0, 1 << 20, true), 'UTF8')) \
      FROM (SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_walfile_name(pg_current_wal_insert_lsn()) END AS file) AS present";
 
-/// The WAL that an upstream has.
+/// The WAL that the leader or a relay has on disk, and so can stream to a standby.
 #[derive(Debug, Deserialize)]
 struct UpstreamWal {
     ends: Lsn,

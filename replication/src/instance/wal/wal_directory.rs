@@ -146,7 +146,7 @@ fn relative(from: &Path, to: &Path) -> Option<PathBuf> {
     let (from, to): (Vec<Component<'_>>, Vec<Component<'_>>) = (from.components().collect(), to.components().collect());
     let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
     let up = from[common..].iter().map(|_| Component::ParentDir);
-    // Two paths that share only the root directory are not on the same volume.
+    // Return no relative path if the two paths share only the root directory, because they are then not on the same volume.
     (common > 1).then(|| up.chain(to[common..].iter().copied()).collect())
 }
 
@@ -170,7 +170,7 @@ async fn move_kept_wal_inside(config: &InstanceConfig) -> Result<(), InstanceErr
     kept.retain(|(data_dir, _)| *data_dir != config.data_dir);
     for (data_dir, wal) in kept {
         let of_it = InstanceConfig { data_dir: data_dir.clone(), ..config.clone() };
-        // If the control file is unreadable, leave all WAL of this data directory where it is.
+        // Without a readable control file it is unknown which segments recovery needs, so leave all WAL of this data directory where it is.
         let Ok(control) = ControlData::read(&of_it).await else { continue };
         let first = control.redo.0 / control.segment_bytes;
         let path = data_dir.clone();

@@ -13,7 +13,7 @@ pub fn create_database(database: &str, owner: &str, spec: &DatabaseSpec) -> Stri
         return statement;
     }
     let encoding = choice.encoding().map_or_else(String::new, |encoding| format!(" ENCODING {}", text(encoding)));
-    // Only `template0` may be copied with another locale.
+    // `CREATE DATABASE` accepts a locale that differs from its template's only if the template is `template0`.
     format!("{statement} TEMPLATE template0 LOCALE {}{encoding}", text(choice.locale()))
 }
 

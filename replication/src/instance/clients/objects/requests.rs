@@ -120,7 +120,7 @@ impl Instance {
         if statements.is_empty() {
             return Ok(ObjectsAnswer::Done { changed: false });
         }
-        // Postgres runs the statements of one query string in one transaction.
+        // Send the statements as one query string, so that Postgres runs them in one transaction.
         run(sql, &statements.join("; ")).await?;
         Ok(ObjectsAnswer::Altered)
     }

@@ -5,7 +5,8 @@ use crate::instance::{Instance, InstanceError};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// Longer than for other statements, because `CREATE DATABASE` copies a template and each commit waits for standbys.
+/// The time limit for a statement that changes roles or databases. It is longer than for other statements, because `CREATE DATABASE` copies
+/// a template and each commit waits for standbys.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(60);
 const DOING: &str = "manage roles and databases";
 

@@ -83,8 +83,8 @@ impl Instance {
         let there = noted_slots(&sql, config.major, &note).await?;
         let readiness = |slot: &Slot| {
             let before = note.copies.get(&slot.name).copied().unwrap_or_default();
-            // A slot that the leader lacks counts as not ready for a failover. It is either kept from this member's time as leader, or is
-            // in use and will be dropped in the next round.
+            // A standby's logical slot that the leader lacks counts as not ready for a failover. Such a slot is either kept from this
+            // member's time as leader, or was in use and will be dropped by the next call.
             let unknown = Readiness { left: before.left, ..Readiness::default() };
             let readiness =
                 leader.slot_of(slot).map_or(unknown, |original| calc_readiness(before, slot, original, &leader));
@@ -98,7 +98,7 @@ impl Instance {
         self.save_readiness(source.of, note).await
     }
 
-    /// Drops the copies when they cannot be advanced, because they would retain WAL and catalog rows for nothing.
+    /// Drops a standby's copies of logical slots when they cannot be advanced, because they would retain WAL and catalog rows for nothing.
     async fn drop_all(
         &self,
         sql: &Sql,
@@ -155,9 +155,9 @@ impl Instance {
         })
     }
 
-    /// Advances a copy in steps, up to the leader's slot or this standby's replay position, unless it must pause. Returns the position up
-    /// to which its WAL was decoded, or `None` if nothing was decoded, for example because the copy is ahead or lacks its WAL. A copy that
-    /// was decoded up to `read` and need not move is skipped.
+    /// Advances a standby's copy of a logical slot in steps, up to the leader's slot or the standby's replay position, unless the slot was
+    /// advanced too recently. Returns the LSN up to which its WAL was decoded. Returns `None` if nothing was decoded, for example because
+    /// the copy is ahead or lacks its WAL. A copy that was decoded up to `read` and need not move is skipped.
     async fn advance_paced(&self, slot: &Slot, upto: Lsn, read: Option<Lsn>) -> Option<Lsn> {
         let begun = Tick::now();
         let was_read = read.is_some_and(|read| slot.confirmed <= read);
@@ -203,11 +203,11 @@ impl Instance {
     }
 }
 
-/// An SQL expression that is true on a leader that has dropped all possibly incomplete copies from its time as standby.
+/// An SQL expression that is true on a leader that has dropped all possibly incomplete copies of logical slots from its time as standby.
 pub const SETTLED: &str = "coalesce(current_setting('pgstead.slots_settled', true) = 'on', false)";
 
-/// SQL that advances a slot by one step, and returns no row if the slot cannot move. Unless `was_read` is set, it also runs when the slot
-/// is at its target, to prove that the slot's WAL can be decoded.
+/// SQL that advances a logical slot a limited distance towards `upto`, and returns no row if the slot cannot move. Unless `was_read` is
+/// set, it also advances a slot that is at `upto` already, to prove that the slot's WAL can be decoded.
 fn step(name: &str, upto: Lsn, was_read: bool) -> String {
     let from = if was_read { ">" } else { ">=" };
     format!(

@@ -32,14 +32,16 @@ const SNAPSHOT_BYTES_MAX: usize = 16 << 20;
 struct LeaderSlot {
     state: Vec<u8>,
     slot: SlotState,
-    /// The decoding snapshot at the slot's `restart_lsn`, from `pg_logical/snapshots`. `None` if the leader has no such file.
+    /// The snapshot file that logical decoding needs to start at the slot's `restart_lsn`, from `pg_logical/snapshots`. `None` if the
+    /// leader has no such file.
     snapshot: Option<Vec<u8>>,
 }
 
-/// The slots and the WAL that this member has on disk.
+/// The replication slots and the oldest WAL on this member's disk, which decide which of the leader's logical slots it can copy.
 #[derive(Debug, Default)]
 struct LocalSlots {
-    /// Logical slots that may be overwritten: earlier copies, or slots from this member's time as leader, that may be incomplete.
+    /// This member's logical slots that a new copy from the leader may overwrite, because they may be incomplete: earlier copies, or slots
+    /// from its time as leader.
     replaceable: BTreeSet<String>,
     others: BTreeSet<String>,
     /// How many more slots fit into `max_replication_slots`, after those reserved for members.

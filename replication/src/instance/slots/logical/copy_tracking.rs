@@ -58,7 +58,7 @@ impl Instance {
         self.note_under(of).await.map(drop)
     }
 
-    /// Updates the tracking file for the upstream `of`. The caller must hold the `copies` lock.
+    /// Records `of` as the current upstream in the file that tracks copies of logical slots. The caller must hold the `copies` lock.
     async fn note_under(&self, of: Upstream) -> Result<TrackedCopies, InstanceError> {
         let next = tracked_copies_under(&self.config(), of)?;
         if read_tracked_copies(&self.config())?.as_ref() != Some(&next) {
@@ -67,7 +67,7 @@ impl Instance {
         Ok(next)
     }
 
-    /// The tracked copies of slots. `None` if this member does not follow `of`, or if pgstead does not copy its slots.
+    /// The state of this standby's copies of logical slots. `None` if its upstream is not `of`, or if pgstead does not copy slots to it.
     pub(crate) async fn copies_under(&self, of: Upstream) -> Result<Option<TrackedCopies>, InstanceError> {
         let follows = || self.applied().upstream() == Some(of);
         if !self.applied().copies_logical_slots(self.config().major) || !follows() {
@@ -78,7 +78,7 @@ impl Instance {
         if follows() { self.note_under(of).await.map(Some) } else { Ok(None) }
     }
 
-    /// Tracks slots that are about to be copied from the leader, as not ready.
+    /// Records the logical slots that are about to be copied from the leader as not yet ready for a failover.
     pub(crate) async fn note_made(&self, of: Upstream, names: &[String]) -> Result<(), InstanceError> {
         let _noting = self.copies.lock().await;
         let mut note = tracked_copies_under(&self.config(), of)?;
@@ -86,7 +86,7 @@ impl Instance {
         write_tracked_copies(&self.config(), note).await
     }
 
-    /// Saves the readiness of the copies, unless the member has changed its upstream meanwhile.
+    /// Saves which copies of logical slots are ready for a failover, unless the member has changed its upstream since they were checked.
     pub(crate) async fn save_readiness(&self, of: Upstream, note: TrackedCopies) -> Result<(), InstanceError> {
         let _noting = self.copies.lock().await;
         let held = read_tracked_copies(&self.config())?.filter(|held| held.life == note.life && held.of == Some(of));
@@ -109,7 +109,7 @@ impl Instance {
         on_disk("remove", &path.clone(), move || files::remove(&path).and_then(|_| files::sync_parent(&path))).await
     }
 
-    /// Drops the possibly incomplete copies, and repeats until none is left.
+    /// Drops the copies of logical slots that could make a consumer miss changes, and repeats until none is left.
     async fn drop_incomplete(&self, note: &TrackedCopies) -> Result<(), InstanceError> {
         let doing = "drop incomplete copies of slots";
         let listed = logical_slots(self.config().major);
@@ -129,7 +129,7 @@ impl Instance {
                      must start over");
             }
             let names = incomplete.iter().map(|name| format!("'{name}'")).collect::<Vec<_>>().join(", ");
-            // A backend that was advancing the copy may still hold the slot.
+            // First terminate any backend that is still advancing one of these slot copies, because an active slot cannot be dropped.
             let text = format!(
                 "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name IN ({names}) AND active; \
                  SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ({names}) AND NOT active"
@@ -201,8 +201,8 @@ pub(crate) fn read_tracked_copies(config: &InstanceConfig) -> Result<Option<Trac
     }
 }
 
-/// The tracked copies for a member that follows `of`. Without a tracking file, its logical slots count as left over from its time as
-/// leader.
+/// The state of a standby's copies of logical slots, for the upstream `of`. Without a tracking file, its logical slots count as left over
+/// from its time as leader.
 pub(crate) fn tracked_copies_under(config: &InstanceConfig, of: Upstream) -> Result<TrackedCopies, InstanceError> {
     let known = match read_tracked_copies(config)? {
         Some(known) => known,

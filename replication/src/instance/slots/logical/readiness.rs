@@ -31,8 +31,9 @@ pub struct Readiness {
     /// True if the slot is left from this member's time as leader, and has not been matched with a slot of the current leader.
     #[serde(default)]
     pub left: bool,
-    /// The LSN from which a slot copy needs no catalog rows that the leader may have vacuumed. It is 0 if no needed row can be gone.
-    /// Otherwise it is the confirmed position of the leader's slot when the leader was first seen to retain rows for the copy.
+    /// The LSN that a copy of a logical slot must reach before it needs no catalog rows that the leader may have vacuumed. It is 0 if no
+    /// needed row can be gone. Otherwise it is the original slot's confirmed position when the leader was first seen to retain catalog rows
+    /// for the copy.
     pub passes: Option<Lsn>,
     /// The position up to which this member has decoded the slot's WAL, which proves that it has that WAL.
     #[serde(default)]
@@ -51,10 +52,10 @@ pub struct Slot {
     pub lost: bool,
 }
 
-/// The leader's state from one query, and its logical slots from the query after it.
+/// The leader's state and its logical slots, as a standby has read them to check its slot copies. The state is queried before the slots.
 #[derive(Clone, Debug, Default)]
 pub struct Leader {
-    /// True if the leader has no possibly incomplete copies of slots from its own time as standby.
+    /// True if the leader has dropped all possibly incomplete copies of logical slots from its own time as standby.
     pub settled: bool,
     pub version: u32,
     /// The `catalog_xmin` of this member's physical slot on the leader: the oldest transaction whose catalog rows the leader retains for
@@ -69,7 +70,7 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// The leader's slot that `copy` is a copy of, if it still exists.
+    /// The leader's logical slot from which the standby's slot `copy` was copied, if it still exists.
     pub fn slot_of(&self, copy: &Slot) -> Option<&Slot> {
         self.slots.get(&copy.name).filter(|original| original.what == copy.what)
     }
@@ -101,19 +102,21 @@ fn not_newer(one: u32, other: u32) -> bool {
     one.wrapping_sub(other).cast_signed() <= 0
 }
 
-/// Computes a copy's readiness from one round of readings. They must be taken in this order: the leader's retained `catalog_xmin`, the
-/// leader's slots including `original`, and then `copy`.
+/// Decides whether a standby's copy of a logical slot is ready for a failover. The inputs must have been read in this order: the
+/// `catalog_xmin` that the leader retains for the standby, the leader's slots including `original`, and then `copy`.
 pub fn calc_readiness(before: Readiness, copy: &Slot, original: &Slot, leader: &Leader) -> Readiness {
     let held = leader.held.filter(|_| leader.settled);
     let kept = held.is_some_and(|held| not_newer(held, copy.catalog_xmin)) && copy.catalog_xmin != 0;
     if !kept || copy.lost || original.lost {
         return Readiness { read: before.read, ..Readiness::default() };
     }
-    // If the leader's own slot is at least as old as the copy, it has protected the copy's catalog rows all along.
+    // If the leader's original slot has a `catalog_xmin` at least as old as the copy's, vacuum has removed no catalog row that the copy
+    // needs.
     let nothing_gone = not_newer(original.catalog_xmin, copy.catalog_xmin);
     let passes = if nothing_gone { Lsn(0) } else { before.passes.unwrap_or(original.confirmed) };
     let was_read = before.read.is_some_and(|to| copy.confirmed <= to);
-    // A catalog rewrite matters only until the copy is ready, because the standby keeps the mapping files of later rewrites.
+    // A catalog rewrite on the leader, such as `VACUUM FULL`, only keeps a slot copy from becoming ready. A ready copy stays ready, because
+    // the standby keeps the `pg_logical/mappings` files of later rewrites.
     let mapped = !before.ready && leader.rewritten.is_some_and(|began| began >= copy.restart);
     let readiness = Readiness { ready: false, left: false, passes: Some(passes), read: before.read };
     // A copy that is ahead of the leader's slot would skip changes that the consumer has not confirmed yet.
@@ -122,8 +125,8 @@ pub fn calc_readiness(before: Readiness, copy: &Slot, original: &Slot, leader: &
 }
 
 impl Readiness {
-    /// True if the copy is complete at this confirmed position. A slot's position reaches disk only at a checkpoint, so after a crash the
-    /// slot may be behind the position at which it became ready.
+    /// True if a consumer would miss no change on this copy of a logical slot at the position `confirmed`. A slot's position reaches disk
+    /// only at a checkpoint, so after a crash the slot may be behind the position at which it became ready.
     pub fn is_good_at(&self, confirmed: Lsn) -> bool {
         self.ready && self.has_passed(confirmed)
     }
@@ -141,12 +144,14 @@ impl Readiness {
 }
 
 impl TrackedCopies {
-    /// Tracks slots that were found on disk without any history. They count as left from the member's time as leader, and as not ready.
+    /// Starts tracking logical slots that were found on disk without a tracking file. They count as left from the member's time as leader,
+    /// and as not ready for a failover.
     pub fn found(life: Incarnation, names: impl IntoIterator<Item = String>) -> Self {
         let left = Readiness { left: true, ..Readiness::default() };
         Self { life, of: None, stream: None, copies: names.into_iter().map(|name| (name, left)).collect() }
     }
-    /// Resets the readiness of all copies if `of` is another upstream than the one they were checked under.
+    /// Marks all copies of logical slots as not ready for a failover if the standby's upstream, now `of`, has changed since they were
+    /// checked.
     pub fn under(self, of: Upstream) -> Self {
         if self.of == Some(of) {
             return self;
@@ -155,7 +160,8 @@ impl TrackedCopies {
         let copies = self.copies.into_iter().map(|(name, readiness)| (name, unknown(readiness))).collect();
         Self { life: self.life, of: Some(of), stream: None, copies }
     }
-    /// Resets the readiness of all copies if the member's WAL sender on the leader has changed. The decoded positions stay valid.
+    /// Marks all copies of logical slots as not ready for a failover if the member's WAL sender on the leader has changed. The LSNs up to
+    /// which they were decoded stay valid.
     pub fn note_stream(&mut self, stream: Option<&str>) {
         if stream.is_none() || self.stream.as_deref() == stream {
             return;
@@ -307,7 +313,8 @@ mod tests {
         note.note_stream(Some("13 1"));
         let before = note.copies["warehouse"];
         assert_eq!(before, Readiness { ready: false, passes: None, ..READY });
-        // The copy becomes ready again if the leader's slot needs equally old rows, or if the copy has reached that slot's position.
+        // After the standby has reconnected, its slot copy is ready again if the leader's slot has the same `catalog_xmin`, or if the copy
+        // has reached that slot's position.
         assert!(calc_readiness(before, &slot(100, 7), &slot(200, 7), &leader(Some(7))).ready);
         assert!(!calc_readiness(before, &slot(100, 7), &slot(200, 9), &leader(Some(7))).ready);
         assert!(calc_readiness(before, &slot(100, 7), &slot(100, 9), &leader(Some(7))).ready);

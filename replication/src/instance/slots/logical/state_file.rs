@@ -3,10 +3,10 @@
 
 use pgstead_types::Lsn;
 
-/// The size of the header: magic number, checksum, version and length.
+/// The size of the header of a replication slot's state file: magic number, checksum, version and length.
 const HEAD_BYTES: usize = 16;
 const MAGIC: u32 = 0x0105_1CA1;
-/// A state file has 200 bytes in both versions. A file beyond this limit is not a slot's state.
+/// The size limit for a replication slot's state file, which has 200 bytes in Postgres 15 and 16. A larger file is not a slot's state.
 pub const STATE_BYTES_MAX: usize = 4096;
 
 /// The fields of a logical slot's state file that pgstead needs in order to copy the slot.
