@@ -61,7 +61,7 @@ impl MemberContext<'_> {
     }
 }
 
-/// Whether lost data may be replaced: the record has given the member a new incarnation.
+/// Whether a member that has lost its data may get a new copy, which it may once the record has given it a new incarnation.
 pub(crate) fn may_replace_lost_data(context: &MemberContext<'_>) -> bool {
     match &context.seen.data {
         DataSeen::Lost { incarnation } => context.member.incarnation > incarnation.number,

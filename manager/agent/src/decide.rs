@@ -10,7 +10,7 @@ use pgstead_types::{Finding, MemberId};
 /// Returns the next action for `member`, given the record and the member's current state. A member that matches the record gets none.
 pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) -> Next {
     let Some(member) = cluster.members.get(&member) else {
-        // The member has left the cluster. If the record no longer lists it as departed either, its volume needs no further action.
+        // The member has left the cluster. The agent cleans up its volume only while the record still lists it as departed.
         let departed = cluster.departed.get(&member);
         return departed.map_or_else(Next::wait, |left| {
             let released = left.released == Some(seen.session);
@@ -78,8 +78,8 @@ fn stale_order(context: &MemberContext<'_>) -> Option<Next> {
     None
 }
 
-/// Whether the member may take over another cluster's data. A fork's first member does so once.
-/// A further member's seed is first marked as partial data, so that it is never mistaken for the member's own.
+/// Whether the member may adopt a volume that holds another cluster's data, as a fork's first member does once.
+/// The seed of a fork's standby is first marked as partial data, so that it is never mistaken for that member's own data.
 fn adopts(context: &MemberContext<'_>) -> bool {
     let MemberContext { cluster, member, seen } = context;
     let begins = cluster.begins() && cluster.forked.as_ref().is_some_and(|forked| forked.first == member.id);
@@ -99,7 +99,8 @@ fn leave(context: &MemberContext<'_>, released: bool) -> Next {
                 format!("{name} has left the cluster; its data directory is not its own and is left untouched: {why}"),
             )));
         }
-        // The remaining members are known to have all commits only if the epoch is confirmed and the controller has released this data.
+        // A departed member's volume may be the last copy of some commits. The remaining members are known to have them all only if the
+        // epoch is confirmed and the controller has permitted the volume's removal.
         let others_have_it = released && context.cluster.is_confirmed();
         if context.cluster.holds_abandoned_data(context.seen) || (context.seen.volume_present && !others_have_it) {
             return Next::wait();

@@ -26,7 +26,7 @@ pub(crate) fn next(context: &MemberContext<'_>) -> Next {
             )));
         }
         DataSeen::Absent => return create_database(context),
-        // An interrupted restore continues with its partial data.
+        // An interrupted restore from a backup continues with the files that it has already written, instead of discarding them.
         DataSeen::Partial if context.cluster.restoring().is_some() => return create_database(context),
         DataSeen::Partial => return Next::act(Action::DiscardPartial),
         DataSeen::Lost { .. } => return context::data_lost(context),
@@ -79,8 +79,8 @@ fn promote(context: &MemberContext<'_>, config: &EpochConfig, standby: &StandbyS
             ),
         )));
     }
-    // The history file of the assigned timeline is left from an interrupted promotion. Any other timeline that recovery is
-    // heading for would be recorded as the parent of the new one, so Postgres restarts without it.
+    // A promotion records recovery's target timeline as the parent of the new timeline, so a standby with a stray target restarts without
+    // it. The timeline assigned to this epoch is no stray: its history file is left from an interrupted promotion.
     if standby.expects.is_some_and(|expected| expected != config.timeline) {
         return Next::act(Action::StopCleanly { planned: None });
     }
@@ -100,7 +100,7 @@ fn promote(context: &MemberContext<'_>, config: &EpochConfig, standby: &StandbyS
 
 fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen) -> Next {
     if primary.epoch != Some(config.epoch) || primary.timeline != config.timeline {
-        // This primary belongs to another epoch, or was promoted outside of pgstead.
+        // Postgres runs as the primary of another epoch, or was promoted outside of pgstead, so the agent fences it.
         return Next::act(Action::Fence);
     }
     if is_draining(context) {
@@ -127,16 +127,16 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
         let text = format!("{} has loaded a sync set by a newer record than this node knows", context.member.name);
         return Next::refuse(context.finding(Finding::warning("stale_order", text)));
     }
-    // A rollback replaces this cluster as soon as the hold is reported. The node saves the revision, so that no older record undoes the
-    // hold.
+    // A rollback replaces this cluster as soon as its leader reports that it holds clients. The node saves the record's revision with the
+    // hold, so that an older record cannot make it admit clients again.
     if let Some(aside) = context.cluster.aside {
         let begun = SetBy { epoch: config.epoch, revision: aside.revision };
         if primary.access == ClientAccess::Open || context.seen.set_by < Some(begun) {
             return Next::act(Action::HoldClients { by: Some(by) });
         }
     }
-    // The node applies a change of the sync set under a revision that contains it, even if Postgres already has that set.
-    // Its report then proves that it will not follow an older record.
+    // The node saves the revision of each change of the sync set, even if Postgres already uses the requested set.
+    // Its report then proves to the controller that it will never load a set from an older record.
     let noted = config
         .target
         .as_ref()
@@ -172,7 +172,8 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
                 format!("{} holds no lease yet: its clients are let in with it", context.member.name),
             )));
         }
-        // The leader keeps holding clients, but its node still goes on to handle checkpoints and replication slots.
+        // While the pool is nearly full or the cluster is kept aside, the leader admits no clients. Its checkpoints and replication slots
+        // are still handled below.
         (true, ClientAccess::Holding) if brimming || context.cluster.aside.is_some() => {}
         (true, ClientAccess::Holding) => return Next::act(Action::OpenClients),
         (false, ClientAccess::Open) => return Next::act(Action::HoldClients { by: None }),
@@ -186,7 +187,8 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
         {
             Next::act(Action::Checkpoint { operation: switchover.operation })
         }
-        // Slots come last: Postgres may have no free slot, and the standbys that have one can already acknowledge commits.
+        // The agent updates replication slots last. Postgres may have no free slot for a new standby, and that must not keep clients out:
+        // the standbys that have a slot can already acknowledge commits.
         _ if !slots_are_wanted => Next::act(update),
         _ => Next::wait(),
     }

@@ -47,7 +47,7 @@ pub struct Refusals {
     pub leader: Incarnation,
     /// The members that the leader asks to refuse elections.
     pub ask: BTreeSet<MemberId>,
-    /// How many of the asked members must agree.
+    /// How many of the asked members must agree to refuse elections before the leader may continue past its lease.
     pub enough: usize,
 }
 
@@ -76,8 +76,8 @@ pub fn refusals_needed(cluster: &ClusterRecord, seen: &MemberReport) -> Option<R
         let streams = |incarnation: &&Incarnation| {
             primary.senders.iter().any(|sender| sender.incarnation == Some(**incarnation) && sender.streaming)
         };
-        // While the sync set changes, only members of both the recorded and the target set count. The record moves to the target
-        // only after this leader has loaded it, so the leader cannot miss the switch.
+        // While the sync set changes, the leader asks only members of both the old and the new set to refuse elections. Elections switch to
+        // the new set only after this leader has loaded it, so the switch cannot happen without the leader's knowledge.
         let (recorded, loaded) = (&config.sync_set, config.loaded());
         let counted = recorded
             .members
@@ -135,7 +135,7 @@ pub fn may_refuse(cluster: Option<&ClusterRecord>, seen: &MemberReport, asked: &
     if cluster.revision > asked.revision && cluster.members.keys().any(|member| !asked.members.contains(member)) {
         return Err(format!("it knows revision {} of the cluster, which has more members", cluster.revision));
     }
-    // A refusal is only about elections, so a cascaded standby may give it too.
+    // A cascaded standby may refuse elections for the leader too: it acknowledges no commits, but a refusal concerns only elections.
     let is_from_leader = |upstream: Upstream| upstream.is_of(asked.leader.member, asked.epoch);
     match &seen.postgres {
         PostgresSeen::Standby(standby) if standby.upstream.is_some_and(is_from_leader) => match standby.receiver {
@@ -214,7 +214,8 @@ mod tests {
         stranger.revision -= 1;
         assert!(may_refuse(Some(&record), &streams_from_a(), &stranger).unwrap_err().contains("more members"));
         assert!(may_refuse(Some(&record), &leads(&[]), &asked).is_err());
-        // The leader's record is newer than the standby's, so a member that only the standby knows of has left the cluster.
+        // The standby agrees to refuse elections although it knows of a member that the leader does not. The leader's record is newer, so
+        // that member has left the cluster and cannot be elected.
         stranger.revision = record.revision + 1;
         assert_eq!(may_refuse(Some(&record), &streams_from_a(), &stranger), Ok(()));
     }
@@ -254,7 +255,7 @@ mod tests {
         assert!(renews_lease(&record, A, false) && !renews_lease(&record, B, true));
         record.members.retain(|id, _| *id == A);
         assert_eq!(leads_under_lease(&record, A), None);
-        // An only member keeps renewing its lease until its guard has dropped it.
+        // The leader of a cluster that has shrunk to one member renews its lease until its guard no longer enforces it.
         assert!(renews_lease(&record, A, true) && !renews_lease(&record, A, false));
     }
 }

@@ -41,7 +41,7 @@ pub(crate) fn next(context: &MemberContext<'_>, reason: EpochReason) -> Next {
         // Postgres may still be a primary: hung, or in a shutdown that waits for sessions. It has stopped only when no process is left.
         PostgresSeen::Unresponsive { .. } if was_leader || context.hangs() => Next::act(Action::Fence),
         PostgresSeen::Unresponsive { .. } | PostgresSeen::Starting => Next::wait(),
-        // Postgres was stopped in order to fetch WAL, and the fetch was interrupted.
+        // The agent stopped Postgres to fetch missing WAL from another candidate, and was interrupted. It repeats the fetch.
         PostgresSeen::Down { .. } if let Some(fetch) = ordered_fetch(context) => fetch_wal(fetch),
         PostgresSeen::Down { .. } => Next::act(Action::StartStandby {
             access: ClientAccess::Holding,

@@ -80,7 +80,7 @@ fn rebuild(context: &MemberContext<'_>, leader: MemberId, identity: &DataIdentit
     match &context.seen.postgres {
         PostgresSeen::Down { .. } => {}
         PostgresSeen::Standby(_) => return Next::act(Action::StopCleanly { planned: None }),
-        // The data is about to be replaced, so there is no reason to let recovery finish.
+        // The member is about to be rebuilt, so the agent fences Postgres instead of waiting for its recovery to finish.
         PostgresSeen::Starting | PostgresSeen::Primary(_) | PostgresSeen::Unresponsive { .. } => {
             return Next::act(Action::Fence);
         }
@@ -93,7 +93,8 @@ fn rebuild(context: &MemberContext<'_>, leader: MemberId, identity: &DataIdentit
     // A full copy sets the old data aside instead.
     let may_rewind = context.cluster.is_confirmed()
         && !needs_full_copy(context)
-        // Data that was given up may hold commits that exist nowhere else. It is kept for the operator, and the member gets a full copy.
+        // Data that a forced failover gave up may hold commits that exist nowhere else. It is kept for the operator instead of being
+        // rewound, and the member gets a full copy.
         && !context.cluster.is_abandoned(identity.incarnation);
     if rewinds < REWINDS_MAX && may_rewind { rewind(context, leader) } else { clone(context, leader) }
 }
@@ -153,7 +154,7 @@ fn stream(context: &MemberContext<'_>, leader: MemberId, standby: &StandbySeen) 
         };
     }
     if standby.upstream.is_some() {
-        // The old WAL receiver must be gone before a new one starts.
+        // The standby is disconnected from its old upstream first, because its WAL receiver must exit before a new one starts.
         return Next::act(Action::CutUpstream);
     }
     let Some(position) = standby.position else { return Next::wait() };

@@ -65,7 +65,7 @@ pub(crate) struct Rebuilds {
     pub(crate) incarnation: u32,
     pub(crate) times: u32,
     pub(crate) at: Tick,
-    /// The epoch in which the leader of that time took over: [`ClusterRecord::leads_since`].
+    /// The epoch in which the leader at the time of the rebuild took over: [`ClusterRecord::leads_since`].
     pub(crate) under: Epoch,
 }
 
@@ -73,7 +73,8 @@ pub(crate) struct Rebuilds {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct HealthySince {
     pub(crate) epoch: Epoch,
-    /// The run of the member's daemon. A restarted daemon needs time to detect disk faults again, so the count restarts too.
+    /// Identifies the run of the member's daemon. A restarted daemon needs time to detect disk faults again, so the member's healthy period
+    /// then starts again.
     pub(crate) session: u64,
     pub(crate) since: Tick,
 }
@@ -100,7 +101,8 @@ pub struct Memory {
     pub(crate) flushed: Option<(Epoch, Lsn)>,
     /// The members that are healthy now, and since when.
     pub(crate) healthy: BTreeMap<MemberId, HealthySince>,
-    /// The time since which a member that is meant to stay has been unreachable or unhealthy. Kept only while there are surplus members.
+    /// Since when each member that is not leaving has been unreachable or unhealthy. After a while, such a member leaves instead of a
+    /// healthy one. Kept only while the cluster has surplus members.
     pub(crate) missed: BTreeMap<MemberId, Tick>,
     /// Since when this controller has waited for the volumes of departed members.
     pub(crate) departed: BTreeMap<MemberId, Tick>,
@@ -134,7 +136,8 @@ impl Memory {
     }
 }
 
-/// A cluster restart that restarted a standby again in order to copy a new logical slot, with the standby's restart count before that.
+/// Notes that a rolling restart has restarted a standby a second time, to copy a new logical slot. `restarts` is the standby's restart
+/// count before that second restart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct StartedAgain {
     pub(crate) restart: OperationId,

@@ -197,7 +197,8 @@ pub(crate) struct Witnesses {
     pub connected: usize,
     /// The number of standbys that should stream from the leader and receive nothing.
     pub disconnected: usize,
-    /// The number of standbys that cannot tell: they are cascaded, or the leader may not have admitted them yet.
+    /// The number of standbys whose lack of contact is no evidence that the leader is lost: they are cascaded, or the leader may not have
+    /// admitted them yet.
     pub inconclusive: usize,
     /// The time until the first connected standby counts as disconnected, if it receives nothing more.
     pub next: Option<Duration>,

@@ -76,10 +76,10 @@ pub fn is_spread_for(record: &Record, facts: &Facts, cluster: &ClusterRecord, sp
     };
     let is_new = |member: &&MemberRecord| cluster.moves().any(|moving| moving.to == member.id);
     suffice(&mut cluster.lasting_members())
-        // The spread must also hold without the new members of moves, because a move may be cancelled.
+        // The members must cover enough zones or regions even without those that moves are adding, because a move may be cancelled.
         && suffice(&mut cluster.members.values().filter(|member| !is_new(member)))
-        // When the cluster shrinks, only reachable members count. A healthy member would wait to leave for a lost one, which is not
-        // replaced meanwhile.
+        // When the cluster shrinks, its reachable members alone must cover enough zones or regions. Otherwise a healthy member's removal
+        // would wait for a lost member, which is not replaced meanwhile.
         && (spec.members >= cluster.spec.members || suffice(&mut cluster.lasting_members().filter(|member| facts.is_reachable(member.node))))
 }
 
@@ -112,7 +112,7 @@ struct Selection<'a> {
     remaining: Vec<(&'a NodeRecord, Judged)>,
     /// The nodes of the cluster's existing members, followed by the nodes chosen so far.
     occupied: Vec<&'a NodeRecord>,
-    /// The occupied nodes whose members are leaving or being replaced.
+    /// The nodes whose member of this cluster is leaving or being replaced.
     vacating: BTreeSet<NodeId>,
     chosen: Vec<Judged>,
 }
@@ -185,7 +185,8 @@ impl<'a> Selection<'a> {
         true
     }
 
-    /// Returns the chosen nodes, and the other nodes ranked as for the last choice, or for the choice that failed.
+    /// Returns the nodes that placement chose, and the other nodes in order of preference. That order is the one for the last member
+    /// placed, or for the member that found no node.
     fn in_order(mut self, wanted: usize) -> (Vec<Judged>, Vec<Judged>) {
         let still = wanted.saturating_sub(self.chosen.len() + 1);
         let last = self.occupied.len() - usize::from(wanted > 0 && self.chosen.len() == wanted);

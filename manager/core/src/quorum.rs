@@ -18,7 +18,7 @@ pub struct Missing {
     pub leader: Incarnation,
     /// The members of the configuration's sync set that have not promised.
     pub absent: BTreeSet<Incarnation>,
-    /// How many more of the absent members must promise.
+    /// How many more members of the sync set must promise before a leader can be elected.
     pub more: usize,
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn electable_except(
     over: &BTreeSet<Epoch>,
 ) -> Result<(), Option<Missing>> {
     let mut missing = None;
-    // Start with the latest configuration, because its leader's promise also satisfies all earlier ones.
+    // The epochs are checked from newest to oldest, because the promise of one epoch's leader also covers all earlier epochs.
     for (earlier, config) in configs.iter().enumerate().rev() {
         if promised.contains(&config.leader) {
             break;
@@ -55,14 +55,14 @@ pub(crate) fn electable_except(
                 // The leader committed without a standby, so no standby's promise would help.
                 absent.clear();
             }
-            // The error describes the oldest configuration that lacks promises, because that is the one that has acknowledged commits.
+            // If several epochs lack promises, the error describes the oldest, because that is the epoch that has acknowledged commits.
             missing =
                 Some(Missing { epoch: config.epoch, leader: config.leader, absent, more: needed - promised_count });
         }
     }
     match missing {
         Some(missing) => Err(Some(missing)),
-        // An election needs at least one candidate, even if every configuration is skipped.
+        // An election needs at least one candidate, even if no earlier epoch requires a promise.
         None if configs.is_empty() || promised.is_empty() => Err(None),
         None => Ok(()),
     }
@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn an_unconfirmed_epoch_does_not_excuse_the_one_before() {
-        // Only member 2 acknowledged a commit of leader 1. It was elected with the set {3}, and died before member 3 had the commit.
+        // Only member 2 acknowledged a commit of leader 1. Member 2 was then elected with the sync set {3}, and died before member 3 had
+        // the commit. So the promise of member 3 alone must not elect.
         let configs = [config(1, 1, &[2, 3], 1), config(2, 2, &[3], 1)];
         let missing = electable(&configs, &incarnations(&[3])).unwrap_err().unwrap();
         assert_eq!((missing.epoch, missing.more), (Epoch(1), 1));
@@ -130,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_later_leaders_promise_speaks_for_the_earlier_configurations() {
-        // Member 2 was elected with the next incarnation of member 1 in its set. It restarts before the epoch is confirmed.
+        // Member 2 was elected with the next incarnation of member 1 in its sync set, and restarts before the epoch is confirmed. Its own
+        // promise is enough to elect again.
         let reborn = Incarnation { member: MemberId::from_u128(1), number: 2 };
         let mut second = config(2, 2, &[], 1);
         second.sync_set.members.insert(reborn);
@@ -161,7 +163,8 @@ mod tests {
 
     #[test]
     fn a_leader_alone_that_was_never_confirmed_has_acknowledged_nothing() {
-        // Member 2 was chosen after member 1. Its sync set shrank to empty, and it died before the epoch was confirmed.
+        // Member 2 succeeded leader 1. Its sync set shrank to empty, but it died before its epoch was confirmed, so the next election does
+        // not need its promise.
         let configs = [config(1, 1, &[2], 1), config(2, 2, &[], 0)];
         assert!(electable(&configs, &incarnations(&[1])).is_ok());
         assert!(electable(&configs, &incarnations(&[2])).is_ok(), "its own promise still speaks for everything before");
@@ -169,7 +172,7 @@ mod tests {
         // Once the epoch with the empty sync set is confirmed, an election cannot skip it: its leader may have committed without a standby.
         assert!(electable(&configs[1..], &incarnations(&[1, 3])).is_err());
         assert_eq!(electable(&configs[1..], &incarnations(&[])).unwrap_err().unwrap().epoch, Epoch(2));
-        // An election without any promise fails, even if every configuration is skipped.
+        // An election without any candidate fails, even if no earlier epoch requires a promise.
         let configs = [alone(1, 1), config(2, 2, &[], 0)];
         assert_eq!(electable_except(&configs, &incarnations(&[]), &[Epoch(1)].into()), Err(None));
         assert!(electable_except(&configs, &incarnations(&[3]), &[Epoch(1)].into()).is_ok());
@@ -194,7 +197,8 @@ mod tests {
             electable_except(&configs, &incarnations(&[2]), &over).is_ok(),
             "the later leader speaks for the earlier one"
         );
-        // A synchronous set with `k` = 0 is not asynchronous, so an expired lease does not excuse it.
+        // If a synchronous leader's `k` was 0, an election needs its promise even after its lease has expired, unlike an asynchronous
+        // leader's.
         assert!(electable_except(&[config(1, 1, &[2, 3], 0)], &incarnations(&[2, 3]), &[Epoch(1)].into()).is_err());
     }
 

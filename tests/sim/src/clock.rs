@@ -7,7 +7,7 @@ use std::time::Duration;
 pub struct Clock {
     /// The simulation's time at which the clock's rate was last set.
     at: Tick,
-    /// The clock's reading at the time `at`.
+    /// What this node's clock showed when its rate was last set.
     showed: Tick,
     /// The clock's rate, in thousandths of the true rate.
     per_mille: u32,
@@ -23,7 +23,7 @@ impl Clock {
     pub fn shows(&self, now: Tick) -> Tick {
         self.showed + now.since(self.at) * self.per_mille / TRUE_RATE
     }
-    /// The simulated time that passes while this clock advances by `own`.
+    /// The simulation's time that passes while this node's clock, which may run fast or slow, advances by `own`.
     pub fn lasts(&self, own: Duration) -> Duration {
         own * TRUE_RATE / self.per_mille
     }

@@ -46,7 +46,7 @@ pub fn of_step(step: Step) -> String {
     format!("step: {step}")
 }
 pub fn of_change(reason: EpochReason) -> String {
-    // The counter uses the reason's serialised name, as in the record.
+    // The coverage counter for new epochs is named after the epoch's reason, spelled as in the serialised record.
     let name = serde_json::to_value(reason).ok();
     format!("epoch: {}", name.as_ref().and_then(|name| name.as_str()).unwrap_or("?"))
 }

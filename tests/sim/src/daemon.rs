@@ -23,7 +23,7 @@ pub(crate) const STOP_LIMIT: Duration = Duration::from_secs(3);
 pub(crate) enum Part {
     /// Run the action's next part after this delay.
     Next(Duration),
-    /// Repeat the same part after this delay.
+    /// Run the current part of the daemon's action again after this delay.
     Again(Duration),
     Done,
     Failed(String),
@@ -208,7 +208,7 @@ impl World {
         }
     }
 
-    /// Starts an action if none is running. A running copy is interrupted if the agent no longer wants it.
+    /// Starts the agent's next action if none is running. A running copy of data is interrupted if the agent now wants something else.
     fn begin(&mut self, n: usize, revision: u64, action: Option<Action>) {
         self.serial += 1;
         let (serial, now) = (self.serial, self.now);

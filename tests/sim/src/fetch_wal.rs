@@ -53,7 +53,7 @@ impl World {
             record.clusters.get(&CLUSTER).and_then(|cluster| cluster.fetch()).is_some_and(|fetch| fetch.epoch == epoch)
         };
         let gives = self.machines[holder].daemon.is_some() && !self.machines[holder].frozen && orders(self, holder);
-        // The fetch also fails if the fetching node sees that the election is over.
+        // The simulated WAL fetch also fails if the fetching node's record no longer orders it, because the election is over.
         if !gives || !orders(self, n) || !self.reaches(n, holder) || !self.reaches(holder, n) || self.machines[n].full {
             return false;
         }

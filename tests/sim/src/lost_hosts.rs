@@ -88,7 +88,8 @@ fn course(world: &mut World) -> Result<(), String> {
         let pause = world.rng.ms(0, apart);
         world.run_for(pause)?;
     }
-    // Only a daemon is killed, not the leader's Postgres. With too few standbys to confirm a new epoch, no lost member would be replaced.
+    // While standbys are lost, the simulation may kill a daemon but never the leader's Postgres. Too few standbys would be left to confirm
+    // a new epoch, so no lost member would be replaced.
     if world.rng.below(4) == 1 {
         let node = world.controller().unwrap_or(leader);
         let back = world.rng.ms(500, 3000);

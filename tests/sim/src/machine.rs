@@ -43,7 +43,7 @@ pub struct Machine {
     pub run: Option<Run>,
     /// The newest epoch whose promise this node has ever answered. The invariants use it, even if the node has lost its own state.
     pub answered: Epoch,
-    /// The current shutdown removes the history file of a timeline from which the standby never received WAL.
+    /// Whether the running shutdown of this standby will remove the history file of a timeline from which it never received WAL.
     pub forgets: bool,
 }
 
@@ -90,9 +90,9 @@ pub struct Work {
     pub step: usize,
     pub attempt: u32,
     pub began: Tick,
-    /// The run of Postgres that is being copied from, so that a restart of the source is noticed.
+    /// The id of the Postgres run from which this action copies data, so that the copy notices if its source restarts.
     pub source: Option<u64>,
-    /// Postgres is running briefly as a primary without clients, in order to lower `max_connections`.
+    /// Whether this action is running Postgres briefly as a primary without clients, in order to lower `max_connections`.
     pub lowers_max_connections: bool,
 }
 
@@ -131,7 +131,7 @@ pub struct Notes {
 #[derive(Clone, Copy)]
 pub struct NotedFetch {
     pub epoch: Epoch,
-    /// The end of the member's own WAL before the fetch, from the promise's answer that it has discarded.
+    /// The end of the member's WAL before it fetched more from another candidate, as it had reported with its promise.
     pub own: Position,
     pub done: bool,
 }
@@ -187,7 +187,7 @@ impl Data {
 pub enum SyncNames {
     /// `ANY 1 ("pgstead_none")`: nothing is ever acknowledged.
     Nobody,
-    /// The setting is empty, so commits wait for no standby.
+    /// `synchronous_standby_names` is empty, so commits wait for no standby.
     Alone,
     Set(SyncSet),
 }
@@ -212,7 +212,8 @@ pub struct Run {
     pub lease: Option<Tick>,
     /// The upstream that Postgres has loaded from its configuration.
     pub upstream: Option<Upstream>,
-    /// The configuration that the node has written. It differs from `seen`, which the node has verified, if a step was interrupted.
+    /// The replication settings that the node has written for this standby. After an interrupted step they differ from `seen`, the settings
+    /// that it has verified to be in effect.
     pub wanted: StandbyConfig,
     pub seen: StandbyConfig,
     /// The standbys that this relay admits were changed, and the node has not verified the change yet.
@@ -224,7 +225,7 @@ pub struct Run {
     /// The value of `max_connections`, which is fixed while Postgres runs.
     pub max_connections: u64,
     pub recovered: bool,
-    /// The target timeline of recovery. It is set at the start, and again by each new upstream.
+    /// The timeline that the standby's recovery is heading for. It is set when Postgres starts, and again by each new upstream.
     pub recovery_target: u32,
     /// The epoch in which this standby relays WAL to the `admitted` standbys.
     pub relaying: Option<Epoch>,
@@ -232,7 +233,7 @@ pub struct Run {
     pub serving: Option<Epoch>,
     pub target_timeline: Option<u32>,
     pub sync: SyncNames,
-    /// The older values of `synchronous_standby_names` that some processes still use while changes are being loaded.
+    /// Earlier values of `synchronous_standby_names` that some Postgres processes still use, because they have not reloaded it yet.
     pub sync_before: Vec<SyncNames>,
     /// `ALTER SYSTEM` has emptied `synchronous_standby_names`, whatever the daemon has loaded.
     pub overridden: bool,

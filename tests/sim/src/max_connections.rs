@@ -167,7 +167,8 @@ fn course(world: &mut World, mut rng: Rng) -> Result<(), String> {
         world.run_for(rng.ms(500, 12_000))?;
     }
     heal(world)?;
-    // The operator restarts the cluster if the last restart was abandoned, or none was requested.
+    // While changed settings are still pending, the simulated operator requests a rolling restart: the last one was abandoned, or none was
+    // requested.
     for _ in 0..RESTARTS_MAX {
         if world.cluster().is_none_or(|cluster| cluster.unproven.is_none()) {
             break;

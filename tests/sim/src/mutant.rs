@@ -8,7 +8,8 @@ pub struct Mutant {
     pub name: String,
     pub title: String,
     pub rule: String,
-    /// The option of `sim` that selects the runs which exercise the rule, if the default runs do not.
+    /// The option of `sim`, such as `--overrides`, whose simulations need the safety rule that this mutant removes. `None` if the default
+    /// simulations do.
     pub courses: Option<String>,
     pub edits: Vec<Edit>,
 }
@@ -55,7 +56,7 @@ impl Mutant {
             }
         }
         for text in mutant.edits.iter_mut().flat_map(|edit| [&mut edit.before, &mut edit.after]) {
-            // The final newline is dropped, so that an edit can replace part of a line.
+            // A mutant's search and replacement texts lose their final newline, so that they can match part of a source line.
             text.truncate(text.trim_end_matches('\n').len());
         }
         let empty = mutant.title.is_empty() || mutant.rule.is_empty() || mutant.edits.is_empty();

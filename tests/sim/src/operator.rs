@@ -161,7 +161,7 @@ pub fn course(world: &mut World) -> Result<(), String> {
     let leader = world.leader().unwrap_or(0);
     let survivor = (leader + 1 + world.rng.below(2) as usize) % 3;
     let other = 3 - leader - survivor;
-    // The survivor often lags, so that the forced failover loses commits.
+    // The standby that will survive the disaster is often cut off first, so that the forced failover to it loses commits.
     if world.rng.chance(60) {
         world.inflict(Fault::CutPostgres(leader, survivor));
         let pause = world.rng.ms(200, 3000);
@@ -222,7 +222,7 @@ pub fn course(world: &mut World) -> Result<(), String> {
             if world.cluster().is_none_or(|cluster| cluster.recovering().is_none()) {
                 break;
             }
-            // The failover is refused if another member has returned with more WAL. The operator then names that member.
+            // The forced failover is refused if another member has returned with more WAL. The simulated operator then names that member.
             if [survivor, leader, other].into_iter().any(|member| world.force(member).is_ok()) {
                 break;
             }

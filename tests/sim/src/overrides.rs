@@ -74,7 +74,7 @@ fn course(world: &mut World, mut rng: Rng) -> Result<(), String> {
             lose_the_only_copy(world, &mut rng, leader);
         }
         if rng.chance(40) {
-            // No data is destroyed: the leader's disk may be the only one with some rows.
+            // These faults destroy no data: after `ALTER SYSTEM` emptied the sync set, only the leader's disk may have some rows.
             world.draw_faults(false);
         }
         world.run_for(rng.ms(500, 20_000))?;

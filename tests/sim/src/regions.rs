@@ -82,10 +82,10 @@ fn stir(world: &mut World, survive: Survive) -> Result<(), String> {
         0 => return Ok(()),
         1 => {
             let members = 3 + world.rng.below(4) as usize;
-            // The record refuses some requests, which then change nothing.
+            // The record may refuse the new number of members. The simulation then goes on with the cluster unchanged.
             let _ = world.ask_members(members, Some(1));
         }
-        // The member moves within its region, as placement would choose.
+        // Member 2 moves only if the first free node is in its own region, where the real placement would put it.
         2 if world.member_machines() == [0, 1, 2, 3] => _ = world.move_member(1),
         _ => {
             let settled = unsettled(world).is_none();
@@ -94,7 +94,8 @@ fn stir(world: &mut World, survive: Survive) -> Result<(), String> {
     }
     if world.cluster().is_some_and(|cluster| cluster.members_surplus() == 0) && world.rng.chance(50) {
         world.run_for(Duration::from_secs(1))?;
-        // `survive` is turned off only if no member is surplus. Under `host`, the last member of a region could leave.
+        // The simulation lowers `survive` to `host` only if no member is surplus. Otherwise the controller could remove the last member of
+        // a region.
         if world.cluster().is_some_and(|cluster| cluster.members_surplus() == 0) {
             world.count("changes of what is survived");
             world.ask_to_survive(Survive::Host);

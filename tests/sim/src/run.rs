@@ -135,7 +135,8 @@ pub(crate) fn heal(world: &mut World) -> Result<(), String> {
         client.to_write = 0;
     }
     world.run_for(Duration::from_secs(3))?;
-    // A request from a time without a Raft quorum may have been recorded only now, so the cluster must settle again.
+    // An operator's request that was made without a Raft quorum may have been recorded only now, so the simulation waits again until the
+    // cluster matches its spec.
     settle(world, HEAL)?;
     // In an asynchronous cluster, a streaming standby may need a little longer to receive the last rows.
     let end = world.now + Duration::from_secs(3);
@@ -179,7 +180,7 @@ fn course(world: &mut World) -> Result<(), String> {
         let settled = unsettled(world).is_none();
         world.draw_faults(settled);
         world.run_for(Duration::from_secs(4))?;
-        // Half of the rounds begin before the cluster has recovered from the previous one.
+        // Half of the rounds of faults begin before the cluster has recovered from the previous round.
         let pause = if world.rng.chance(50) { world.rng.ms(0, 1000) } else { world.rng.ms(2000, 12_000) };
         world.run_for(pause)?;
     }
@@ -202,7 +203,7 @@ fn moving_course(world: &mut World) -> Result<(), String> {
     for _ in 0..rounds {
         // The cluster keeps at least two members while faults destroy data, because a single copy would be lost.
         let members = 2 + world.rng.below(world.machines.len() as u64 - 1) as usize;
-        // A request that is refused for lack of a controller or a leader is not repeated.
+        // The simulated operator does not repeat a change of the number of members that is refused for lack of a controller or a leader.
         let _ = world.ask_members(members, None);
         if world.later.chance(40) {
             let machines = world.member_machines();

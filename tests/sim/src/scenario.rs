@@ -398,7 +398,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.inflict(Fault::Restart);
             Ok(())
         }
-        // Opens an epoch although the leader is healthy.
+        // The script command `begin epoch` starts an election although the leader is healthy.
         ["begin", "epoch"] => {
             let epoch = world.cluster().map(|cluster| cluster.epoch.next()).ok_or("there is no cluster")?;
             let change = ClusterChange::BeginEpoch { epoch, reason: EpochReason::SyncSetChange, preferred: None };

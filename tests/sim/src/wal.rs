@@ -19,7 +19,7 @@ pub enum WalContent {
     Row(u64),
     /// A large amount of WAL from a transaction that never commits.
     Bulk,
-    /// The primary's `max_connections` from this record on.
+    /// A WAL record in which the primary announces its new value of `max_connections` to the standbys.
     MaxConnections(u64),
     EndOfRecovery,
     Checkpoint,

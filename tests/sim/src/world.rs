@@ -148,7 +148,7 @@ pub struct World {
     pub later: Rng,
     pub raft: Raft,
     pub machines: Vec<Machine>,
-    /// Only machines with an index below this can have a member.
+    /// The number of simulated machines, counted from the first, that can have a member of the cluster.
     pub members: usize,
     pub clients: Vec<Client>,
     pub policy: Policy,

@@ -62,8 +62,8 @@ fn clusters_replace_members_that_are_lost_for_good() {
 
 #[test]
 fn no_pending_operation_keeps_lost_members_from_being_replaced() {
-    // These seeds try every operation while both standbys are lost. They try a third of the operations while a new member is lost too, and
-    // a third while only one standby is lost.
+    // Each seed starts one operation while hosts are lost. Every operation is tried with both standbys lost, a third of them with a new
+    // member lost too, and a third with only one standby lost.
     hold("--pending", run_pending_seed, (0..15).chain((17..45).step_by(3)));
 }
 
@@ -94,7 +94,8 @@ fn clusters_whose_members_change_hold() {
     hold("--moving", run_moving_seed, (1..=40).chain(kept));
 }
 
-/// Reproduces the effect of the mutant `override_only_undone`, without a second build.
+/// Checks that an invariant fails if an emptied sync set is recorded as harmless. The mutant `override_only_undone` has the same effect,
+/// but needs a second build.
 #[test]
 fn an_override_that_is_recorded_as_harmless_breaks_the_invariant() {
     use pgstead_sim::faults::Fault;

@@ -333,7 +333,8 @@ fn no_sync_set_is_loaded_from_an_older_revision_than_the_last() {
     let next = decide(&record(), A, &loaded(2, revision + 1));
     assert_eq!((next.action, next.findings[0].code.as_str()), (None, "stale_order"));
     assert_eq!(step(&record(), &loaded(2, revision)), Some(Step::UpdateSyncSet));
-    // A recovered record may repeat revision numbers, but it has a later epoch. Revisions of an older epoch therefore block nothing.
+    // A record that was recovered after a loss of quorum may repeat revision numbers, but has a later epoch. So the agent updates the sync
+    // set even if Postgres loaded it under a higher revision of an older epoch.
     assert_eq!(step(&record(), &loaded(1, revision + 9)), Some(Step::UpdateSyncSet));
 }
 
@@ -442,7 +443,7 @@ fn a_leader_that_commits_alone_admits_no_standby_without_a_lease() {
     };
     assert_eq!(step(&record, &seen(None, &[])), None);
     assert_eq!(step(&record, &seen(Some(9000), &[])), Some(Step::UpdateSyncSet));
-    // A leader needs no lease to shorten the list of standbys that may stream from it.
+    // Revoking a standby's permission to stream needs no lease, unlike admitting a new standby.
     record.members.remove(&C);
     assert_eq!(step(&record, &seen(None, &[B, C])), Some(Step::UpdateSyncSet));
 }

@@ -34,7 +34,8 @@ pub(crate) fn rank(
     let without = |passed_over: &dyn Fn(&Incarnation) -> bool| -> BTreeSet<Incarnation> {
         all.iter().copied().filter(|incarnation| !passed_over(incarnation)).collect()
     };
-    // Leaving members are not passed over after an asynchronous leader: they may have commits that no other member has.
+    // An election normally avoids members that are leaving the cluster, but not if the old leader was asynchronous: they may then have
+    // commits that no other member has.
     let leaves = |incarnation: &Incarnation| cluster.is_leaving(incarnation.member);
     let passes_leaving = |incarnation: &Incarnation| leaves(incarnation) && !acknowledged_alone;
     let fields = [
@@ -47,7 +48,8 @@ pub(crate) fn rank(
     let may_lead = |incarnation: &&Incarnation| {
         promises.get(incarnation).is_some_and(|answer| !cluster.precedes_fork(**incarnation, answer.position))
     };
-    // A recovered record may lack the last configuration and cannot tell which promises are enough, so no candidate is passed over.
+    // A record that was recovered after a loss of quorum may lack the last sync set, and cannot tell which promises are enough. The
+    // election then considers every candidate, even an unhealthy or leaving one.
     let others = fields.iter().filter(|_| cluster.recovering().is_none());
     let field = { others }.find(|field| {
         field.iter().any(|incarnation| may_lead(&incarnation))
@@ -65,7 +67,8 @@ pub(crate) fn rank(
             (shared, answer.position, !is_unfit(incarnation), !leaves(incarnation), Some(*incarnation) != suspect)
         })
         .ok_or(None)?;
-    // A healthy member with the same position replaces an unfit winner, even if the unfit member's promise is needed.
+    // If the best candidate is unfit to lead, a healthy one with the same WAL position is elected instead. This holds even if the election
+    // needs the unfit candidate's promise.
     let equal = |answer: &&PromiseAnswer| answer.position == best.position && !is_unfit(&answer.incarnation);
     let fit = promises.values().find(equal).filter(|_| is_unfit(&best.incarnation)).unwrap_or(best);
     // A preferred member, such as a switchover's target, is elected only if it has as much WAL as the best candidate.

@@ -24,7 +24,7 @@ pub enum Evacuation {
 pub fn evacuation_reason(node: &NodeRecord, observed: &Observed, policy: &Policy) -> Option<Evacuation> {
     match node.service {
         NodeService::Draining => Some(Evacuation::Drained),
-        // A cordoned node is not treated as lost: the operator knows about it and expects it back.
+        // The members of a cordoned node are not replaced when it goes silent: the operator knows about the node and expects it back.
         NodeService::Cordoned => None,
         NodeService::Open => silence(node.id, observed, policy).map(|silent| Evacuation::Lost { silent }),
     }
@@ -102,7 +102,8 @@ fn standby_silence(
 pub fn is_being_copied(cluster: &ClusterRecord, member: &MemberRecord) -> bool {
     let counts = |incarnation| cluster.config().is_some_and(|config| config.sync_set.members.contains(&incarnation));
     let new = cluster.moves().find(|moving| moving.member == member.id).and_then(|it| cluster.members.get(&it.to));
-    // A successor in the leader's zone never joins the sync set. Its copy is done when the old member is marked as leaving.
+    // In a move, a new member in the leader's zone never joins the sync set. So its copy also counts as complete once the old member is
+    // marked as leaving.
     new.is_some_and(|new| !counts(new.current())) && !cluster.is_leaving(member.id)
 }
 
@@ -166,7 +167,7 @@ mod tests {
         assert!(may(&lost, "c", why) && may(&lost, "c", Evacuation::Drained));
         assert!(!may(&lost, "b", why), "it is being replaced");
         assert!(!may(&two_lost(), "c", why), "it may come back");
-        // Reachable members move one at a time.
+        // Once `c` is reachable again, its move must wait for the running one: a cluster moves reachable members one at a time.
         let here = lost.returned("c").later(Duration::ZERO);
         assert!(!may(&here, "c", Evacuation::Drained));
         let free = here.recorded(|record| {

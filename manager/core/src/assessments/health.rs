@@ -39,7 +39,7 @@ pub(crate) fn is_corrupted(cluster: &ClusterRecord, observed: &Observed, member:
 
 /// The reported fault that only a rebuild of the member can repair, if there is one.
 pub(crate) fn wants_other_data(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Option<String> {
-    // A stream that a relay refuses is no reason for a rebuild: the leader may still have the WAL.
+    // A standby is not rebuilt because its relay refuses to send the WAL that it needs: the leader may still have that WAL.
     let report = observed.last(cluster, member).and_then(|report| report.as_standby());
     let by_relay = cluster.relay_of(member).is_some()
         || report.and_then(|standby| standby.upstream).is_some_and(|upstream| upstream.relay.is_some());

@@ -29,7 +29,7 @@ pub(crate) fn trusted_from(
     member: MemberId,
 ) -> Option<Tick> {
     let healthy = memory.healthy.get(&member).filter(|healthy| healthy.epoch == cluster.epoch)?;
-    // The controller's note that the member is healthy may be out of date, so the member's latest report is checked again.
+    // The remembered start of the member's healthy period counts only if the member's latest report still shows it healthy.
     health::is_healthy(cluster, observed, policy, member)
         .then_some(healthy.since.max(observed.since) + policy.shrink_after)
 }

@@ -152,7 +152,7 @@ fn check_isolation<'a>(
     }
     let Some(set) = leader_isolation::loaded_sync_set(cluster, primary) else { return LeaderSeen::Runs(primary) };
     let disconnected = leader_isolation::disconnected_standbys(cluster, observed, policy, leader, set).count();
-    // Commits can still be acknowledged unless `n - k + 1` standbys are disconnected.
+    // With `n` standbys in the sync set, commits stop only when `n - k + 1` are disconnected. With fewer, the leader is not replaced.
     if set.needed == 0 || disconnected < set.promises_needed() {
         memory.cut = None;
         return LeaderSeen::Runs(primary);

@@ -26,7 +26,7 @@ pub(crate) struct Leases {
     pub until: Option<Tick>,
 }
 
-/// Whether the cluster is asynchronous, or its spec asks for that. The sync set is then not changed in place.
+/// Whether the cluster's current epoch or its spec is asynchronous. The sync set then gets no new changes within the epoch.
 pub(crate) fn is_asynchronous(cluster: &ClusterRecord) -> bool {
     cluster.spec.is_asynchronous() || cluster.config().is_some_and(|config| config.asynchronous)
 }
@@ -92,8 +92,8 @@ pub(crate) fn asynchronous_config(cluster: &ClusterRecord) -> Option<&EpochConfi
 pub(crate) fn shared_position(cluster: &ClusterRecord, position: Position) -> Position {
     let Some(config) = asynchronous_config(cluster) else { return position };
     let leader_wal = Position { timeline: config.timeline, lsn: Lsn(u64::MAX) };
-    // The asynchronous leader's timeline may fork slightly before the position at which it was elected, because its WAL may have ended
-    // inside a record. WAL up to that position still counts as matching.
+    // A promotion may fork the timeline slightly before the position at which the asynchronous leader was elected, if its WAL ended inside
+    // a record. A member's WAL up to that position still counts as a prefix of the leader's.
     let at_its_start = position.timeline == config.start.timeline && position.lsn <= config.start.lsn;
     if at_its_start || cluster.is_prefix(position, leader_wal) {
         return position;

@@ -66,7 +66,8 @@ fn has_no_current_data(cluster: &ClusterRecord, observed: &Observed, policy: &Po
     })
 }
 
-/// Records a member's incarnation that only lost entries had assigned, so that the member can promise under its real identity.
+/// Records a member's incarnation that the record forgot when it was recovered after a loss of quorum. The member can then promise under
+/// its real incarnation.
 pub(crate) fn adoption(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<ClusterChange> {
     let recovered = cluster.recovering()?;
     let left = cluster.members.values().filter(|member| !recovered.lost.contains(&member.node));
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn every_remaining_member_has_to_promise() {
-        // Without the recovery, the promise of leader a alone would be enough.
+        // After a recovery of the record, every remaining member must promise. Normally old leader `a` alone would be enough to elect.
         let mut world = recovered(three(), &[]);
         assert_eq!(chosen(&mut world), Some(incarnation("a", 1)));
         let mut world = recovered(three(), &[]).gone("c");
@@ -156,7 +157,8 @@ mod tests {
 
     #[test]
     fn with_a_member_lost_only_a_forced_failover_elects() {
-        // Lost entries may have made b a leader that committed without a standby.
+        // Changes that the recovered record has lost may have made `b` a leader that committed without a standby. So only a forced failover
+        // can elect without `b`.
         for lost in [&["b"][..], &["a", "b"], &["b", "c"]] {
             let left = ["a", "b", "c"].into_iter().find(|name| !lost.contains(name)).unwrap();
             let mut world = recovered(three(), lost);
@@ -181,7 +183,8 @@ mod tests {
     fn the_longest_wal_leads_although_the_known_set_would_pass_it_over() {
         let world = recovered(three(), &[]);
         let epoch = world.record.epoch.0;
-        // The old leader has more WAL. In a configuration that the record has lost, that WAL may have been acknowledged.
+        // Old leader `a` has the most WAL and is elected: it may have acknowledged that WAL under a sync set that the recovered record has
+        // lost.
         let mut world = world.promised("a", epoch, at(2, END + 50));
         assert_eq!(chosen(&mut world), Some(incarnation("a", 1)));
     }

@@ -240,7 +240,8 @@ pub(crate) fn waits_for_copies(
     member: MemberId,
 ) -> bool {
     let of = |member: MemberId| observed.fresh(cluster, member, policy).and_then(|report| report.slots.as_ref());
-    // A slot that was created just before the restart is missing from lists that were read under an older revision.
+    // A rolling restart waits for lists of slots that were read under the current revision. An older list may lack a logical slot that was
+    // created just before the restart.
     let is_old = |seen: &SlotsSeen| seen.logical == Some(true) && (1..cluster.revision).contains(&seen.revision);
     if of(leader).is_some_and(is_old) || of(member).is_some_and(is_old) {
         return true;

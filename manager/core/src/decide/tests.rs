@@ -105,7 +105,8 @@ fn a_receiver_that_is_still_connecting_counts_as_disconnected() {
 
 #[test]
 fn disconnected_standbys_are_counted_in_the_set_that_postgres_has_loaded() {
-    // Standby d is in the recorded set but not loaded. Both loaded standbys are disconnected, so no commit is acknowledged.
+    // Standby `d` is in the recorded sync set, but not in the one that Postgres has loaded. Both standbys of the loaded set are
+    // disconnected, so the leader counts as isolated.
     let world = three().standby("d", lag(0)).disconnected("b").disconnected("c");
     let mut world = world.with_primary(|primary| primary.sync_set = Some(set(&["b", "c"], 1)));
     assert_eq!(world.findings()[0], "cut_from_standbys");
@@ -240,7 +241,7 @@ fn b_cut_off() -> World {
 #[test]
 fn a_leader_that_its_standbys_cannot_reach_is_replaced_before_it_is_confirmed_too() {
     let seconds = Duration::from_secs;
-    // With a back, the other members are enough to elect a leader without b.
+    // Once old leader `a` has returned, an election can succeed without the isolated leader `b`, so `b` is replaced.
     let back = || b_cut_off().returned("a").promised("a", 2, at(2, END));
     let mut world = back();
     assert_eq!((begins(&world.decide()), world.findings()), (None, vec!["awaiting_confirmation".to_string()]));

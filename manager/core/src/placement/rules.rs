@@ -184,7 +184,7 @@ impl<'a> Rules<'a> {
     }
 }
 
-/// The major versions of Postgres on the nodes that no other rule excludes.
+/// The major versions of Postgres that are installed on the nodes which pass all other placement rules.
 pub(super) fn majors(record: &Record, facts: &Facts, spec: &ClusterSpec) -> BTreeSet<u16> {
     let rules = Rules::new(facts, spec, PlacementRequest::New, None);
     let here = record.nodes.values().filter(|node| rules.against(node).is_none());

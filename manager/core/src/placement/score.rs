@@ -53,7 +53,7 @@ fn health(seen: &NodeFacts) -> u64 {
 /// How busy a node is, in thousandths. The scarcer of disk space and member capacity weighs three quarters and the other one quarter,
 /// so that equally full nodes take turns.
 fn share(free: Option<u64>, load: Load) -> u64 {
-    // A leader counts as two members.
+    // In a node's load for placement, a leader weighs as much as two standbys.
     let busy = u64::try_from(load.members.saturating_add(load.leaders)).unwrap_or(u64::MAX / FULL).min(u64::MAX / FULL);
     let members = busy * FULL / (busy + HALF_BUSY);
     let Some(disk) = free.map(|free| FULL - free) else { return members };

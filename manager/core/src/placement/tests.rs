@@ -545,7 +545,8 @@ proptest! {
         if let Ok((on, major)) = before.clone().nodes() {
             let (better, newer) = after.clone().nodes().unwrap();
             if newer > major {
-                // The added node makes a newer version of Postgres possible, so the two placements are not comparable.
+                // With the extra node, placement chose a newer version of Postgres. That changes which nodes qualify, so the test cannot
+                // compare the placements with and without the node.
                 return Ok(());
             }
             prop_assert!(zones(&many, &better) >= zones(&few, &on));

@@ -244,7 +244,8 @@ impl<'a> View<'a> {
                 (None, Some(_)) => receives_direct,
                 (None, None) => direct,
             };
-            // A missing stream is timed only for relays, and for cascaded standbys whose nodes are reachable.
+            // A cascade is ended if a member does not stream for too long. That timer runs only for relays, and for cascaded standbys whose
+            // nodes are reachable.
             let matters = relays || (relay.is_some() && fresh.is_some());
             let since = memory.cascade.broken_since(id, matters && !has_stream, now);
             let is_broken = since.is_some_and(|since| now >= since + policy.cascade_patience);

@@ -43,7 +43,8 @@ pub(crate) fn after_loss(
             policy.lost_window.as_secs()
         );
         findings.push(Finding::error("leaders_lost_repeatedly", text).on_cluster(cluster.id));
-        // Only a leader that still runs is replaced later. For a leader that is down, the delay would be downtime.
+        // After several lost leaders, the next failover is delayed, but only if the leader still runs. If it is down, the delay would be
+        // downtime.
         if let (true, Some((_, last))) = (still_runs(reason), earlier.last())
             && now < *last + policy.brake
         {

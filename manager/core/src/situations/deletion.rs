@@ -30,7 +30,7 @@ pub(crate) fn departed(cluster: &ClusterRecord, observed: &Observed, policy: &Po
     for departed in cluster.departed.values() {
         let member = departed.member.id;
         let left = observed.fresh(cluster, member, policy).filter(|report| leaves_volume(departed, report));
-        // A node that still sees an older record may start the member's Postgres again.
+        // A departed member counts as stopped only if its node has seen it leave. A node with an older record may start Postgres again.
         let rests = |report: &MemberReport| is_down(report) && report.revision >= departed.revision;
         if left.is_some_and(|report| rests(report) && !cluster.holds_abandoned_data(report))
             && !cluster.lifecycle.is_deleting()
@@ -67,7 +67,8 @@ pub(crate) fn awaited_until(
 
 /// Whether a member that left while unreachable is back with data. Only the operator may remove that volume.
 pub(crate) fn leaves_volume(departed: &Departed, report: &MemberReport) -> bool {
-    // Unreadable data does not count: the operator may be deleting data that was given up, file by file.
+    // The controller does not orphan a returned member's volume if its data is unreadable: the operator may be in the middle of deleting
+    // data that a forced failover gave up.
     let has_data = matches!(report.data, DataSeen::Present(_) | DataSeen::Partial);
     departed.lost && report.volume_present && has_data
 }
@@ -86,7 +87,8 @@ fn removal(
     since: u64,
 ) -> Result<ClusterChange, Finding> {
     let finding = match observed.fresh(cluster, member.id, policy) {
-        // Postgres must be down too. Running processes could write the directory again, and a restarted daemon would not know of them.
+        // A volume counts as removed only if Postgres is down too. Running processes could write the data directory again, and a restarted
+        // daemon would not know of them.
         Some(report) if !report.volume_present && is_down(report) && report.revision >= since => {
             return Ok(ClusterChange::NoteRemoved { member: member.id });
         }

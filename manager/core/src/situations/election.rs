@@ -57,8 +57,8 @@ pub(crate) fn plan(
     }
     let mut passed_over = missing_software::not_elected(cluster, observed);
     if let (EpochReason::CutFromStandbys, Some(last)) = (reason, cluster.configs.last()) {
-        // The old leader's neighbours have the most WAL, but the extra WAL is unacknowledged. They are probably behind the same network
-        // cut.
+        // When an isolated leader is replaced, the election avoids the standbys in its zone or region, which are probably behind the same
+        // network cut. They have the most WAL, but the extra WAL is unacknowledged.
         passed_over.extend(observed.neighbours(cluster, last.leader.member));
     }
     let chosen = match rank(cluster, &promises, preferred, &passed_over, &leases.over) {
@@ -148,11 +148,11 @@ fn arriving(cluster: &ClusterRecord) -> Finding {
     Finding::info("promises_arriving", text).on_cluster(cluster.id)
 }
 
-/// The state of an election that has enough promises and could choose now.
+/// An election that has enough promises to choose a leader now, but may wait for more.
 struct Awaited {
     reason: EpochReason,
     preferred: Option<MemberId>,
-    /// The member that would be chosen now.
+    /// The member that would be elected if the election waited for no further promises.
     chosen: Incarnation,
 }
 
@@ -186,7 +186,8 @@ fn worth_waiting(
         && !reason.is_planned()
         && preferred != suspect
         && lease::asynchronous_config(cluster).is_none();
-    // The election also waits for a wanted candidate whose node has only just become unreachable.
+    // The election also waits briefly for a member whose node has only just become unreachable, if it is the preferred leader or an
+    // alternative to electing the lost leader again.
     let named =
         |incarnation: &Incarnation| is_preferred(incarnation) || (same_again && Some(incarnation.member) != suspect);
     let doubtful = cluster.members.values().filter_map(|member| match observed.presence(member.node, policy) {

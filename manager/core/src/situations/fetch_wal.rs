@@ -129,7 +129,7 @@ fn best_healthy(
     lacking.max_by_key(|answer| answer.position).copied()
 }
 
-/// The unhealthy candidate that has more of an asynchronous leader's WAL than `chosen`.
+/// Finds an unhealthy candidate that has more of the old asynchronous leader's WAL than `chosen`, so that this WAL can be fetched.
 /// A synchronous cluster needs no such fetch: any members that are enough to elect have all acknowledged commits.
 fn unhealthy_with_more_wal(
     cluster: &ClusterRecord,

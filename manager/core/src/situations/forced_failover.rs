@@ -49,7 +49,8 @@ fn wal_end(report: &MemberReport) -> Option<Position> {
 }
 
 pub fn check_forced(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, to: MemberId) -> ForcedCheck {
-    // Members that refuse elections count as available. They will promise soon, so their commits need not be given up.
+    // Members that refuse elections for now count as reachable. They will promise soon, so a forced failover need not give up their
+    // commits.
     let here = reachable_with_data(cluster, observed, policy);
     let members: Vec<CandidateSeen> = cluster
         .members
@@ -60,7 +61,7 @@ pub fn check_forced(cluster: &ClusterRecord, observed: &Observed, policy: &Polic
             reaches: observed.last(cluster, member.id).and_then(wal_end),
         })
         .collect();
-    // The WAL reached at least the position at which the last leader was chosen, even if no member has reported since.
+    // The cluster's WAL is known to reach the position at which the last leader was elected, even if no member has reported since.
     let recorded = cluster.configs.last().map(|config| config.start).filter(|start| start.timeline > Timeline(0));
     let known_end = members.iter().filter_map(|seen| seen.reaches).max().max(recorded);
     let best = members.iter().find(|seen| seen.member == to).and_then(|seen| seen.reaches);
@@ -238,7 +239,7 @@ fn choice(cluster: &ClusterRecord, observed: &Observed, promises: &Promises, cho
         start: chosen.position,
         sync_set: if needed == 0 { SyncSet::default() } else { SyncSet { members, needed } },
         rebuild,
-        // The possible loss is already recorded with the forced epoch.
+        // The forced failover's possible loss of commits was recorded when its epoch was opened, and is not recorded again.
         possible_loss: None,
     }
 }

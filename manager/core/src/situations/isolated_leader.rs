@@ -31,7 +31,7 @@ pub(crate) fn unconfirmed(
     let since = *memory.cut.get_or_insert(observed.now);
     let until = since + policy.cut_patience;
     if observed.now < until {
-        // Every standby needs some time to connect to a new leader.
+        // A new leader is not replaced as isolated right away, because every standby needs some time to connect to it.
         return Some(Plan::default().until(until));
     }
     let (reason, finding) = (EpochReason::CutFromStandbys, finding(cluster, leader));

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 /// The progress of a cluster's moves.
 #[derive(Default)]
 pub(crate) struct Moves {
-    /// The old members that may leave, because their successors have caught up and count.
+    /// The members being moved that may leave now, because their replacements have caught up and, where required, joined the sync set.
     pub ready: Vec<MemberId>,
     /// The old and new members of moves that are still waiting. None of them is surplus yet.
     pub waiting: BTreeSet<MemberId>,
@@ -47,7 +47,8 @@ pub(crate) fn progress(
         let cancel = |why: String| Plan::change(ClusterChange::CancelMove { operation: moving.operation, why });
         let gives_up = memory.missed.get(&moving.to).map(|since| (*since).max(observed.since) + policy.shrink_after);
         if from.standing == Standing::Leaving || to.standing == Standing::Leaving {
-            // The old member waits for the new one. If both are lost, the move must end, so that another can begin.
+            // In a move, the old member leaves only when the new one is healthy. If both are lost, the move is cancelled so that another
+            // can begin.
             let gives_up = gives_up.filter(|_| leader != from.id && !streams(primary, from));
             if gives_up.is_some_and(|at| observed.now >= at) {
                 return Moves { plan: cancel(format!("{} is lost or unhealthy", to.name)), ..moves };
@@ -56,7 +57,8 @@ pub(crate) fn progress(
             continue;
         }
         if leader == moving.member {
-            // A leader cannot move without a switchover. The move is cancelled, because waiting would block all other changes of members.
+            // The member being moved has become the leader, which cannot move without a switchover. The move is cancelled, because waiting
+            // would block all other changes of members.
             return Moves { plan: cancel(format!("{} has come to lead", from.name)), ..moves };
         }
         let counts = match lease::is_asynchronous(cluster) {

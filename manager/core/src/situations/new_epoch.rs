@@ -49,7 +49,8 @@ pub(crate) fn switch_sync_mode(
 ) -> Option<Plan> {
     let config = cluster.config()?;
     if config.asynchronous == cluster.spec.is_asynchronous()
-        // A cluster of one is neither synchronous nor asynchronous. Its configuration changes when the last other member is removed.
+        // A cluster of one member needs no new epoch to switch between synchronous and asynchronous commits, because it has neither. Its
+        // configuration changes when the last other member is removed.
         || cluster.members.len() < 2
         || cluster.spec.members < 2
     {
@@ -81,6 +82,6 @@ pub(crate) fn leave_set(
 ) -> Plan {
     let text = format!("{} counts in the sync set and must be made anew ({why}): it leaves the set first", member.name);
     let finding = Finding::warning("leaving_sync_set", text).on_cluster(cluster.id).on_member(member.id);
-    // A switchover that waits for this member would never finish. The new epoch ends it.
+    // The new epoch also ends any switchover that waits for the broken member, and would otherwise never finish.
     begin(cluster, observed, policy, EpochReason::SyncSetChange, Some(leader)).with(finding)
 }

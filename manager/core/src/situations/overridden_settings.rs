@@ -36,7 +36,8 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     if has_older_node(observed) {
         return None;
     }
-    // A new controller does not know the build of a node before its first report.
+    // A node with an older version of pgstead could not apply this change of the record. A new controller therefore waits briefly for each
+    // node's first report, which shows the version.
     for node in observed.places.keys().filter(|node| !observed.nodes.contains_key(node)) {
         if let Presence::Doubtful { until } = observed.presence(*node, policy) {
             return Some(Plan::default().until(until));

@@ -43,7 +43,7 @@ pub(crate) fn await_promotion(
             Some(identity) => Plan::change(ClusterChange::NotePromotion {
                 epoch: cluster.epoch,
                 timeline: primary.timeline,
-                // The first epoch forks from the timeline that `initdb` created, or from the timeline of the fork's source.
+                // The parent of a cluster's first promoted timeline is the one that `initdb` created or, in a fork, the source cluster's.
                 parent: match cluster.begins() {
                     true => primary.parent.unwrap_or(pgstead_types::Timeline(1)),
                     false => config.start.timeline.max(pgstead_types::Timeline(1)),
@@ -141,7 +141,8 @@ pub(crate) fn await_confirmation(
         }
     };
     let (Some(config), Some(promotion)) = (cluster.config(), cluster.promotion()) else { return Plan::default() };
-    // If the spec has become asynchronous, a new epoch is confirmed at once instead of waiting for standbys.
+    // If the spec has become asynchronous, the controller stops waiting for standbys to confirm this epoch. It opens an asynchronous epoch,
+    // which needs no standby for its confirmation.
     if cluster.spec.is_asynchronous()
         && let Some(plan) = new_epoch::switch_sync_mode(cluster, observed, policy, primary, leader)
         && plan.change.is_some()

@@ -15,7 +15,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
         cluster.epoch
     );
     let finding = Finding::warning("record_behind", text).on_cluster(cluster.id);
-    // A forced election is not replaced by an ordinary one.
+    // While the election of a forced failover is open, the controller does not replace it with an ordinary election.
     if let Leadership::Electing { reason: EpochReason::Forced, .. } = cluster.leadership {
         return None;
     }
@@ -27,7 +27,8 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
 }
 
 fn newest_promise(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Epoch> {
-    // If a node has applied a newer revision, the record is not behind: this new controller has yet to apply the rest of the Raft log.
+    // A promise for an unknown epoch does not prove that the record has lost changes if some node has applied a newer revision. This
+    // controller is then new, and has yet to apply the rest of the Raft log.
     if observed.nodes.values().any(|seen| seen.report.revision > observed.revision) {
         return None;
     }

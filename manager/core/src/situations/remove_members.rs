@@ -87,7 +87,7 @@ pub(crate) fn plan(
         let text = "there are too many members; none leaves before the leader has been seen well for a while";
         return moves.plan.with(Finding::info("member_leaving", text).on_cluster(cluster.id)).until(from);
     }
-    // The choice of the member that leaves depends on which nodes are reachable, so it waits while that is in doubt.
+    // Which surplus member leaves depends on which nodes are reachable, so the controller waits while any node's state is uncertain.
     let unsure = cluster.members.values().filter_map(|member| match observed.presence(member.node, policy) {
         Presence::Doubtful { until } => Some(until),
         Presence::Fresh | Presence::Gone | Presence::Silent { .. } => None,
@@ -164,7 +164,8 @@ pub(crate) fn release(
     })
 }
 
-/// The snapshots on a member's volume. Empty while a node runs an older build, which would not record the event that names them.
+/// The snapshots of a departed member's volume, which an event names when the volume's removal is permitted. Empty while a connected node
+/// runs an older version of pgstead, which would not record that event.
 fn snapshots_of(member: &MemberRecord, observed: &Observed) -> Vec<SnapshotId> {
     let is_older = |seen: &NodeSeen| seen.connection == Connection::Open && seen.report.record_form < SAFEGUARDS;
     if observed.nodes.values().any(is_older) {
@@ -231,7 +232,8 @@ impl<'a> Members<'a> {
         self.staying().filter(|other| self.is_full_copy(other) && counts(other)).count()
     }
 
-    /// How far the members would be from the spread that the spec asks for, if `goes` left and `stays` did not.
+    /// How far the cluster would fall short of the zones or regions that its spec asks for, if member `goes` left and member `stays` did
+    /// not.
     fn shortfall_without(&self, goes: &MemberRecord, stays: Option<&MemberRecord>) -> usize {
         let rest = self.cluster.lasting_members().chain(stays).filter(|member| member.id != goes.id);
         zone_survival::shortfall(self.cluster, self.observed, rest)
@@ -259,8 +261,8 @@ impl<'a> Members<'a> {
         (
             self.is_reachable(member),
             !self.unfit.contains(&member.id),
-            // The controller prefers to keep a member with data that a forced failover gave up. That data remains on the node either way,
-            // and is easier to find on a member.
+            // When the cluster shrinks, it prefers to keep a member with data that a forced failover gave up. That data remains on the node
+            // either way, but the operator finds it more easily on a member.
             self.may_hold_given_up(member),
             streaming::is_streaming(self.cluster, self.observed, self.policy, self.primary, member),
             counts,

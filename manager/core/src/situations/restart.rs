@@ -28,7 +28,8 @@ pub(crate) fn plan(
         let Some(member) = cluster.members.get(&current) else {
             return Plan::change(ClusterChange::RestartMember { member: None });
         };
-        // After a change of settings, the next restart waits until this member has reported whether it started with them.
+        // After a change of settings, a rolling restart goes on to the next member only when the last one has reported whether it could
+        // start with the new settings.
         let judges = |report: &MemberReport| cluster.unproven.is_none() || report.settings.is_some();
         let back = observed
             .fresh(cluster, current, policy)
@@ -129,8 +130,8 @@ pub(crate) fn plan(
 /// Whether the spec lowers a setting that standbys must match, such as `max_connections`. `None` until the leader's node has reported.
 fn lowers(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> Option<bool> {
     let Some(unproven) = &cluster.unproven else { return Some(false) };
-    // Only the leader's report shows whether it runs with higher settings than the spec's. The record has just the settings from before all
-    // pending changes, and members may have restarted with other values since.
+    // Only the leader's report shows whether it runs with a higher `max_connections` or similar setting than the spec's. The record has
+    // just the values from before all pending changes, and members may have restarted with other values since.
     let seen = settings::seen(cluster, observed, policy, unproven, cluster.members.get(&leader)?)?;
     Some(!seen.higher.is_empty())
 }

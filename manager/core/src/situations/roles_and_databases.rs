@@ -81,7 +81,7 @@ mod tests {
 
     const OPERATION: OperationId = OperationId::from_u128(9);
 
-    /// A cluster whose spec asks for a role, with `said` as the leader's report for the current revision.
+    /// A cluster whose spec asks for a Postgres role. `said` is the leader's report on roles and databases for the current revision.
     fn asked(said: Option<ObjectsSeen>) -> World {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).recorded(|record| {
             record.spec.roles.insert("reporter".to_string(), RoleSpec::default());

@@ -17,7 +17,7 @@ pub const CLIENT_HOLD_MAX: Duration = Duration::from_secs(10);
 pub enum RollbackStep {
     /// Apply `change` to `cluster`, if it is still at `revision`.
     Change { cluster: ClusterId, revision: u64, change: ClusterChange },
-    /// Exchange the two clusters, if the new one is still at `revision` and the old one at `of_revision`.
+    /// Make the replacement cluster and the old one exchange identities, if their records are still at `revision` and `of_revision`.
     Take { cluster: ClusterId, revision: u64, of_revision: u64 },
     /// The rollback cannot proceed yet. The finding gives the reason.
     Wait(Finding),
@@ -91,7 +91,8 @@ fn is_complete(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) ->
     if !lease::is_asynchronous(cluster) && streaming < usize::from(needed) {
         return Err(format!("only {streaming} of the {needed} standbys that its commits need are streaming"));
     }
-    // A cluster that was kept aside and is being restored holds its clients until the exchange.
+    // A replacement cluster must admit clients before a rollback uses it, unless an earlier rollback kept it aside. Such a cluster holds
+    // its clients until it has its name back.
     if primary.access != ClientAccess::Open && cluster.aside.is_none() {
         return Err("it does not let clients in yet".into());
     }
@@ -126,7 +127,8 @@ pub fn check_accepts_no_clients(
     if !holds {
         return Err(unreported());
     }
-    // Unreachable standbys are not waited for, although clients that can reach them may still read from them.
+    // A rollback waits for the old cluster's reachable standbys to hold their clients. It does not wait for unreachable ones, although some
+    // clients may still read from them.
     for member in cluster.members.values().filter(|member| member.id != leader) {
         let Some(report) = observed.fresh(cluster, member.id, policy) else { continue };
         let open = matches!(&report.postgres, PostgresSeen::Standby(standby) if standby.access == ClientAccess::Open);

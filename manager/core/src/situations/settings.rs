@@ -46,8 +46,8 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     plan
 }
 
-/// The finding for a member that cannot start with settings that were settled by a reload. The record no longer has earlier values to
-/// revert to.
+/// The finding for a member that cannot start with the cluster's Postgres settings. All members had accepted them in a reload, so the
+/// record no longer has earlier values to revert to.
 fn refused(member: &MemberRecord, seen: &SettingsSeen) -> Option<Finding> {
     let text = format!(
         "{} does not start with the cluster's settings, and runs with earlier ones: {}. A new member, a fork or a restore \
@@ -78,7 +78,7 @@ fn delayed(cluster: &ClusterRecord) -> Option<Finding> {
     Some(Finding::error("replay_delayed", text).on_cluster(cluster.id))
 }
 
-/// A member's fresh report about its settings, if it is based on a record that contains their last change.
+/// A member's fresh report about its Postgres settings. `None` if its node has not yet seen the last change of the settings.
 pub(crate) fn seen<'a>(
     cluster: &ClusterRecord,
     observed: &'a Observed,

@@ -47,7 +47,8 @@ pub(crate) fn plan(
     if observed.now < counted {
         return plan.until(counted);
     }
-    // A deadline further away than the whole retention was set by a clock that was ahead. It must not keep the cluster forever.
+    // A deleted cluster's removal date is ignored if it is more than the whole retention period away. A clock that was ahead set that date,
+    // and must not keep the cluster forever.
     let over = observed.wall >= deleted.until || observed.wall.plus(deleted.keep()) < deleted.until;
     if over && plan.settled() {
         plan.change = Some(ClusterChange::RequestDelete { operation: deleted.removal });

@@ -27,7 +27,8 @@ pub(crate) fn plan(
     memory: &mut Memory,
     leader: MemberId,
 ) -> Plan {
-    // A switchover that is stopping the leader must not treat it as lost. One that ended with another leader records its failure first.
+    // A switchover is handled before the check for a lost leader in two cases: while it stops the leader on purpose, and when it must
+    // record its failure because a member other than its target was elected.
     if let Some(switchover) = &cluster.switchover
         && match switchover.epoch == cluster.epoch {
             true => switchover.draining,

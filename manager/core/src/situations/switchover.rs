@@ -26,8 +26,8 @@ pub(crate) fn plan(
     let name = |id: MemberId| cluster.members.get(&id).map_or("?", |member| member.name.as_str());
     let began = memory.phase_began(cluster, observed.now);
     if cluster.epoch != switchover.epoch {
-        // The switchover's election is over, or another epoch came first. If the target does not lead, the operator decides whether to try
-        // again.
+        // The switchover ends because a newer epoch has a leader, from the switchover's own election or another. If that leader is not the
+        // target, the switchover fails, and the operator decides whether to try again.
         let failure =
             (leader != switchover.to).then(|| format!("{} leads instead of {}", name(leader), name(switchover.to)));
         // The switchover ends only when the new leader admits clients, because the operator may connect right away.
@@ -57,7 +57,7 @@ pub(crate) fn plan(
         .and_then(|sender| sender.flushed)
         .map(|flushed| primary.flushed.bytes_since(flushed));
     let blocked = match lag {
-        // The leader restarts and leads again, so there is no lag to check.
+        // In a switchover from the leader to itself, which only restarts it, there is no target whose lag could block it.
         _ if switchover.to == leader => changes_sync_set(cluster),
         None => Some("it does not stream from the leader".to_string()),
         Some(_) if !streams(primary, target) => Some("it is catching up".to_string()),
@@ -104,7 +104,8 @@ fn drain(
     let presence = node.map_or(Presence::Gone, |node| observed.presence(node, policy));
     let ready = match (stopped, received) {
         _ if matches!(presence, Presence::Gone | Presence::Silent { .. }) => true,
-        // The leader is its own target. Its clean stop has sent all WAL to the streaming standbys.
+        // In a switchover from the leader to itself, the election can open once it has stopped cleanly, which sends all WAL to the
+        // streaming standbys.
         (Some(PostgresSeen::Down { clean: Some(_) }), _) if switchover.to == switchover.from => true,
         // A position beyond the start of the shutdown checkpoint means that the target has the checkpoint record.
         (Some(PostgresSeen::Down { clean: Some(clean) }), Some(position)) => position.lsn > clean.checkpoint,

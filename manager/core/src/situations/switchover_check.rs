@@ -101,7 +101,7 @@ fn cascaded_lag(
     Some(primary.flushed.bytes_since(position.lsn))
 }
 
-/// The standby that could take over soonest.
+/// The standby that could take over soonest in a switchover.
 pub fn closest_standby(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<MemberId> {
     let primary = leading(cluster, observed, policy)?;
     let leader = cluster.leadership.leader();
@@ -309,7 +309,8 @@ fn promises(
     if lease::could_elect(cluster, &without).is_err() {
         let text = "if the leader were lost on the way, too few others are here to elect anyone until it is back";
         let alone = cluster.members.len() <= 2;
-        // A cluster of two never has a spare member, so this finding does not block its switchovers.
+        // A cluster of two can never elect a leader if the old one is lost during a switchover. The finding then only informs, or it would
+        // block every switchover.
         let finding = if alone { Finding::info("no_spare", text) } else { Finding::warning("no_spare", text) };
         check.findings.push(finding.on_cluster(cluster.id));
     }

@@ -54,8 +54,8 @@ pub(crate) fn plan(
         report.is_some_and(|report| report.revision >= change.revision && report.set_by >= Some(by))
     };
     if lease::is_asynchronous(cluster) {
-        // The next epoch will be asynchronous. A pending change of the sync set is still settled, because that epoch may wait for a
-        // restart or a switchover, which in turn waits for the change.
+        // The cluster is becoming asynchronous, but a pending change of its sync set must still complete. The asynchronous epoch may wait
+        // for a restart or a switchover, which in turn waits for that change.
         memory.set.interrupted();
         let Some(change) = &config.target else { return plan };
         return settle(cluster, memory.set.of(cluster.epoch), primary, is_applied(change), change, plan);
@@ -115,7 +115,8 @@ fn settle(
         Finding::info("sync_set_changing", format!("the sync set is being changed: {why}")).on_cluster(cluster.id)
     };
     let target = &change.set;
-    // A report under an older revision may show the same set from an earlier change, with another change still to be loaded.
+    // A matching sync set in the leader's report counts only under the revision of this change. An older report may show the same set from
+    // an earlier change, while another change is still to be loaded.
     if !is_applied || primary.sync_set.as_ref() != Some(target) {
         memory.in_force = None;
         plan.findings.push(wait("the leader's WAL senders must all have seen it"));
@@ -140,11 +141,12 @@ struct View {
     now: SyncSet,
     /// The number `k` of acknowledgements that the spec asks for.
     wanted: u8,
-    /// Commits may continue with fewer acknowledgements than the spec asks for.
+    /// Whether the sync set may degrade, so that commits continue with fewer acknowledgements than the spec asks for.
     may_degrade: bool,
-    /// The leader may commit without any standby.
+    /// Whether the sync set may degrade to empty, so that the leader commits without any standby.
     may_be_alone: bool,
-    /// A degraded set was made strict. Commits must wait for the spec's `k` again, even if too few standbys are reachable.
+    /// The durability became `strict` while the sync set was degraded. Commits must wait for the spec's `k` standbys again, even if too few
+    /// are reachable.
     waits_again: bool,
     streaming: BTreeSet<Incarnation>,
     /// Every standby, including those that need a rebuild.
@@ -245,7 +247,8 @@ impl View {
             memory.interrupted();
             return false;
         }
-        // While standbys that need a rebuild still acknowledge, no commit waits. The missing standbys then get more time to return.
+        // While standbys that need a rebuild still acknowledge, no commit waits. The controller then gives disconnected standbys more time
+        // to return before it degrades the sync set.
         let acknowledged = self.count_streaming(&self.candidates()) >= enough;
         let patience = if acknowledged { policy.degrade_after.max(policy.shrink_after) } else { policy.degrade_after };
         let until = memory.short_since(memory.epoch, observed) + patience;
@@ -281,14 +284,15 @@ impl View {
             needed = self.wanted.min(count(members.len())).max(needed);
         }
         let lasting = &(&self.staying(&members) - &self.departing) - &self.neighbours;
-        // One standby stays spare while any is cascaded. If `k` must rise further, cascaded standbys return to the leader first.
+        // While any standby is cascaded, the sync set keeps one standby more than `k`. To raise `k` further, the controller first sends
+        // cascaded standbys back to the leader.
         let live = self.count_streaming(&lasting).saturating_sub(usize::from(self.has_cascaded_standby));
         // `k` is raised only when that many remaining standbys stream, so raising it never makes commits wait.
         if live > usize::from(needed) {
             needed = self.wanted.min(count(live)).max(needed);
         }
-        // A standby leaves the set if it needs a rebuild, is to be cascaded or has not streamed for long, provided that `k` others stream.
-        // Neither commits nor elections then wait for it.
+        // A standby leaves the sync set if it needs a rebuild, is to be cascaded or has been disconnected for a long time, provided that
+        // `k` others stream. Neither commits nor elections then wait for it.
         let long_away = |incarnation: &Incarnation| {
             memory.away.get(incarnation).is_some_and(|since| now >= *since + policy.shrink_after)
         };

@@ -90,7 +90,8 @@ impl World {
     /// Schedules one to three faults that start within a few seconds, and the end of each.
     pub fn draw_faults(&mut self, settled: bool) {
         let count = if self.rng.chance(40) { 1 } else { 2 + self.rng.below(2) };
-        // Even a settled cluster may have a corrupt leader, if only the operator can replace it. No more data is destroyed then.
+        // No fault destroys data while a member is corrupt. That can be so even in a cluster that matches its spec, if only the operator
+        // could replace its corrupt leader.
         let mut data = settled && self.members > 1 && !self.has_corrupted();
         let mut removes_wal = false;
         for _ in 0..count {
@@ -330,7 +331,8 @@ impl World {
                 }
             }
             Draw::Replication => {
-                // The cut usually isolates the leader, and usually lasts longer than the controller's `cut_patience`.
+                // The simulated cut of replication usually isolates the leader from its standbys, and usually outlasts `cut_patience`,
+                // after which the controller replaces an isolated leader.
                 let from = if self.rng.chance(85) { leader } else { node };
                 let until = if self.rng.chance(80) { span.at + self.rng.ms(7000, 16_000) } else { span.until };
                 for other in (0..self.members).filter(|other| *other != from) {
@@ -421,7 +423,8 @@ impl World {
                 let mut at = span.at;
                 for _ in 0..if self.rng.chance(50) { 1 } else { 2 + self.rng.below(3) } {
                     let needed = 1 + self.rng.below(self.members as u64 - 1) as u8;
-                    // Only runs that began asynchronous may become so again, because only their clocks stay within the margin of a lease.
+                    // A fault may make the spec asynchronous only in simulations that began asynchronous. Only there is clock drift limited
+                    // to the safety margin of a lease.
                     let durability = match self.rng.below(10) {
                         0..=2 if self.asynchronous => Durability::Asynchronous,
                         0..=4 => Durability::Strict,

@@ -14,7 +14,8 @@ pub struct Traps {
     pub step: Option<(Step, bool)>,
     /// The next node that answers a promise loses power.
     pub promise: bool,
-    /// The fault that cuts a node's power after its promise has already skipped one member, which had no unsynced WAL to lose.
+    /// Whether the fault that cuts a node's power after its promise has already spared a member. It spares the first one that has no
+    /// unsynced WAL to lose.
     pub skipped_once: bool,
 }
 

@@ -10,7 +10,7 @@ pub fn acknowledging_outside(world: &mut World, leader: usize, row: u64) {
     let (spec, area) = (&cluster.spec, world.lost_with(leader, cluster.spec.survive));
     let outside: Vec<usize> = world.member_machines().into_iter().filter(|n| !area.contains(n)).collect();
     let is_promised = cluster.updating.is_none() && spec.durability == Durability::Strict;
-    // A disk that was destroyed after its acknowledgement cannot show the row.
+    // A member without data counts as having the row: its disk may have been destroyed after it acknowledged the commit.
     let may_have_it =
         |n: &usize| world.machines[*n].data().is_none_or(|data| data.wal.rows(data.flushed).any(|held| held == row));
     if is_promised && outside.len() >= usize::from(spec.needed()) && !outside.iter().any(may_have_it) {

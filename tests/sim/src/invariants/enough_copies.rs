@@ -5,7 +5,8 @@ use crate::world::World;
 use pgstead_types::record::Lifecycle;
 use pgstead_types::spec::Durability;
 
-/// Turns this invariant off if the spec has changed or data was given up. It is called after each change of the record.
+/// Stops checking that `k + 1` disks have each acknowledged row, if the spec has changed or data was given up. It is called after each
+/// change of the record.
 pub fn note(world: &mut World) {
     let Some(cluster) = world.cluster() else { return };
     let asked = (cluster.spec.members, cluster.spec.needed(), cluster.spec.durability);

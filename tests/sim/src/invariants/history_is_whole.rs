@@ -10,7 +10,8 @@ pub fn check(world: &mut World) -> Result<(), String> {
     if !matches!(cluster.leadership, Leadership::Confirmed { .. }) {
         return Ok(());
     }
-    // Only a forced failover can choose a member on an abandoned timeline, which the history may not have.
+    // After a forced failover, the recorded history may lack one of the leader's timelines. Only such a failover can elect a member on an
+    // abandoned timeline.
     let forced = !cluster.forced.is_empty();
     let noted = |timeline: &u32| cluster.history.iter().any(|entry| entry.timeline.0 == *timeline);
     let Some(data) = world.leader().and_then(|n| world.machines[n].data()) else { return Ok(()) };

@@ -5,7 +5,7 @@ use pgstead_types::Incarnation;
 use pgstead_types::record::{Leadership, Lifecycle};
 
 pub fn check(world: &World) -> Result<(), String> {
-    // The sync set of a deleted cluster no longer matters.
+    // Deleted clusters are not checked, because their sync sets no longer matter.
     for cluster in world.record.clusters.values().filter(|cluster| cluster.lifecycle == Lifecycle::Active) {
         let (Leadership::Confirmed { .. }, Some(config)) = (&cluster.leadership, cluster.config()) else { continue };
         let is_forgotten = |incarnation: &&Incarnation| {

@@ -13,7 +13,8 @@ pub struct Window {
     pub rows: Vec<u64>,
 }
 
-/// Returns true if `row` is acknowledged under an override that is not recorded yet. No other invariant covers such a row.
+/// Returns true if `row` is acknowledged after `ALTER SYSTEM` has emptied the sync set, and before the record knows of that. The other
+/// invariants then excuse the row's loss.
 pub fn acknowledging_unnoticed(world: &mut World, epoch: Option<Epoch>, row: u64) -> bool {
     let Some(window) = epoch.and_then(|epoch| world.checks.windows.get_mut(&epoch)) else { return false };
     window.rows.push(row);

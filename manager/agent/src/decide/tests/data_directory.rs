@@ -37,7 +37,7 @@ fn a_forks_first_member_adopts_its_snapshot_and_never_runs_initdb() {
         assert_eq!((step(&fork, &nothing), codes(&fork, &nothing)), (None, vec!["fork_without_data".to_string()]));
     }
     assert_eq!(step(&fork, &seen(A, 2, DOWN)), Some(Step::StartStandby));
-    // After the fork's first promotion, the member no longer adopts foreign data.
+    // Once a fork has been promoted, another cluster's data on the member's volume is reported as an error instead of being adopted.
     fork.system_identifier = Some("7".into());
     assert_eq!(codes(&fork, &with(A, foreign())), ["foreign_data"]);
 }
@@ -110,7 +110,7 @@ fn a_deleted_clusters_member_is_stopped_and_keeps_its_volume() {
     assert_eq!(step(&deleted, &seen(B, 2, standby(None, None))), Some(Step::StopCleanly));
     assert_eq!(step(&deleted, &seen(B, 2, PostgresSeen::Starting)), Some(Step::Fence));
     assert_eq!(step(&deleted, &seen(B, 2, DOWN)), None);
-    // The cluster was undeleted in a newer epoch, and this node still sees the record in which it is deleted.
+    // The cluster was undeleted in a newer epoch. A node that still sees the record in which it is deleted must not stop Postgres.
     let back = MemberReport { promised: Epoch(deleted.epoch.0 + 1), ..seen(B, 2, standby(None, None)) };
     assert_eq!(step(&deleted, &back), None);
 }

@@ -95,7 +95,7 @@ fn after_a_leader_with_an_empty_set_the_candidates_count_at_once() {
     // Standby b lacks the last commits, but joins the new sync set: it has promised, and can acknowledge the next commits.
     assert_eq!(set_of(alone(true).promised("b", 2, at(2, END - 50))), (set(&["b"], 1), true));
     assert_eq!(set_of(alone(false).promised("b", 2, at(2, END - 50))), (set(&["b"], 1), false));
-    // No standby is reachable, so the sync set stays empty.
+    // The old leader committed without a standby, and no standby is reachable, so the new epoch's sync set is empty too.
     assert_eq!(set_of(alone(true).gone("b")), (SyncSet::default(), true));
     // Under `strict`, a degraded set waits for the unreachable standbys. A set that a forced failover emptied stays empty.
     let strict = |world: World| world.recorded(|record| record.spec.durability = Durability::Strict);
@@ -136,7 +136,7 @@ fn an_older_state_than_was_forked_elects_and_never_leads() {
     let mut both = forked(true).promised("b", 2, seed).promised("c", 2, seed).later(Duration::from_secs(60));
     assert_eq!((leader(&mut both), both.findings()), (None, vec!["precedes_fork".to_string()]));
     let mut back = both.returned("a").promised("a", 2, at(2, END));
-    // The election first waits briefly for the promises of other members.
+    // The election has enough promises, but waits briefly for further members before it chooses a leader.
     assert_eq!(leader(&mut back), None);
     let mut back = back.later(Duration::from_secs(60));
     assert_eq!(leader(&mut back), Some(member("a")), "only it has what was forked");

@@ -97,12 +97,12 @@ fn a_copy_made_under_an_earlier_leader_is_no_reason_to_wait() {
     let before = pgstead_types::record::MemberRecord { incarnation: 0, ..held };
     super::note_rebuild(&world.record, &world.policy, &mut world.memory, &before, now);
     assert_eq!(world.decide().change, None);
-    // Further epochs of the same leader do not end the delay before the next rebuild.
+    // A member that was just rebuilt must wait before its next rebuild. A new epoch with the same leader does not end that wait.
     world.record.history.push(led_by("a", 2));
     assert_eq!(world.decide().change, None);
     world.record.history.extend([led_by("b", 3), led_by("a", 4)]);
     assert!(matches!(world.decide().change, Some(ClusterChange::Rebuild { incarnation: 2, .. })));
-    // Under a new leader, the count of rebuilds starts again.
+    // The count of a member's consecutive rebuilds, which lengthens the delay between them, starts again under a new leader.
     let later = pgstead_types::record::MemberRecord { incarnation: 1, ..before };
     super::note_rebuild(&world.record, &world.policy, &mut world.memory, &later, now);
     assert_eq!(world.memory.rebuilds[&member("c")].times, 1);
@@ -134,7 +134,7 @@ fn while_clients_are_held_a_needed_standby_is_rebuilt_without_delay() {
     let world = promised("c", promised("b", three())).with_trouble("c", refused).chosen("b", set(&["c"], 1));
     let mut world = world.promotes("b").noted("b").gone("a");
     let (now, held) = (world.observed.now, world.record.members[&member("c")].clone());
-    // The standby's previous incarnation was rebuilt just now.
+    // Standby `c` was rebuilt just now, which would normally delay its next rebuild.
     let before = pgstead_types::record::MemberRecord { incarnation: 0, ..held };
     super::note_rebuild(&world.record, &world.policy, &mut world.memory, &before, now);
     assert_eq!(begins(&world.decide()), Some(EpochReason::SyncSetChange));

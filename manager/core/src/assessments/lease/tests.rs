@@ -68,7 +68,7 @@ fn without_a() -> World {
 
 #[test]
 fn a_member_on_an_abandoned_timeline_is_chosen_last_and_only_after_a_wait() {
-    // B has the longest WAL, but on the timeline that A left at its promotion.
+    // Standby B has the longest WAL, but on a timeline that leader A abandoned at its promotion, so B is not elected at once.
     let mut world = without_a().silent("c", 13 * SECOND).promised("b", 2, at(1, END + 5000));
     let plan = world.decide();
     assert_eq!((chosen(&plan), plan.findings[0].code.as_str()), (None, "promise_missing"));
@@ -81,7 +81,7 @@ fn a_member_on_an_abandoned_timeline_is_chosen_last_and_only_after_a_wait() {
     assert_eq!(plan.wake_at, Some(world.observed.now + patience));
     let mut waited = world.later(patience).silent("a", 13 * SECOND).silent("c", 13 * SECOND);
     assert_eq!(chosen(&waited.decide()), Some((incarnation("b", 1), Some(PossibleLoss { bytes: None }))));
-    // C lags, but it is on A's timeline and therefore wins.
+    // Standby C has less WAL than B, but is on the timeline of old leader A, and is therefore elected.
     let mut world = without_a().promised("b", 2, at(1, END + 5000)).promised("c", 2, at(2, END - 200));
     assert_eq!(chosen(&world.decide()).map(|(incarnation, _)| incarnation), Some(incarnation("c", 1)));
 }

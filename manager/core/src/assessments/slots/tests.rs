@@ -170,7 +170,8 @@ fn a_restart_waits_for_slot_lists_that_include_a_slot_created_just_before() {
     assert_eq!(restarted(slots(&["made"], false, now), slots(&[], true, now - 1)).decide().change, None);
     assert!(hands_over(restarted(slots(&["made"], false, now), slots(&["made"], true, now)).decide().change));
     assert!(hands_over(restarted(slots(&[], false, now), slots(&[], true, now)).decide().change));
-    // The slot was created after the standby's restart. The standby is restarted exactly once more to copy it.
+    // A logical slot was created on the leader after the standby restarted. Standbys copy slots when they start, so this standby is
+    // restarted exactly once more.
     let mut late = restarted(slots(&["made"], false, now), slots(&[], true, now));
     let again = late.decide().change;
     let Some(ClusterChange::RestartMember { member: Some(target) }) = again else { panic!("{again:?}") };
@@ -216,7 +217,7 @@ fn a_standbys_own_slot_is_named_where_the_leader_has_none_like_it() {
     world = with(vec![kept]).report("b", |report| report.slots = Some(own.clone()));
     let found = findings_of(&mut world, "slot_left_behind");
     assert!(matches!(&found[..], [one] if one.contains("mine")), "{found:?}");
-    // The leader's report lists only some of its slots, so the standby's failover slot gets no finding.
+    // The leader's report omits some of its slots, and may omit the standby's failover slot. So that slot is not reported as left behind.
     let many = SlotsSeen { total: 90, ..SlotsSeen::default() };
     world = world.report("a", |report| report.slots = Some(many));
     assert_eq!(findings_of(&mut world, "slot_left_behind").len(), 1);

@@ -94,7 +94,7 @@ fn a_restart_takes_standbys_one_at_a_time_and_the_leader_last() {
 
 #[test]
 fn the_leader_does_not_stop_for_a_target_that_only_its_own_promise_could_elect() {
-    // The sync set is being changed, and the recorded set is still empty.
+    // The sync set is still changing from empty to {b}, so only the leader's own promise could elect `b`.
     let changing = |world: World| {
         world.with_primary(|primary| primary.sync_set = Some(SyncSet::default())).recorded(|record| {
             let target = SetChange { set: set(&["b"], 1), revision: record.revision };
@@ -219,7 +219,8 @@ fn a_cluster_is_gone_only_once_its_nodes_know_of_the_deletion() {
     assert_eq!(deleting(revision - 1).decide().change, None);
     let mut known = deleting(revision);
     assert_eq!(known.decide_and_apply().unwrap(), Some(ClusterChange::NoteRemoved { member: member("b") }));
-    // Removing one member raises the revision. The reports about the other members need not have seen that revision.
+    // Recording that one member of a deleted cluster is removed raises the revision. The next member's removal is recorded even if its
+    // report predates that revision.
     let mut next = known.down("c", None).report("c", |report| report.volume_present = false);
     assert_eq!(next.decide().change, Some(ClusterChange::NoteRemoved { member: member("c") }));
 }

@@ -157,17 +157,17 @@ fn an_order_that_cannot_work_is_tried_ever_more_rarely() {
 
 #[test]
 fn a_relay_continues_while_only_its_daemon_is_unreachable() {
-    // A new controller receives the leader's report first.
+    // A new controller has received only the leader's report so far, and must not end the cascade for lack of the others.
     let mut world = cascaded(asynchronous(), "d", "b");
     let nodes = std::mem::take(&mut world.observed.nodes);
     world.observed.since = world.observed.now;
     world.observed.nodes = nodes.iter().filter(|(id, _)| **id == node("a")).map(|(id, n)| (*id, n.clone())).collect();
     assert_eq!(world.decide().change, None, "nobody else was heard");
-    // Next, the relay's node is disconnected, while the cascaded standby reports that it still streams.
+    // The relay's node is disconnected, but the cascaded standby reports that it still streams, so the cascade continues.
     world.observed.nodes = nodes;
     let mut away = world.gone("b");
     assert_eq!(away.decide().change, None, "its Postgres streams and feeds");
-    // Standby e is not cascaded now, because the relay's daemon could not admit it.
+    // No further standby is sent to the relay while its daemon is unreachable, because only that daemon can admit one.
     let mut away = away.later(CALM);
     assert_eq!(away.decide().change, None);
     // The cascade ends when the leader has no WAL sender for the relay either.
@@ -239,7 +239,8 @@ fn while_the_leader_may_commit_a_cascade_stays_and_a_returned_standby_is_no_witn
     let plan = world.decide();
     assert_eq!((plan.change, plan.wake_at), (None, Some(end)));
     assert_eq!(world.findings(), ["no_witness"]);
-    // If the leader's node admitted d before it became unreachable, the silence of d is evidence.
+    // Standby `d` was sent back from its relay to the leader. If the leader's node admitted `d` before it became unreachable, `d` is a
+    // witness that the leader is lost.
     let revision = world.record.revision;
     let mut let_in = world.with_primary(|primary| {
         primary.admitted = [incarnation("d", 1)].into();
@@ -248,7 +249,7 @@ fn while_the_leader_may_commit_a_cascade_stays_and_a_returned_standby_is_no_witn
     assert_eq!(let_in.findings(), ["no_witness"], "that was before it was sent to b");
     let mut known = let_in.report("a", |report| report.revision = revision);
     assert_eq!(known.findings().first().map(String::as_str), Some("leader_lost"));
-    // The silence of d is also evidence once the leader's lease has expired.
+    // Once the leader's lease has expired, disconnected standby `d` is a witness that the leader is lost, even if it was never admitted.
     let mut late = known.report("a", |report| report.revision = 1).later(over);
     assert_eq!(late.findings().first().map(String::as_str), Some("leader_lost"));
 }

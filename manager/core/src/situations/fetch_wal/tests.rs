@@ -16,7 +16,8 @@ fn lost() -> World {
         .promised("d", 2, at(2, END - 300))
         .report("b", |report| report.troubles.push(Trouble::Unwritable { why: "no space left".into() }))
 }
-/// D is unreachable too. B's promise is then needed, because any one standby may have the only copy of a commit.
+/// Leader A and standby D are gone. The election needs the promise of unhealthy standby B, because any one standby may have the only copy
+/// of a commit.
 fn needed() -> World {
     lost().gone("d")
 }
@@ -29,7 +30,7 @@ fn chosen(plan: &Plan) -> Option<Incarnation> {
         _ => None,
     }
 }
-/// C has discarded its promise's answer and is fetching WAL from B.
+/// An election in which candidate C has withdrawn its reported WAL position, and is fetching missing WAL from candidate B.
 fn fetching() -> World {
     let mut world = needed().recorded(|record| record.configs[0].sync_set = set(&["b"], 1));
     world.decide_and_apply().expect("the record takes it");
@@ -56,7 +57,7 @@ fn the_healthy_candidate_that_lacks_least_fetches_and_leads() {
 
 #[test]
 fn no_wal_is_fetched_if_the_healthy_candidates_are_enough() {
-    // With `k` = 2 of three standbys, any two of them have all acknowledged commits.
+    // With `k` = 2 of three standbys, any two standbys together have all acknowledged commits, so the unhealthy one's WAL is not needed.
     let mut world = lost().recorded(|record| record.configs[0].sync_set.needed = 2);
     assert_eq!(chosen(&world.decide()), Some(incarnation("c", 1)));
 }
@@ -106,7 +107,7 @@ fn an_asynchronous_leaders_wal_is_fetched_from_a_candidate_that_is_passed_over()
         seen.push(change);
     }
     assert_eq!(seen, [ClusterChange::FetchLog { fetch: order("b", "c") }]);
-    // The return of another healthy member with less WAL does not end the wait for the fetch.
+    // The election keeps waiting for the WAL fetch even if another healthy member returns, because that member lacks WAL too.
     world.record.configs[0].sync_set.members.clear();
     let mut world = world.returned("d").promised("d", 2, at(2, END - 100));
     assert_eq!(world.findings().last().map(String::as_str), Some("log_fetching"));

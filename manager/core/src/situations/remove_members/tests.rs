@@ -136,7 +136,7 @@ fn a_member_is_removed_only_while_the_remaining_standbys_have_all_commits() {
     assert_eq!(asynchronous().decide().change, removes("d"));
     let nobody = asynchronous().with_primary(|primary| primary.senders.clear());
     assert_eq!({ nobody }.decide().change, None);
-    // A running switchover goes before the removal.
+    // The controller removes no member while a switchover is running.
     let switching = counted(leaving(asked(3), "d"), &["b", "c"]).switchover("a", "b", false);
     assert_ne!({ switching }.decide().change, removes("d"));
 }
@@ -180,7 +180,7 @@ fn a_leaving_member_is_chosen_only_if_no_other_can_be() {
     let all = ["b", "c", "d"];
     let promised = |world: World| all.into_iter().fold(world, |world, name| world.promised(name, 2, at(2, END)));
     assert_ne!(chosen(promised(electing())), Some(member("b")));
-    // The leaving member has the most WAL, and the other promises are not enough without it.
+    // A member that is leaving the cluster is elected all the same if it has the most WAL and the election needs its promise.
     let further = promised(electing()).promised("b", 2, at(2, END + 50));
     assert_eq!(chosen(further), Some(member("b")));
 }
@@ -209,7 +209,7 @@ fn a_departed_member_is_forgotten_only_after_a_report_that_knows_its_departure()
     assert_eq!(departed(counted(asked(3), &["b", "c"]), "d").report("d", gone(revision - 1)).decide().change, None);
     let forgets = Some(ClusterChange::NoteRemoved { member: member("d") });
     assert_eq!(departed(counted(asked(3), &["b", "c"]), "d").report("d", gone(revision)).decide().change, forgets);
-    // The member is not forgotten while its Postgres runs, which could write the directory again.
+    // A departed member stays in the record while its Postgres runs, because Postgres could write the data directory again.
     let runs = |report: &mut MemberReport| (report.volume_present, report.revision) = (false, revision);
     assert_eq!(departed(counted(asked(3), &["b", "c"]), "d").report("d", runs).decide().change, None);
     let keeps = |report: &mut MemberReport| _ = report.kept.insert(1);
@@ -238,11 +238,13 @@ fn a_departed_members_data_is_released_only_while_healthy_members_have_all_commi
     let said =
         |to: u64| departed().recorded(move |record| record.departed.get_mut(&member("d")).unwrap().released = Some(to));
     assert_eq!((said(7).decide().change, said(1).decide().change), (releases.clone(), None));
-    // Data that cannot be removed at once is not released. It might be the last copy by the time it can be removed.
+    // The controller does not permit the removal of a departed member's data if the node cannot remove it at once. By the time the node
+    // can, it might be the last copy.
     let foreign = |report: &mut MemberReport| report.data = DataSeen::Foreign { why: "unreadable".into() };
     assert_eq!(departed().report("d", foreign).decide().change, None);
     assert_eq!(departed().report("d", |report| _ = report.kept.insert(1)).decide().change, None);
-    // The data of an unreachable node is not released. It might be the last copy when the node returns.
+    // The controller does not permit an unreachable node to remove a departed member's data. It might be the last copy when the node
+    // returns.
     let mut away = departed().gone("d");
     assert_eq!((away.decide().change, away.findings().contains(&"removal_waits".to_string())), (None, true));
     assert_ne!(departed().report("a", full).decide().change, releases);
@@ -404,7 +406,7 @@ fn a_lost_member_leaves_instead_of_the_marked_one() {
     assert_eq!(lost.decide_and_apply().unwrap(), Some(moved));
     assert!(lost.record.is_leaving(member("b")) && !lost.record.is_leaving(member("c")));
     assert_eq!(lost.decide().change, Some(ClusterChange::RemoveMember { member: member("b"), lost: true }));
-    // If the lost member returns in time, the leaving member stays marked.
+    // Lost standby `b` returns before `shrink_after` has passed, so it is not removed instead of the member that was marked as leaving.
     let mut back = world().gone("b");
     back.decide();
     let mut back = back.returned("b").later(shrink_after);
@@ -438,7 +440,7 @@ fn the_old_member_leaves_once_the_new_one_counts() {
     assert_eq!(counted(moving(), &["b", "c", "d"]).decide().change, marks("c"));
     assert_eq!(leaving(counted(moving(), &["b", "c", "d"]), "c").decide().change, set_to(&["b", "d"]));
     assert_eq!(leaving(counted(moving(), &["b", "d"]), "c").decide().change, removes("c"));
-    // The new member was healthy briefly and is now lost, so the old member must stay.
+    // The new member of a move was healthy briefly and is now lost, so it leaves and the old member stays.
     let mut lost = leaving(counted(moving(), &["b", "d"]), "c").gone("d");
     assert_eq!(lost.decide().change, None);
     let delay = lost.policy.shrink_after;

@@ -88,7 +88,7 @@ fn a_rollback_waits_until_the_new_cluster_matches_its_spec() {
     assert!(waits(&old(), &streams_none).contains("0 of the 1"));
     let holding = new().with_primary(|primary| primary.access = ClientAccess::Holding);
     assert!(waits(&old(), &holding).contains("does not let clients in"));
-    // A cluster that was kept aside may hold its clients until it is restored.
+    // A rollback to a cluster that was kept aside proceeds although that cluster admits no clients yet.
     let back = holding.recorded(|record| record.aside = Some(Aside { to: OLD, revision: 9 }));
     assert!(matches!(next(&old(), &back), Some(RollbackStep::Change { cluster: OLD, .. })));
 }
@@ -99,7 +99,8 @@ fn a_rollback_waits_for_a_leader_that_is_unreachable_or_may_admit_clients() {
     assert!(waits(&ready().gone("a"), &new()).contains("has not said yet"));
     let open = ready().with_primary(|primary| primary.access = ClientAccess::Open);
     assert!(waits(&open, &new()).contains("has not said yet"));
-    // The leader holds clients for another reason, such as a full pool. An older record could admit them again.
+    // The rollback waits if the old leader holds clients only for another reason, such as a full pool. An older record could make it admit
+    // them again.
     let not_noted = ready().report("a", |report| report.set_by = Some(SetBy { epoch: Epoch(1), revision: 10 }));
     assert!(waits(&not_noted, &new()).contains("has not said yet"));
     let older = ready().report("a", |report| report.revision = 10);

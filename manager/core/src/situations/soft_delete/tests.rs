@@ -36,7 +36,7 @@ fn a_clock_that_is_put_forward_removes_nothing() {
     assert_eq!((plan.change, plan.wake_at), (None, Some(world.observed.now + DAY)));
     let mut world = world.later(DAY - Duration::from_secs(1));
     assert_eq!(world.decide().change, None);
-    // A new controller counts the retention from the start.
+    // A new controller starts a deleted cluster's retention period again, so it does not remove the cluster yet.
     let mut other = kept(None);
     other.observed = world.observed.clone();
     assert_eq!(other.decide().change, None);

@@ -102,7 +102,8 @@ fn a_change_is_settled_only_when_all_senders_use_it_and_enough_standbys_have_the
     assert_eq!(world.decide().change, None, "the senders go by the old number");
     world = loaded(world, set(&["b", "c"], 2));
     assert_eq!(world.decide().change, None, "b lacks the last 50 bytes");
-    // The leader has written more since. It is enough that b has the WAL from when the WAL senders were first seen to use the new set.
+    // The change of the sync set completes although `b` lacks the leader's newest WAL. It needs only the WAL up to the point at which all
+    // WAL senders were first seen to use the new set.
     world = world.with_primary(|primary| {
         primary.flushed = Lsn(END + 500);
         primary.senders.iter_mut().for_each(|sender| sender.flushed = Some(Lsn(END)));
@@ -121,7 +122,8 @@ fn a_report_that_was_made_by_an_older_record_settles_nothing() {
     world = world.recorded(|record| record.configs[0].target.as_mut().unwrap().revision += 1);
     assert_eq!(world.decide().change, None);
     assert!(world.findings().contains(&"sync_set_changing".to_string()));
-    // The leader has seen the change but not saved its revision. A restarted daemon with an older record would load the previous set.
+    // The leader's node has seen the change of the sync set but not saved its revision, so the change stays pending. A restarted daemon
+    // with an older record would load the previous set.
     world = world.report("a", |report| report.revision += 1);
     assert_eq!(world.decide().change, None);
     world = world.report("a", |report| report.set_by.as_mut().unwrap().revision += 1);
@@ -150,11 +152,11 @@ fn nothing_changes_in_place_where_the_leader_acknowledges_alone_under_a_lease() 
     let asked = |world: World| world.recorded(|record| record.spec.durability = Durability::Asynchronous);
     let begins = |mut world: World| matches!(world.decide().change, Some(ClusterChange::BeginEpoch { .. }));
     let three = || world().leader("a").standby("b", lag(0)).standby("c", lag(0));
-    // The spec has become asynchronous, and the epoch is still synchronous.
+    // The spec has become asynchronous while the epoch is synchronous. The controller opens a new epoch instead of changing the sync set.
     let mut away = asked(away(three(), "c")).later(LONG);
     assert!(!matches!(away.decide().change, Some(ClusterChange::SetSyncSet { .. })));
     assert!(begins(asked(three())));
-    // The epoch is asynchronous, and the spec has become synchronous.
+    // The spec has become synchronous while the epoch is asynchronous, which also takes a new epoch.
     let back = three().recorded(|record| {
         record.configs[0].asynchronous = true;
         record.configs[0].sync_set = SyncSet::default();
@@ -186,7 +188,8 @@ fn a_member_of_the_set_that_lost_its_data_leaves_in_place_while_another_streams(
 
 #[test]
 fn a_change_that_cannot_be_settled_is_replaced_by_another() {
-    // The sync set was changing to {b}. Now b is gone and c streams, and durability `available` must not let commits wait.
+    // The sync set was changing to {b}, but now only `c` streams. Under durability `available`, the set goes back to {b, c} so that commits
+    // do not wait.
     let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
     let mut world = changing(available(away(world, "b")), set(&["b", "c"], 1), set(&["b"], 1));
     assert_eq!(world.decide().change, set_to(&["b", "c"], 1), "whoever streams counts");
@@ -196,7 +199,8 @@ fn a_change_that_cannot_be_settled_is_replaced_by_another() {
 fn the_wait_before_degrading_must_be_observed_without_a_gap() {
     let waiting = || available(away(world().leader("a").standby("b", lag(0)), "b"));
     let short = Duration::from_secs(6);
-    // The leader's node is unreachable for a while, so the controller cannot know whether b streamed meanwhile.
+    // The wait before the sync set degrades starts again after the leader's node was unreachable, because standby `b` may have streamed
+    // meanwhile.
     let mut world = waiting();
     world.decide();
     let mut world = world.later(short).gone("a");
@@ -229,7 +233,7 @@ fn a_leader_commits_alone_only_under_a_lease_and_with_healthy_storage() {
     let three = || world().leader("a").standby("b", lag(0)).standby("c", lag(0));
     assert_eq!(due(three()).decide().change, set_to(&[], 0));
     assert_eq!(due(three().report("a", |report| report.lease = None)).decide().change, None);
-    // A leader with a full disk does not degrade: no other member could be elected afterwards.
+    // The sync set of a leader with a full disk does not degrade: no other member could be elected afterwards.
     let full = |report: &mut MemberReport| {
         report.troubles.push(Trouble::Unwritable { why: "full".into() });
     };
@@ -256,7 +260,8 @@ fn a_failover_is_preferred_to_degrading() {
         matches!(change, Some(ClusterChange::BeginEpoch { reason: EpochReason::CutFromStandbys, .. })),
         "{change:?}"
     );
-    // With d gone too, no other member can be elected, so the set degrades. It also degrades if b is only replaying its local WAL.
+    // With standbys `c` and `d` both gone, no failover is possible, so the sync set degrades. It also degrades if `b` is disconnected only
+    // because it still replays its local WAL.
     let mut world = away(away(away(four().disconnected("b").gone("c").gone("d"), "b"), "c"), "d");
     world.decide();
     assert_eq!(world.later(Duration::from_secs(10)).decide().change, set_to(&[], 0));
@@ -304,7 +309,8 @@ fn commits_that_went_on_with_fewer_wait_again_once_the_spec_is_strict() {
     let settled = ClusterChange::SettleSyncSet { epoch: Epoch(1), set: set(&["b"], 1) };
     assert_eq!(back.decide_and_apply().expect("the record takes it"), Some(settled));
     assert!(!back.record.configs[0].degraded);
-    // An empty set that is not marked as degraded stays empty. It comes from a forced failover, or its `k` has yet to be raised.
+    // An empty sync set that is not marked as degraded gets no disconnected standbys added. Such a set comes from a forced failover, or its
+    // `k` has yet to be raised.
     let alone = |world: World| world.recorded(|record| record.configs[0].sync_set = SyncSet::default());
     let mut world = alone(away(crate::observed::testing::world().leader("a").standby("b", lag(0)), "b"));
     assert_eq!(world.decide().change, None);
@@ -314,7 +320,7 @@ fn commits_that_went_on_with_fewer_wait_again_once_the_spec_is_strict() {
 fn strict_also_waits_for_a_standby_that_needs_a_rebuild() {
     let broken = away(world().leader("a").standby("b", lag(0)), "b")
         .report("b", |report| report.troubles = vec![Trouble::RecoveryStuck { why: "x".into() }]);
-    // The broken standby may be waiting for its next rebuild. Under `strict`, commits must wait for it all the same.
+    // Under durability `strict`, commits must wait for a broken standby even while its next rebuild is being delayed.
     let mut world = broken.recorded(|record| {
         record.configs[0].sync_set = SyncSet::default();
         record.configs[0].degraded = true;
