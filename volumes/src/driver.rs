@@ -83,13 +83,13 @@ pub trait VolumeDriver: Send + Sync + fmt::Debug {
     }
 }
 
-/// What remains in a pool of a volume that an earlier lookup did not find.
+/// The result of searching a pool for traces of a volume that the caller believes to be gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Left {
     Nothing,
-    /// An interrupted removal or creation has left data behind. An interrupted creation may have been a large copy.
+    /// An interrupted removal or creation of the volume has left data in the pool. That can be much data, if the creation was a copy.
     Remains,
-    /// The volume that an earlier lookup did not find exists after all, and has not been removed.
+    /// The volume that the caller believed to be gone still exists in the pool, and has not been removed.
     Whole,
 }
 
@@ -136,7 +136,7 @@ pub enum Removal {
 /// The result of [`VolumeDriver::remove`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Removed {
-    /// Neither the volume nor any trash with its id existed.
+    /// There was nothing to remove: the volume was neither in the pool nor in the pool's trash.
     NotThere,
     /// The volume is in the trash: it is out of the inventory, but its data is kept.
     SetAside,
@@ -203,13 +203,13 @@ pub enum StrayKind {
     Unreadable { why: String },
 }
 
-/// The results of [`VolumeDriver::usage`], [`VolumeDriver::list`] and [`VolumeDriver::snapshots`] together.
+/// A pool's usage, volumes and snapshots, read in one call.
 #[derive(Clone, Debug)]
 pub struct PoolReport {
     pub usage: Usage,
     pub inventory: Inventory,
     pub snapshots: Vec<Snapshot>,
-    /// The pool may be full enough for [`VolumeDriver::extend_pool`] to extend it.
+    /// Whether the pool may be so full that the caller should try to enlarge it with [`VolumeDriver::extend_pool`].
     pub needs_extension: bool,
 }
 

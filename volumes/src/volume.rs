@@ -48,7 +48,7 @@ pub struct NewVolume {
     pub owner: Owner,
 }
 
-/// A complete volume.
+/// The storage for one member's data, once its creation has finished.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Volume {
     pub id: VolumeId,
@@ -64,8 +64,8 @@ pub struct Volume {
 /// The separate WAL volume of a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WalPart {
-    /// The owner's directory in the WAL volume. Its path relative to the data directory is the same in a fork, so relative links stay
-    /// valid.
+    /// The directory in the WAL volume that the Postgres user owns. Its path relative to the data directory is the same in a fork of the
+    /// volume, so relative symbolic links stay valid there.
     pub path: PathBuf,
     pub size: Bytes,
 }

@@ -119,7 +119,8 @@ async fn data_that_is_set_aside_is_deleted_only_for_its_own_member() {
     assert!(matches!(removed, Removed::Refused(Refusal::OtherTags { .. })), "{removed:?}");
     let trash = bench.pool.join(format!(".trash-{}-1", volume.id));
     assert!(trash.join("data/precious").exists());
-    // A deletion that was interrupted at its very end has left no tags to compare, and is finished anyway.
+    // Simulate a deletion that was interrupted at its very end, when even `volume.json` is gone. The driver must finish it, although it can
+    // no longer check which member owned the volume.
     fs::remove_dir_all(trash.join("data")).unwrap();
     fs::remove_file(trash.join("volume.json")).unwrap();
     let removed = bench.driver().remove(volume.id, &volume.tags, Removal::Hard).await.unwrap();
@@ -196,7 +197,8 @@ async fn a_removal_that_was_dropped_in_the_middle_is_finished_by_the_next() {
         fs::write(volume.path.join(file.to_string()), "x").unwrap();
     }
     let remove = || bench.driver().remove(volume.id, &volume.tags, Removal::Hard);
-    // The outcome must be the same whether the timeout falls before, during or after the deletion.
+    // Cancel the first removal after 3 ms. The second removal must leave the pool empty, whether the first was cancelled before, during or
+    // after its deletion of the files.
     let _ = tokio::time::timeout(Duration::from_millis(3), remove()).await;
     remove().await.unwrap();
     assert_eq!(bench.driver().list().await.unwrap(), Default::default());
@@ -233,7 +235,8 @@ async fn a_kill_at_any_moment_leaves_only_whole_volumes() {
             .kill_on_drop(true)
             .spawn()
             .unwrap();
-        // The child keeps volumes with odd ids. Kill it as soon as a given volume exists, at an arbitrary point of its next operation.
+        // The child process creates volumes and removes those with even ids. Kill it as soon as this round's odd-numbered volume exists,
+        // which interrupts its next operation at an arbitrary point.
         let wanted = VolumeId::from_u128(u128::from(2 * round + 1)).to_string();
         let waited = tokio::time::timeout(Duration::from_secs(60), async {
             while !pool.join(&wanted).exists() {

@@ -173,7 +173,7 @@ fn unmount_below(folder: &Path) -> io::Result<()> {
     let places = mounts.lines().filter_map(|line| line.split(' ').nth(4)).map(Path::new);
     let below: Vec<&Path> = places.filter(|place| place.starts_with(folder)).collect();
     for place in below.into_iter().rev() {
-        // Ignore a failed unmount here, because removing the directory then fails and reports it.
+        // Ignore a failed unmount: the later removal of the testbed's directory then fails too, and reports the problem.
         let _ = run_blocking(Path::new("umount"), &["--lazy", &place.display().to_string()]);
     }
     Ok(())

@@ -302,8 +302,8 @@ impl Testbed {
             let counts = view.members.iter().filter(|member| member.in_sync_set).count();
             let seen = view.members.iter().filter_map(|member| member.observed.as_ref());
             let works: Vec<_> = seen.filter_map(|seen| seen.working.as_ref()).map(|working| &working.step).collect();
-            // The standbys of an asynchronous cluster are in no sync set, and its health already says that they stream. Cascaded standbys
-            // are in no sync set either.
+            // Two kinds of standby are not expected in the sync set: cascaded standbys, and all standbys of an asynchronous cluster. An
+            // asynchronous cluster that is healthy has streaming standbys, so it needs no further check.
             let leader = view.leader.as_ref().map(|leader| &leader.name);
             let fed =
                 view.members.iter().filter(|member| member.upstream.is_some() && member.upstream.as_ref() != leader);

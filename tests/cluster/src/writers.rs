@@ -173,7 +173,7 @@ impl Writer {
                 Ok(Err(error)) => Some(error.to_string()),
                 Err(_) => Some(TargetError::Timeout(STATEMENT_TIMEOUT).to_string()),
             };
-            // Read the clock before taking the lock, so that waiting for the lock does not delay the timestamp.
+            // Take the insert's timestamp before locking the writers' shared results, so that waiting for the lock does not delay it.
             let at = Tick::now();
             let failed = {
                 let mut notes = self.notes.lock().expect("nothing panics while it holds the notes");

@@ -18,7 +18,7 @@ fn run(programs: &[(&str, &Path)], run: &str, processors: u8) {
     assert!(verdict.succeeded, "{}", verdict.said.join("\n"));
 }
 
-/// The name of the module puts these tests into `make test-slow`.
+/// Tests that run in `make test-slow`, which selects them by the module name `slow`.
 mod slow {
     use super::*;
 

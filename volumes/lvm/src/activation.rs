@@ -28,7 +28,7 @@ impl Lvm {
         self.run(&path.group, change()).await
     }
 
-    /// LVM refuses to deactivate a volume while its device is open.
+    /// Deactivates a logical volume, which removes its device. LVM refuses while the device is open.
     pub async fn deactivate(&self, path: &LvPath) -> Result<(), LvmError> {
         self.deactivate_named(&path.group, path.name.as_str()).await
     }

@@ -420,7 +420,7 @@ pub(crate) mod fake {
         }
     }
     impl Fake {
-        /// Returns the arguments of each run of the fake program, one line per run.
+        /// Returns the arguments with which the fake `lvm` program was called, one line per call.
         pub fn runs(&self) -> Vec<String> {
             let text = fs::read_to_string(self.dir.path().join("runs")).unwrap_or_default();
             text.lines().map(str::to_string).collect()

@@ -59,7 +59,7 @@ impl Lvm {
                     own: self.system_id().await?,
                 }),
                 (None, Some("sanlock" | "dlm" | "idm")) => Some(HiddenGroup::Shared { group }),
-                // The volume group has become visible since the caller's report.
+                // The volume group is not hidden after all: it has appeared since the LVM report in which the caller missed it.
                 (None, _) => None,
             });
         }

@@ -57,9 +57,9 @@ pub enum Kind {
 /// What a full thin pool does with writes that need new blocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WhenFull {
-    /// Writes fail at once.
+    /// The full thin pool fails writes at once.
     Error,
-    /// Writes are queued for a minute, and then fail.
+    /// The full thin pool queues writes for a minute, and then fails them.
     Queue,
 }
 
@@ -77,7 +77,7 @@ pub enum Health {
     Partial,
     /// The thin pool or volume has failed, and must be deactivated and repaired.
     Failed,
-    /// Any other value of `lv_health_status`.
+    /// A health status that pgstead does not know, as LVM printed it in the column `lv_health_status`.
     Other(String),
 }
 
@@ -165,8 +165,8 @@ impl LogicalVolume {
 fn health(row: &Row, attr: u8) -> Health {
     match row.text("lv_health_status") {
         Some("failed") => Health::Failed,
-        // "Needs check" takes precedence over "read-only": thin pool metadata that needs a check is read-only too, but extending it would
-        // not help.
+        // If LVM says both that a thin pool's metadata needs a check and that it is read-only, report the check. Such metadata is always
+        // read-only, and extending it would not help.
         _ if row.is_set("lv_check_needed") => Health::NeedsCheck,
         Some("out_of_data") => Health::OutOfData,
         Some("metadata_read_only") => Health::MetadataReadOnly,

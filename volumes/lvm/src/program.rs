@@ -67,7 +67,7 @@ pub struct Run {
 pub struct Output {
     pub stdout: String,
     pub stderr: String,
-    /// 0, or an exit code that was passed to [`Run::allow_exit_codes`].
+    /// The program's exit code: 0, or a code that the caller has declared harmless with [`Run::allow_exit_codes`].
     pub code: i32,
 }
 
@@ -115,7 +115,7 @@ impl Run {
     /// Dropping the future leaves the program running, because half a storage change is worse than a whole change that no caller waits for.
     pub async fn output(self) -> Result<Output, ProgramError> {
         let ended = self.run_to_end(|stdout| read_some(stdout, STDOUT_BYTES_MAX)).await?;
-        // Some programs print their error message on standard output.
+        // Pass standard output for use in the error, because some programs print their error message there.
         let code = ended.code(&ended.stdout.0)?;
         match ended.stdout {
             (stdout, true) => Ok(Output { stdout, stderr: ended.stderr, code }),
@@ -152,7 +152,8 @@ impl Run {
         let reading = read(stdout);
         let work = async {
             let feed = async {
-                // Ignore write errors: if the program exits without reading all input, its exit status decides.
+                // Ignore errors in writing the program's input. If it exits without reading all of it, its exit status shows whether it
+                // failed.
                 let _ = stdin.write_all(&self.stdin).await;
                 drop(stdin);
             };
@@ -171,7 +172,8 @@ impl Run {
                 if !self.lasting
                     && let Some(pid) = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()))
                 {
-                    // The program may have exited already. A program that is blocked on a dead disk dies only when the kernel unblocks it.
+                    // Ignore a failed kill, because the program may have exited already. If the program is blocked on a dead disk, it dies
+                    // only when the kernel unblocks it.
                     let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
                 }
                 Err(ProgramError::TooSlow { command: command_text, lasting: self.lasting, elapsed })

@@ -24,9 +24,9 @@ pub struct ChangedRange {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// The later volume has other data in this range.
+    /// In this range of blocks, the later of the two compared thin volumes has different data.
     Written,
-    /// The range was discarded in the later volume, and reads as zeros.
+    /// This range of blocks was discarded in the later of the two compared thin volumes, and reads as zeros there.
     Discarded,
 }
 
@@ -110,7 +110,8 @@ enum At {
     Beginning,
     /// The parser is inside the XML element `<superblock>`. The value is the thin pool's block size in bytes.
     Superblock(u64),
-    /// The parser is inside the XML element `<diff>`. The next range of blocks must not begin before block `next`.
+    /// The parser of `thin_delta`'s output is inside the XML element `<diff>`. Ranges of blocks must ascend, so the following range must
+    /// not begin before block number `next`.
     Diff {
         block: u64,
         next: u64,

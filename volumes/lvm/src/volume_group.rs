@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 pub(crate) const COLUMNS: &str =
     "vg_name,vg_uuid,vg_attr,vg_size,vg_free,vg_extent_size,vg_missing_pv_count,vg_tags,pv_count,lv_count";
 
-/// One volume group.
+/// An LVM volume group as `vgs` reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VolumeGroup {
     pub name: GroupName,

@@ -42,7 +42,7 @@ pub(crate) fn reserve(config: &DirConfig, asked: Bytes) -> Result<Bytes, Ballast
             fs::rename(&unfinished, file(pool))
         });
     if let Err(source) = made {
-        // Remove the partial file, which only uses scarce space.
+        // The ballast file could not be created, so remove its partial copy, which would only waste scarce disk space.
         if let Err(error) = fs::remove_file(&unfinished)
             && error.kind() != io::ErrorKind::NotFound
         {

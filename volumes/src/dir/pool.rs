@@ -205,7 +205,7 @@ impl Pool {
     /// Renames the volume into the trash, if it exists, and returns all trash directories with its id.
     pub fn set_aside(&self, id: VolumeId, tags: &VolumeTags) -> Result<Taken, VolumeError> {
         let _names = self.lock_names();
-        // Delete an unfinished fork that was to become this volume.
+        // Removing a volume also deletes an unfinished copy of a snapshot that would have become that volume.
         self.delete_whole(&unfinished_name(id))?;
         if let Some(volume) = self.find(id)? {
             if volume.tags != *tags {
@@ -226,8 +226,8 @@ impl Pool {
             match layout::read_tags(&dir, id) {
                 Ok(volume) if volume.tags == *tags => {}
                 Ok(volume) => return Ok(Taken::Refused(Refusal::other_tags(id, volume.tags, *tags))),
-                // If the volume's tags file is unreadable and its data is gone too, a deletion was interrupted at its very end, because the
-                // tags file is deleted last.
+                // Finish deleting a trash directory that has neither a readable `volume.json` nor data. That file is deleted last, so an
+                // earlier deletion was interrupted at its very end.
                 Err(_) if !dir.join(DATA).exists() => {}
                 Err(Unreadable(why)) => return Err(VolumeError::Unreadable { path: dir, why }),
             }
@@ -337,7 +337,7 @@ fn probe_writing(pool: &Path) -> io::Result<bool> {
 
 fn create_dir(path: &Path, mode: u32) -> Result<(), VolumeError> {
     fs::create_dir(path).map_err(VolumeError::io("make", path))?;
-    // Set the mode after the creation, so that the umask cannot change it.
+    // Set the directory's mode in a separate call, because the umask would change a mode that is given to `mkdir`.
     fs::set_permissions(path, Permissions::from_mode(mode)).map_err(VolumeError::io("set the mode of", path))
 }
 

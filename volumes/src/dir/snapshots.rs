@@ -166,7 +166,8 @@ impl Pool {
                 false => Forking::Refused(Refusal::other_tags(new.id, volume.tags, new.tags)),
             });
         }
-        // Delete the remains of an earlier attempt first, because this copy needs their space.
+        // Delete the partial copy from an earlier attempt at this fork before checking for free space, because the new copy needs that
+        // space.
         self.delete_whole(&unfinished_name(new.id))?;
         if self.find_snapshot(from)?.is_none() {
             return Ok(Forking::NoSnapshot);

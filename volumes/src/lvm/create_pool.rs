@@ -57,7 +57,7 @@ pub enum PoolProgress {
     Nothing,
     /// The volume group exists, but the thin pool does not.
     Group,
-    /// The volume group and the thin pool exist.
+    /// An earlier attempt has already created both the volume group and the thin pool.
     Whole,
 }
 
@@ -168,7 +168,8 @@ pub async fn plan_pool(mut request: PoolRequest) -> Result<PoolPlan, MakePoolErr
     Ok(PoolPlan { request, devices: seen, state, data, metadata, chunk, ballast })
 }
 
-/// Creates the planned pool. A failed creation is rolled back, unless an earlier attempt had begun the pool.
+/// Creates the volume group and thin pool that `plan` describes. After a failure it removes what it has created, unless it was continuing
+/// an earlier, interrupted attempt.
 pub async fn make_pool(plan: &PoolPlan) -> Result<(), MakePoolError> {
     let (request, lvm) = (&plan.request, Lvm::find().await?);
     if plan.state != PoolProgress::Nothing {
@@ -184,7 +185,7 @@ pub async fn make_pool(plan: &PoolPlan) -> Result<(), MakePoolError> {
         Run::new("wipefs").args(["--all", "--quiet"]).arg(device.path.to_string_lossy()).never_kill().output().await?;
     }
     if let Err(why) = lvm.create_group(&request.group, &request.devices, &tags(request)).await {
-        // Do not remove a volume group with this name: `vgcreate` failed, so this attempt did not create it.
+        // `vgcreate` failed, so the rollback must not remove a volume group with this name: this attempt did not create it.
         return Err(roll_back(&lvm, request, why.into(), false).await);
     }
     match fill(&lvm, plan).await {
@@ -198,7 +199,8 @@ async fn fill(lvm: &Lvm, plan: &PoolPlan) -> Result<(), MakePoolError> {
     let request = &plan.request;
     let path = LvPath { group: request.group.clone(), name: request.pool.clone() };
     let all = lvm.volumes(&request.group).await?;
-    // Create the ballast first, because an existing thin pool marks the creation as complete.
+    // Create the ballast volume before the thin pool. Once the thin pool exists, a repeated attempt treats the creation as complete and
+    // would not add the ballast.
     if plan.state != PoolProgress::Whole && plan.ballast > Bytes(0) && super::ballast::size_among(&all) == Bytes(0) {
         super::ballast::make(lvm, &request.group, plan.ballast).await?;
     }
@@ -217,7 +219,7 @@ async fn fill(lvm: &Lvm, plan: &PoolPlan) -> Result<(), MakePoolError> {
 async fn roll_back(lvm: &Lvm, request: &PoolRequest, why: MakePoolError, has_group: bool) -> MakePoolError {
     let why = Box::new(why);
     if let MakePoolError::Lvm(LvmError::Program(ProgramError::TooSlow { .. })) = &*why {
-        // The LVM command is still running, so nothing can be rolled back.
+        // The LVM command that timed out is still running, so the half-created pool cannot be removed now.
         return MakePoolError::NotWhole(why);
     }
     let undone = async {

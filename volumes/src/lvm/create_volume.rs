@@ -81,7 +81,8 @@ impl Inner {
         };
         let kind = self.config.file_system;
         filesystem::make(kind, &device).await?;
-        // Use a temporary mount point. The rename changes the device's name, and some hosts then unmount the device.
+        // Prepare the new file system at a temporary mount point. Giving the logical volume its final name later renames its device, and
+        // some hosts then unmount that device.
         let (target, owner) = (self.scratch(of), new.owner);
         let has_wal_mount = of.part == Part::Data && new.wal_size.is_some();
         let within = has_wal_mount.then_some(data_and_wal_parts::WAL);
@@ -153,7 +154,7 @@ fn prepare(
 
 fn make_data(data: &Path, owner: Owner) -> Result<(), VolumeError> {
     create_dir(data)?;
-    // Set the mode after the creation, so that the umask cannot change it.
+    // Set the directory's mode in a separate call, because the umask would change a mode that is given to `mkdir`.
     fs::set_permissions(data, Permissions::from_mode(0o700)).map_err(VolumeError::io("set the mode of", data))?;
     chown(data, Some(owner.uid), Some(owner.gid))
         .map_err(VolumeError::io("make the Postgres user the owner of the directory", data))?;

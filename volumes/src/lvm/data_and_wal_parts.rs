@@ -10,7 +10,8 @@ use pgstead_lvm::LogicalVolume;
 use pgstead_types::{Bytes, VolumeId};
 use std::path::PathBuf;
 
-/// The WAL volume's mount point inside the data volume, beside `data`. `LOG` is the directory of Postgres' user in the WAL volume.
+/// The name of the directory in a data volume at which its WAL volume is mounted, beside the directory `data`. The constant `LOG` names the
+/// directory inside the WAL volume that the Postgres user owns.
 pub(super) const WAL: &str = "wal";
 const LOG: &str = "log";
 

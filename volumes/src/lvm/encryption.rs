@@ -83,7 +83,7 @@ impl Inner {
     pub async fn make_encrypted(&self, made: &Path, id: PartId, key: &Key) -> Result<PathBuf, VolumeError> {
         luks::format(made, key).await?;
         let name = luks::name(id);
-        // An earlier volume with the same id may have left its dm-crypt mapping open.
+        // Close any dm-crypt mapping with the new volume's name first. An earlier volume with the same id may have left it open.
         self.close_mapping(id).await?;
         if !luks::open(made, key, &name).await? {
             return Err(unusable(id, "it was just encrypted, but its key does not open it"));

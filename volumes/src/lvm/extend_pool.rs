@@ -20,7 +20,7 @@ struct Step {
 
 impl Pool {
     pub(super) fn needs_extension(&self) -> bool {
-        // A pool that needs a repair cannot use more space, and repeated extensions would use up the volume group.
+        // Do not extend a thin pool that needs a repair. It cannot use more space, and repeated extensions would use up the volume group.
         let is_healthy = matches!(self.health, Health::Fine | Health::OutOfData);
         is_healthy && (self.data_used >= GROW_FROM || self.metadata_used >= GROW_FROM)
     }

@@ -59,7 +59,7 @@ impl Inner {
 
     /// Finishes an extension that was interrupted after `lvextend` and before the file system was grown.
     pub async fn ensure_grown(&self, piece: &VolumePart, device: &Path) {
-        // A failure is only logged, because the volume is still usable at its old size.
+        // If the file system cannot be grown, only log the error, because the volume is still usable at its old size.
         if let Err(error) = self.fill_device(piece, device).await {
             tracing::warn!(volume = %piece.of, %error, "a file system cannot be grown to fill its volume; will try again when the volume is next opened");
         }

@@ -101,7 +101,7 @@ pub enum Check {
 pub async fn check(kind: FileSystemKind, device: &Path, check: Check) -> Result<(), VolumeError> {
     match (kind, check) {
         (FileSystemKind::Ext4, _) => check_ext4(device, check).await,
-        // xfs replays its log at mount time, and cannot be checked before that.
+        // Skip the check before mounting xfs. It cannot be checked until its log is replayed, which happens at mount time.
         (FileSystemKind::Xfs, Check::IfDirty) => Ok(()),
         (FileSystemKind::Xfs, Check::Whole) => check_xfs(device).await,
     }
@@ -277,7 +277,7 @@ pub fn mount_at(kind: FileSystemKind, device: &Path, path: &Path) -> Result<(), 
 pub fn unmount_from(path: &Path) -> Result<bool, VolumeError> {
     match unmount(path, UnmountFlags::empty()) {
         Ok(()) => Ok(true),
-        // Nothing is mounted at the path, or the directory does not exist.
+        // These errors of `umount` mean that nothing is mounted at the path or that the path does not exist, so there is nothing to do.
         Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOENT) => Ok(false),
         Err(errno) => Err(VolumeError::io("unmount", path)(errno.into())),
     }

@@ -20,7 +20,7 @@ const SLOTS_MAX: usize = 32;
 /// An encrypted logical volume in the pool.
 struct Encrypted {
     name: LvName,
-    /// The volume part that this logical volume holds, or of which it is a snapshot.
+    /// Which volume this logical volume belongs to, and whether it holds the data or the WAL. For a snapshot, this identifies the origin.
     of: PartId,
     key: u32,
     role: Role,
@@ -31,7 +31,7 @@ enum Role {
     InUse,
     /// The volume is in the trash, or is inactive.
     Idle,
-    /// A snapshot, which must be read-only again after the rotation.
+    /// The logical volume is a snapshot. It is made writable to change its LUKS key, and must be read-only again afterwards.
     Snapshot,
 }
 
@@ -120,7 +120,7 @@ impl Inner {
             match self.key_that_unlocks(&device, keys).await {
                 Ok(Some(_)) => {}
                 Ok(None) => locked.push(self.no_key(one.of, one.key)),
-                // The LUKS header is damaged. Report that, and continue with the other volumes.
+                // This volume's LUKS header is damaged, so no key can be tested. Report the error, and go on to check the other volumes.
                 Err(error) => locked.push(error),
             }
         }
@@ -149,7 +149,8 @@ impl Inner {
             self.lvm.activate(&path).await?;
         }
         let changed = self.change_key(&lv, of, had, keys).await;
-        // Restore the activation and permission before the tag marks the rotation as done.
+        // Deactivate an unused volume, and make a snapshot read-only again, before updating the tag with the key's number. That tag marks
+        // the key rotation as done.
         if role != Role::InUse {
             self.lvm.deactivate(&path).await?;
         }
@@ -179,7 +180,7 @@ impl Inner {
             }
         };
         for key in older {
-            // The same key may be in several key slots.
+            // Repeat until the old key unlocks no other LUKS key slot, because a header may hold the same key in several slots.
             for _ in 0..SLOTS_MAX {
                 match luks::slot_of(&device, key).await? {
                     Some(old) if old != slot => luks::kill_slot(&device, newest, old).await?,

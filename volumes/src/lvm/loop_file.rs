@@ -70,7 +70,7 @@ pub fn make_loop_file(path: &Path, size: Bytes) -> Result<bool, LoopFileError> {
             .map_err(failed),
     };
     if made.is_err() {
-        // The file was just created and holds no data, so it is safe to remove.
+        // The loop file could not be preallocated. Removing it is safe, because this call created it and it holds no data.
         fs::remove_file(path).map_err(failed)?;
     }
     made.map(|()| true)

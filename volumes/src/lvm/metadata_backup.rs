@@ -19,7 +19,8 @@ impl Inner {
     pub async fn back_up(&self, to: &Path) -> Result<BackedUp, VolumeError> {
         let not_now = |why: String| VolumeError::NotBackedUp { pool: self.pool_path(), why };
         let all = self.lvm.volumes(&self.config.group).await?;
-        // Skip an empty thin pool. LVM reactivates the pool for its first thin volume, which fails while a dump reads the metadata.
+        // Do not back up a thin pool without volumes. LVM reactivates the pool when it creates the first thin volume, and that fails while
+        // `thin_dump` reads the pool's metadata.
         if !all.iter().any(|lv| lv.is_in_pool(&self.config.pool)) {
             return Ok(BackedUp::NothingToKeep);
         }
@@ -38,16 +39,19 @@ impl Inner {
         }
         match self.pool_among(&all).await?.state() {
             PoolState::Fine | PoolState::NearlyFull { .. } => {}
-            // Damaged metadata must not displace good backups. A full pool needs freed blocks at once, and a metadata snapshot delays that.
+            // Skip the metadata backup of a damaged or full thin pool. A backup of damaged metadata could displace good backups. A full
+            // pool needs deleted blocks back at once, and it frees none while a backup holds a metadata snapshot.
             PoolState::Full { why } | PoolState::Brimming { why } | PoolState::Unwell { why } => {
                 return Err(not_now(why));
             }
         }
         let begun = backups.clone();
-        // Create the `.new` directory before taking the metadata snapshot. After a crash, only `.new` shows that the snapshot is pgstead's.
+        // Create the backup's temporary directory `.new` before taking the thin pool's metadata snapshot. After a crash, only that
+        // directory shows that pgstead took the snapshot and may release it.
         let most = blocking(move || begun.begin()).await?.map_err(not_now)?;
         let written = self.write(&backups, most).await;
-        // Keep `.new` if the metadata snapshot is still held, so that the next attempt releases the snapshot.
+        // After a failed backup, keep its temporary directory `.new` if the thin pool's metadata snapshot is still held. The next attempt
+        // then knows that the snapshot is pgstead's, and releases it.
         if written.is_err() && self.lvm.holds_metadata(&pool).await.is_ok_and(|is_held| !is_held) {
             let begun = backups.clone();
             blocking(move || begun.discard()).await?;

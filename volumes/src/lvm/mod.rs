@@ -288,7 +288,8 @@ struct Pool {
     health: Health,
     /// The number of data blocks (chunks) in the thin pool, whether allocated or free.
     blocks: u64,
-    /// The free space that the existing volumes need for their last writes. See [`RESERVE`].
+    /// The free space that the thin pool needs for what each volume's Postgres still writes after it stops accepting writes. See
+    /// [`RESERVE`].
     reserve: Bytes,
 }
 

@@ -74,7 +74,8 @@ impl Inner {
             FileSystemKind::Xfs => self.ensure_replayed(of, device, was_shut_down).await?,
         }
         if let Err(error) = mount(kind, device, &target).await {
-            // The mount may have failed because the file system is damaged although it is marked clean.
+            // After a failed mount, force a full file system check and try again: the file system may be damaged although it is marked
+            // clean.
             filesystem::check(kind, device, Check::Whole).await?;
             tracing::warn!(volume = %of, %error, "a volume could not be mounted at first; trying again");
             mount(kind, device, &target).await?;
@@ -109,7 +110,8 @@ impl Inner {
     async fn await_closed(&self, piece: &VolumePart, device: &Path) -> Result<(), VolumeError> {
         let VolumePart { lv, of, layout } = piece;
         let begun = Tick::now();
-        // A dm-crypt mapping always keeps its logical volume open, so test for an exclusive holder of the mapping instead.
+        // LVM's "open" flag does not show whether an encrypted volume is in use, because its dm-crypt mapping always keeps it open. So test
+        // whether anything, such as a mount, holds the mapping exclusively.
         let is_claimed = || luks::is_claimed(device);
         let mut open = if layout.key.is_some() { is_claimed()? } else { lv.open };
         while open {

@@ -37,7 +37,8 @@ impl Inner {
             let whose = format!("volume {}", new.of);
             return Ok(Snapshotted::Refused(Refusal::TooManySnapshots { whose, limit: SNAPSHOTS_MAX }));
         }
-        // Snapshots of WAL volumes count too, because the limit protects the space for LVM's metadata.
+        // Snapshots of WAL volumes also count towards the pool's limit on snapshots, because that limit keeps LVM's metadata area from
+        // filling up.
         let has_wal_volume = |lv: &&LogicalVolume| tags::snapshot_entry(lv).is_some() && tags::wal_of(lv) != Ok(None);
         if all.len() + all_lvs.iter().filter(has_wal_volume).count() >= SNAPSHOTS_OF_POOL_MAX {
             let whose = format!("the pool {}", self.pool_path().display());
@@ -186,7 +187,8 @@ impl Inner {
         let all = self.lvm.volumes(&self.config.group).await?;
         let names = [tags::snapshot_name(id), tags::unfinished_snapshot_name(id)];
         let Some(lv) = all.iter().find(|lv| names.contains(&lv.name)) else { return Ok(false) };
-        // Read the tags only as a check: a logical volume with this name but without pgstead's tags must not be removed.
+        // Fail here if the snapshot's tags cannot be read: a logical volume that has a snapshot's name but not pgstead's tags must not be
+        // removed.
         self.read_snapshot(lv, id)?;
         let pieces = part_id::wal_volume_of(&all, lv).into_iter().chain([lv]);
         let devices: BTreeSet<_> = pieces.filter_map(|piece| piece.device_number).collect();
@@ -199,7 +201,8 @@ impl Inner {
                 why: "it is mounted, but not by a process of ours".to_string(),
             });
         }
-        // Rename the snapshot as unfinished first, so that an interrupted removal leaves no listed snapshot without its WAL.
+        // Before deleting a snapshot and its WAL volume, give it the name of an unfinished snapshot. An interrupted removal then cannot
+        // leave a snapshot that looks complete but has no WAL.
         let mut lv = lv.clone();
         if part_id::wal_volume_of(&all, &lv).is_some() && lv.name != names[1] {
             self.lvm.rename(&lv.path(), &names[1]).await?;

@@ -218,7 +218,8 @@ pub fn key_tag(number: u32) -> Tag {
     format!("pgstead.{KEY}={number}").parse().expect("a number makes a tag that LVM takes")
 }
 
-/// Reads the layout of a volume, trash or snapshot for key rotation, with the id of the volume to lock. Returns `None` for anything else.
+/// Reads the tags that a key rotation needs: the id of the volume to lock, and the file system and encryption. Returns `None` unless the
+/// logical volume is one of pgstead's complete volumes, removed volumes or snapshots.
 pub fn read_encrypted(lv: &LogicalVolume) -> Result<Option<(VolumeId, Layout)>, Unreadable> {
     let id = match (entry(lv), snapshot_entry(lv)) {
         (Some(Entry::Unfinished(_)), _) | (None, None) => return Ok(None),
@@ -261,7 +262,7 @@ pub fn read(lv: &LogicalVolume, id: VolumeId, path: &Path) -> Result<(Volume, La
         owner,
         created: WallTime(parsed(lv, "created_unix_ms")?),
         path: path.to_path_buf(),
-        // The caller fills in the WAL volume, because finding it needs the list of all logical volumes.
+        // Leave the field for the WAL volume empty. The caller sets it, because finding that volume needs the list of all logical volumes.
         wal: None,
     };
     Ok((volume, layout))

@@ -27,7 +27,8 @@ impl Inner {
             return Ok(());
         }
         tracing::info!(volume = %id, "a volume was not unmounted cleanly; replaying its file system log and checking it");
-        // Write the marker before the replay. Afterwards the log is clean, and nothing else shows that the check is outstanding.
+        // Write the marker file for a pending check before xfs replays its log. After the replay the log is clean, so only that file shows
+        // that the file system still needs checking.
         put(&mark).map_err(VolumeError::io("mark a volume as unchecked in", &mark))?;
         let target = self.mount_point(id);
         if let Err(error) = mount(FileSystemKind::Xfs, device, &target).await {

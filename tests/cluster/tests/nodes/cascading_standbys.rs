@@ -60,7 +60,8 @@ async fn a_cascaded_standby_survives_the_loss_of_its_relay_and_no_commit_is_lost
     writers.all_write_again(Tick::now(), SOON).await?;
     bed.start_daemon(relay)?;
 
-    // After the killed node returns, either standby of its zone may become the relay for the other. Then switch over to the relay.
+    // After the killed node returns, either standby of its zone may become the relay that streams WAL to the other. Find out which, and
+    // make that relay the leader.
     let (relay, _) = wait_cascaded(&bed).await?;
     bed.wait_healthy("app", LATER).await?;
     bed.lead_from(relay).await?;

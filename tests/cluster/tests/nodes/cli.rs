@@ -43,7 +43,7 @@ async fn exit_codes_json_and_the_events_of_a_failover_are_as_documented() -> any
     let error: serde_json::Value = serde_json::from_str(&init.stderr)?;
     ensure!(error["error"]["detail"].as_str().is_some_and(|text| text.contains("larger than")), "{init:?}");
     ensure!(code(&["cluster", "restart", "app", "--timeout", "1ms"]).await? == Some(6));
-    // The restart continues on the server although the command has timed out.
+    // `cluster restart` has timed out, but the daemons continue the restart, so wait until that operation ends.
     let ended = async || {
         let all =
             bed.client().map_err(|error| error.to_string())?.operations().await.map_err(|error| error.to_string())?;
@@ -72,7 +72,7 @@ async fn exit_codes_json_and_the_events_of_a_failover_are_as_documented() -> any
     ] {
         let said = bed.pgstead(&[args.clone(), vec!["--output", "json"]].concat()).await?.output()?;
         serde_json::from_str::<serde_json::Value>(&said).with_context(|| format!("{args:?} --output json: {said}"))?;
-        // The same command must also print text without `--output json`.
+        // Without `--output json`, each of these `pgstead` commands must print some text too.
         ensure!(!bed.pgstead(&args).await?.output()?.trim().is_empty(), "{args:?} says nothing");
     }
     let said = bed.pgstead(&["cluster", "show", "nope", "--output", "json"]).await?;
@@ -82,7 +82,8 @@ async fn exit_codes_json_and_the_events_of_a_failover_are_as_documented() -> any
 
     let before = bed.client()?.events(None, Some("app"), std::time::Duration::ZERO).await?;
     bed.crash_leader("app").await?;
-    // The controller has confirmed the new leader, but the node that serves the events may apply that change slightly later.
+    // Wait for the event `leader_confirmed`: the node that answers requests for events may learn of the new leader slightly later than the
+    // controller.
     let client = bed.client()?;
     let has_event = async || match client.events(before.next_after, Some("app"), std::time::Duration::ZERO).await {
         Ok(news) if news.events.iter().any(|event| event.kind == "leader_confirmed") => Ok(()),

@@ -56,7 +56,8 @@ async fn check_metrics(bed: &Bed, released: &Value) -> Result<(), String> {
     wanted.find(|series| !is_exported(series)).map_or(Ok(()), |series| Err(format!("{series} is not in {text}")))
 }
 
-/// One test covers all releases in turn, because every stored node has the same address and ports.
+/// Opens the stored data directory of each pgstead release in turn. Separate tests could not run in parallel, because all these directories
+/// use the same address and ports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
     for version in ["0.1.0", "0.2.0"] {
@@ -71,7 +72,8 @@ async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
             serde_json::from_str(&said).with_context(|| format!("{args:?} says {said}"))
         };
         let mut cluster = before["cluster"].clone();
-        // Each start of a leader begins a new epoch and adds a history entry, so the epoch must grow instead of staying equal.
+        // The cluster's epoch must be higher than the old release stored it, because each start of a leader begins a new epoch and adds a
+        // history entry.
         let epoch = cluster.as_object_mut().and_then(|fields| fields.remove("epoch")).context("an epoch")?;
         let now = says(&["cluster", "show", "app"]).await?;
         ensure!(now["epoch"].as_u64() > epoch.as_u64(), "{}", now["epoch"]);
@@ -84,7 +86,7 @@ async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
         let client = session(&bed.read_write("app").await?).await?;
         let row = client.query_one("SELECT count(*), max(text) FROM kept WHERE text = md5(id::text)", &[]).await?;
         ensure!(row.get::<_, i64>(0) == 1000, "rows are missing");
-        // The old data must also accept new changes: a setting and a rotated password.
+        // The cluster that an old release created must also accept changes: a new setting and a rotated password.
         bed.pgstead(&["cluster", "update", "app", "--set", "work_mem=16MB"]).await?.output()?;
         bed.pgstead(&["cluster", "password", "app", "--rotate"]).await?.output()?;
         session(&bed.read_write("app").await?).await?;

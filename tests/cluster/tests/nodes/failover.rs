@@ -114,7 +114,8 @@ async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> any
     let client = bed.client()?;
     for standby in &standbys {
         let name = bed.member_on("app", *standby).await?.name;
-        // Findings come from the controller's last decision, which may be older than the health that it reports.
+        // Wait for the finding that names the standby: findings come from the controller's last decision, and may lag behind the cluster's
+        // reported health.
         let is_named = async || {
             let view = client.cluster("app").await.map_err(|error| error.to_string())?;
             let mut about = view.findings.iter().filter(|found| found.code == "not_streaming");
@@ -133,8 +134,8 @@ async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> any
     // Kill the leader and one standby. Acknowledged commits may exist only on these two members, so no election may succeed.
     let lost = [leader, standbys[0]];
     let names = [bed.member_on("app", lost[0]).await?.name, bed.member_on("app", lost[1]).await?.name];
-    // Freeze the standby's node, then the leader's node, and only then kill both. Otherwise the one that dies later could still elect a
-    // leader with the third member.
+    // Freeze the standby's node and then the leader's node before killing either. Otherwise the node that is killed second could still
+    // complete an election together with the surviving member.
     bed.freeze_node(standbys[0]);
     bed.freeze_node(leader);
     for number in lost {
@@ -145,8 +146,8 @@ async fn commits_need_one_standby_and_an_election_needs_enough_promises() -> any
     let view = bed.client()?.cluster("app").await?;
     ensure!(view.phase != Phase::Confirmed || view.epoch == epoch, "somebody was elected: {}", view.why);
 
-    // The return of either killed member allows an election. The old leader's promise suffices alone, and the killed standby's promise
-    // together with the surviving standby's.
+    // An election can succeed as soon as either killed member returns and promises to acknowledge no more WAL of the old epoch. The old
+    // leader's promise is enough alone. Otherwise both standbys must promise.
     bed.start_daemon(lost[1])?;
     bed.leader_leaves("app", leader).await?;
     bed.start_daemon(lost[0])?;

@@ -64,7 +64,7 @@ async fn a_fork_of_a_snapshot_has_the_data_of_that_moment() -> anyhow::Result<()
     owner.batch_execute("CREATE TABLE kept AS SELECT 1 AS id").await?;
     let standby = bed.standbys("app").await?.first().copied().context("a standby")?;
     let member = bed.member_on("app", standby).await?.name;
-    // The snapshot is taken of a standby, so wait until the standby has replayed the row.
+    // The test takes a snapshot of a standby and expects the new table's row in it, so wait until the standby has replayed that row.
     bed.standby_has_one_row("kept").await?;
     bed.pgstead(&["snapshot", "create", "app", "--member", &member, "--keep", "1h"]).await?.output()?;
     owner.batch_execute("DELETE FROM kept").await?;

@@ -74,7 +74,8 @@ async fn alter_system_is_undone_and_no_failover_loses_the_commits_made_under_it(
     let source = root.query_one("SELECT source FROM pg_settings WHERE name = 'fsync'", &[]).await?;
     ensure!(source.get::<_, &str>(0) == "command line", "a file could turn fsync off");
 
-    // With healthy standbys, pgstead restores `synchronous_standby_names` and the risk ends automatically.
+    // Empty `synchronous_standby_names` with `ALTER SYSTEM`. While the standbys are healthy, pgstead must restore the setting by itself and
+    // report RPO 0 again.
     alter_system(&root, "synchronous_standby_names = ''").await?;
     event(&bed, "durability_restored", "a commit needs 1").await?;
     shows(&bed, &root, "synchronous_standby_names", |value| value.starts_with("ANY 1")).await?;
@@ -84,7 +85,8 @@ async fn alter_system_is_undone_and_no_failover_loses_the_commits_made_under_it(
     let senders: Vec<_> = bed.processes(leader).into_iter().filter(|process| process.role() == "walsender").collect();
     ensure!(senders.len() >= 2 && senders.iter().all(|sender| sender.signal(Signal::STOP)), "{senders:?}");
     alter_system(&root, "synchronous_standby_names = ''").await?;
-    // This session never waits for a standby, so the row is only on the leader, however quickly the node reverts the setting.
+    // This superuser session's commits never wait for a standby. So the inserted row is only on the leader, however quickly pgstead
+    // restores `synchronous_standby_names`.
     root.batch_execute("INSERT INTO t VALUES (1)").await?;
     bed.finding("app", "commits_at_risk").await?;
     let view = bed.client()?.cluster("app").await?;
@@ -163,9 +165,9 @@ async fn settings_that_lock_clients_out_are_refused_and_a_failing_login_is_not_h
     let labels = format!("cluster=\"app\",member=\"app-1\",running=\"{version}\",installed=\"{version}\"");
     metric(&bed, &[1], &format!("pgstead_member_postgres_info{{{labels}}} 1")).await?;
 
-    // Only a login as the owner itself can detect a broken per-role setting.
+    // Break a setting of the database owner's role. pgstead can detect that only by logging in as that role.
     root.batch_execute("ALTER ROLE app SET session_preload_libraries = 'auto_explian'").await?;
-    // Changing a setting causes a reload, after which the node tests the owner's login at once.
+    // Change any setting to make Postgres reload. After a reload, the daemon at once tests whether the database owner can log in.
     update(&["--unset", "auto_explain.log_analyze"]).await?.output()?;
     let fails = bed.finding("app", "login_fails").await?;
     ensure!(fails.contains("auto_explian"), "{fails}");

@@ -57,7 +57,7 @@ pub async fn send(
         let length = body.len();
         let text = format!("{head}\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");
         tls.write_all(text.as_bytes()).await?;
-        // A server that refuses the request early may close the connection before it has read the body.
+        // Ignore a write error: a daemon that refuses the HTTP request early may close the connection before it has read the body.
         let _ = tls.write_all(body).await;
         let mut answer = Vec::new();
         let ended = tls.read_to_end(&mut answer).await;

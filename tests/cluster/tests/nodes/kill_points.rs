@@ -48,7 +48,7 @@ enum Operation {
     FullPools,
 }
 
-/// Returns the operations whose kill tests pass through `step`.
+/// Returns the cluster operations, such as a creation or a failover, whose tests make a daemon abort at the agent's step `step`.
 fn operations(step: Step) -> &'static [Operation] {
     use Operation::*;
     match step {
@@ -100,7 +100,8 @@ impl<'a> CrashingDaemons<'a> {
             bed.kill_daemon(*number)?;
         }
         let mut daemons = Self::begin_with(bed, operation, nodes)?;
-        // The restart may cause an election that already hits kill points, so keep restarting dead daemons while waiting.
+        // Restarting the daemons may cause an election in which they already abort at their kill points. So keep restarting dead daemons
+        // until all nodes are reachable.
         let reachable = until(SOON, async || {
             daemons.restart_dead().map_err(|error| format!("{error:#}"))?;
             daemons.bed.are_reachable(nodes.len()).await
@@ -111,7 +112,7 @@ impl<'a> CrashingDaemons<'a> {
         Ok(daemons)
     }
 
-    /// Starts stopped daemons with the kill points of `operation`, and does not wait for them.
+    /// Starts the daemons of `nodes` so that they abort at the steps of `operation`. Does not wait until the controller reaches them.
     fn begin_with(bed: &'a mut Bed, operation: Operation, nodes: &[usize]) -> anyhow::Result<Self> {
         let mut daemons = Self { bed, operation, nodes: Vec::new(), points: points(operation), deaths: 0 };
         nodes.iter().try_for_each(|number| daemons.add(*number))?;
@@ -151,10 +152,11 @@ impl<'a> CrashingDaemons<'a> {
             let state = settled(self.bed).await;
             let (asked, seen) = (marks.len(), self.deaths);
             match state {
-                // Every death must have a marker file. A daemon that exited for another reason would be a bug.
+                // A daemon writes a marker file when it aborts at a kill point. More exits than marker files mean that a daemon crashed,
+                // which is a bug.
                 Ok(()) if missing.is_empty() && asked == seen => Ok(()),
-                // A daemon that starts slowly counts as lost. The resulting election ends the switchover before its later steps, so request
-                // another switchover.
+                // Request another switchover if some kill points were not hit. A daemon that restarts slowly counts as lost, and the
+                // resulting election ends a switchover before its later steps.
                 Ok(()) if !missing.is_empty() && self.operation == Operation::Switchover => {
                     let client = self.bed.client().map_err(|error| error.to_string())?;
                     let asked = client.switchover("app", &Default::default(), None).await.map(|_| ());
@@ -347,7 +349,7 @@ async fn a_failover_and_a_switchover_finish_though_daemons_die_at_every_step() -
     let others = bed.others(leader);
     let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Failover, &others).await?;
     daemons.bed.kill_node(leader)?;
-    // As soon as another member leads, the old leader's daemon returns with the same kill points.
+    // Restart the old leader's daemon as soon as another member leads, with the same kill points as the other daemons.
     daemons.until_another_leads(leader).await?;
     daemons.add(leader)?;
     daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
@@ -410,8 +412,8 @@ async fn a_member_is_rewound_or_rebuilt_though_daemons_die_at_every_step() -> an
     for volume in fs::read_dir(&pool)?.flatten().map(|entry| entry.path()) {
         fs::remove_dir_all(volume.join("data/pgdata"))?;
     }
-    // First let the standby's daemon run only up to the base backup. Before the base backup the standby leaves the sync set, which restarts
-    // the leader.
+    // The standby that lost its data leaves the sync set before its base backup, and that restarts the leader. Get this restart over with
+    // first, by making the standby's daemon abort just before the base backup.
     let at_the_copy = ("PGSTEAD_TEST_ABORT".to_string(), format!("before:{}", Step::Clone));
     bed.start_daemon_with(standby, &[at_the_copy])?;
     let ended = until(LATER, async || if bed.daemon_runs(standby) { Err("it runs".to_string()) } else { Ok(()) });
@@ -467,8 +469,8 @@ async fn a_fork_is_made_though_daemons_die_at_every_step() -> anyhow::Result<()>
     let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Forking, &[1, 2]).await?;
     let client = daemons.bed.client()?;
     let fork = ForkCluster { name: "app".into(), members: Some(2), ..ForkCluster::default() };
-    // A daemon may die before the response arrives, and the source's leader may be restarting. After a conflict, check whether the fork
-    // exists.
+    // Retry the fork request: a daemon may die before it responds, and the source cluster's leader may be restarting. If the response is a
+    // conflict, check whether an earlier attempt has already created the fork.
     daemons
         .ask("the fork is accepted", &[Code::Exists], async || match client.fork_cluster("source", &fork).await {
             Err(error) if error.code() == Some(Code::Conflict) => match client.cluster("app").await {

@@ -32,7 +32,8 @@ async fn an_asynchronous_leader_with_a_frozen_daemon_is_replaced_after_its_lease
     let daemon = bed.processes(leader).into_iter().find(|process| process.role() == "daemon");
     let daemon = daemon.with_context(|| format!("no daemon on node {leader}: {:?}", bed.processes(leader)))?;
     ensure!(daemon.signal(Signal::STOP), "{daemon} had ended before");
-    // Only the guard can stop this Postgres: its daemon is frozen, and other nodes never control it.
+    // The leader's guard process must stop Postgres when the lease expires. Nothing else can: the leader's daemon is frozen, and no node
+    // controls another node's Postgres.
     let left = wait_until_gone(std::slice::from_ref(&postmaster), LATER);
     ensure!(left.is_empty(), "the guard let {left:?} run past its lease");
     let next = bed.leader_leaves("app", leader).await?;
@@ -44,7 +45,7 @@ async fn an_asynchronous_leader_with_a_frozen_daemon_is_replaced_after_its_lease
     let view = bed.wait_healthy("app", LATER).await?;
     ensure!(view.epoch > epoch, "another leads in the same epoch");
     let next = view.history.iter().find(|entry| entry.epoch > epoch).context("there is a history")?;
-    // The old leader's final WAL position is unknown, so the history must report a possible loss.
+    // The failover did not learn where the old leader's WAL ends, so the cluster's history of leaders must say that commits may be lost.
     ensure!(next.possible_loss.is_some(), "the change of leader says that nothing can be lost: {next:?}");
     bed.finding("app", "may_have_lost").await?;
     let count = async |client: &Client| client.query_one("select count(*) from leased", &[]).await;
@@ -55,7 +56,8 @@ async fn an_asynchronous_leader_with_a_frozen_daemon_is_replaced_after_its_lease
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_outlasts_its_lease_only_while_its_standby_refuses_promises() -> anyhow::Result<()> {
-    // The leader has the last third of the lease to ask its standby for a refusal. That must allow several attempts on a busy machine.
+    // A leader that reaches no controller may outlast its lease if its standby agrees to join no election. The leader asks for that only in
+    // the last third of the lease, which must be long enough for several attempts on a busy machine.
     let lease = Duration::from_secs(27);
     let mut bed = Bed::start_with(with_lease(5, lease)).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
@@ -77,7 +79,8 @@ async fn a_leader_outlasts_its_lease_only_while_its_standby_refuses_promises() -
     }
     ensure!(postmaster.is_alive(), "the leader was stopped though its standby had given its word");
 
-    // Without its daemon the standby renews no refusal, so the guard must stop the leader.
+    // Kill the standby's daemon, so that the standby stops renewing its agreement to join no election. The leader's lease has already
+    // expired, so its guard must then stop its Postgres.
     bed.kill_daemon(standby)?;
     let left = wait_until_gone(std::slice::from_ref(&postmaster), LATER);
     ensure!(left.is_empty(), "the guard let {left:?} run past its lease");

@@ -235,7 +235,8 @@ async fn before_17_a_consumer_continues_on_slots_that_were_copied_at_a_restart()
     following.end().await
 }
 
-/// A user who follows the manual creates a slot and restarts the cluster at once, before any node has listed the slots again.
+/// A user who follows the manual creates a logical slot and restarts the cluster at once. The slot must survive, although no daemon has
+/// seen it yet when the restart is requested.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn before_17_a_slot_created_just_before_a_restart_survives_it() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
@@ -285,7 +286,7 @@ async fn logical_replication_is_enabled_later_and_a_consumer_using_a_members_nam
     };
     bed.wait_for("nobody waits for a restart", SOON, all_restarted).await?;
 
-    // Kill a standby, and let a logical consumer connect with that standby's `application_name`.
+    // Kill a standby, and let a logical consumer pose as that standby by using its `application_name`. A finding must report the impostor.
     let (leader, away) = (bed.leader_node("app").await?, bed.standbys("app").await?[0]);
     let member = bed.member_on("app", away).await?;
     bed.kill_node(away)?;

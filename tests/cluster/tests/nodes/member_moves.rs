@@ -107,8 +107,8 @@ async fn a_member_moves_and_a_move_can_be_cancelled() -> anyhow::Result<()> {
     bed.start_daemon_with(standbys[0], &[("PGSTEAD_TEST_ABORT".to_string(), "before:clone".to_string())])?;
     bed.wait_reachable(4).await?;
     bed.pgstead(&["member", "move", &moved.name, "--to", &moves.node.name, "--no-wait"]).await?.output()?;
-    // Wait until the daemon of the move's target node has aborted at its kill point. An API request that is in flight during the abort
-    // would have an unknown outcome.
+    // Before cancelling the move, wait until the daemon on its target node has aborted at its kill point. If the daemon aborted during the
+    // cancel request, the outcome of that request would be unknown.
     let client = bed.client()?;
     let has_ended = async || match client.node(&moves.node.name).await {
         Ok(node) if !node.controller && node.observed.as_ref().is_some_and(|seen| !seen.reachable) => Ok(()),
@@ -163,7 +163,7 @@ async fn both_standbys_that_a_commit_needs_are_replaced_when_their_hosts_are_los
     }
     // Commits wait for the lost standbys, and a finding must tell the operator how to resolve that.
     bed.health("app", Health::WritesWait).await?;
-    // The controller notices the two lost standbys one after the other, so wait for both.
+    // Wait until the cluster's status says that neither standby streams. The controller notices the two losses one after the other.
     let client = bed.client()?;
     let both_missed = async || {
         let why = client.cluster("app").await.map_err(|error| error.to_string())?.why;

@@ -68,7 +68,8 @@ async fn a_lost_member_is_not_replaced_on_a_host_that_lacks_an_extension_before_
     let lost = *bed.standbys("app").await?.first().context("a standby")?;
     let member = bed.member_on("app", lost).await?;
     bed.kill_node(lost)?;
-    // If the free host is unreachable for a moment, the finding gives that reason instead, so wait for the expected message.
+    // Wait until the finding says that the only spare host lacks the extension. If that host is unreachable for a moment, the finding gives
+    // that as the reason why the lost member is not replaced.
     let told = async || match bed.finding("app", "member_not_replaced").await {
         Ok(told) if told.contains("without the required software") => Ok(()),
         other => Err(format!("{other:?}")),

@@ -26,7 +26,7 @@ async fn a_host_with_an_unusable_address_is_refused_before_it_joins() -> anyhow:
         let refused = format!("{:#}", bed.join_with(2, &token).await.err().context("it was let in")?);
         ensure!(refused.contains(why) && refused.contains("node.toml"), "{host}: {refused}");
     }
-    // The refused joins have not used up the token.
+    // The join token must still work, because a join that is refused for its address does not use the token up.
     bed.move_to(2, &own)?;
     bed.join_with(2, &token).await?;
     bed.start_daemon(2)?;
@@ -113,8 +113,8 @@ async fn a_lost_quorum_is_reported_everywhere_and_an_unreachable_node_is_logged_
     };
     bed.wait_for("status and /readyz say with whom it takes", SOON, told).await?;
 
-    // Check the messages about unreachable nodes again, now with a Raft follower as the surviving node. A follower gets no reports from
-    // other nodes.
+    // Check the messages about unreachable nodes again, this time with a Raft follower as the only surviving node. Unlike the controller, a
+    // follower receives no reports from other nodes.
     for number in &others {
         bed.start_daemon(*number)?;
     }

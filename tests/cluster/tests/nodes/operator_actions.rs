@@ -116,14 +116,15 @@ async fn the_last_of_three_nodes_recovers_the_quorum_and_a_new_host_replaces_a_l
         if reachable && node.votes { Ok(()) } else { Err(format!("{node:?}")) }
     };
     bed.wait_for("the new host takes part", LATER, joined).await?;
-    // The controller moves to the new host about now, so the findings may take a moment to appear.
+    // Wait for the finding that the old node was declared lost. It may be late, because the controller moves to the new host about now.
     let is_called_lost = async || {
         let findings = client.node(&names[0]).await.map_err(|error| error.to_string())?.findings;
         let has = |code: &str| findings.iter().any(|finding| finding.code == code);
         if has("node_declared_lost") && !has("not_voting_yet") { Ok(()) } else { Err(format!("{findings:?}")) }
     };
     bed.wait_for("the lost node is shown as lost", SOON, is_called_lost).await?;
-    // `cluster update --sync-replicas 1` waits for a standby to exist. It must not block the node drain that creates that standby.
+    // The cluster has no standby, so `cluster update --sync-replicas 1` keeps waiting. That waiting operation must not block the node drain
+    // that will create a standby.
     let waits = async || {
         let said = bed.pgstead(&["cluster", "update", "app", "--sync-replicas", "1", "--timeout", "2s"]).await;
         let said = said.map_err(|error| error.to_string())?;

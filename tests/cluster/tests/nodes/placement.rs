@@ -40,8 +40,8 @@ async fn placement_explain_predicts_placements_and_refusals() -> anyhow::Result<
     };
     bed.wait_for("every node tells how far the controller is", LATER, told).await?;
 
-    // One node already has a member, so the next two members go to the other nodes. Only the number of members is weighted, because round
-    // trips and findings vary on a busy test machine.
+    // One of the three nodes already has a member, so a new cluster's two members must go to the other two. Placement is told to score
+    // nodes only by their number of members, because latencies and findings vary on a busy test machine.
     let members_only = "latency=0,free=0,health=0,idle=100";
     bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("first") }).await?;
     let busy = nodes_of(&bed, "first").await?;

@@ -85,8 +85,8 @@ async fn a_users_slot_is_reported_before_and_after_it_is_lost_and_members_keep_s
     ensure!(said.output()?.contains("256MB"), "what is asked for now is said");
     wait_for_budget(&bed, "256MB").await?;
 
-    // The budget is 16 WAL segments. Write 12 segments, and then exceed the budget. The standbys catch up after each segment, so that only
-    // the user's slot is lost.
+    // A slot may retain 16 WAL segments. Write 12 segments, and later enough to exceed that limit. Wait for the standbys after each
+    // segment, so that their slots survive and only the user's slot is invalidated.
     let keep_up = "SELECT count(*) FROM pg_stat_replication WHERE flush_lsn >= pg_current_wal_flush_lsn()";
     let fill = async |segments: usize| -> anyhow::Result<()> {
         for _ in 0..segments {
@@ -114,7 +114,7 @@ async fn a_users_slot_is_reported_before_and_after_it_is_lost_and_members_keep_s
     let shown = bed.pgstead(&["cluster", "show", "app"]).await?;
     ensure!(shown.output()?.contains("slot_lost"), "the loser is named");
 
-    // No member was rebuilt, and pgstead leaves it to the user to drop the lost slot.
+    // The invalidation of the user's slot must cause no rebuild of a member, and pgstead must leave it to the user to drop that slot.
     let view = bed.wait_healthy("app", LATER).await?;
     ensure!(view.members.iter().all(|member| member.incarnation == 1), "{:?}", view.members);
     ensure!(slot(&bed, "barman").await.is_ok_and(|slot| slot.lost), "a user's slot was dropped");
@@ -125,7 +125,8 @@ async fn a_users_slot_is_reported_before_and_after_it_is_lost_and_members_keep_s
 async fn the_slot_budget_is_automatic_by_default_and_an_invalid_budget_is_refused() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(1).await?;
     let client = bed.client()?;
-    // The automatic budget depends on this machine's free disk space, so only its range is checked. Unit tests cover the formula.
+    // The default limit on the WAL that a slot retains depends on this machine's free disk space, so only its range is checked. Unit tests
+    // cover the formula.
     let measured = async || {
         let view = client.cluster("app").await.map_err(|error| error.to_string())?;
         let slots = view.slots.ok_or("its slots were not looked at")?;

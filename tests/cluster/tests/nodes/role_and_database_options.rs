@@ -104,7 +104,8 @@ async fn everyday_work_needs_only_commands() -> anyhow::Result<()> {
     as_superuser(&bed, "UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'icu'").await?;
     ensure!(row(&bed, "database", "icu").await?.ends_with("de-DE icu UTF8 -"));
     ensure!(recreated(&bed).await?.is_empty(), "the first creation is no event");
-    // Rename a database of the spec. The password changes below make the leader check its objects and recreate that database.
+    // Rename a database that the cluster's spec lists, so that it is missing. The next password change makes the leader's daemon check all
+    // roles and databases of the spec, and create that database again.
     as_superuser(&bed, "ALTER DATABASE shop RENAME TO shop_old").await?;
 
     roles_take_options_and_explain_refused_logins(&bed).await?;

@@ -56,7 +56,7 @@ async fn roles_and_databases_are_created_from_the_spec_and_by_commands() -> anyh
     std::fs::write(&file, SPEC)?;
     let path = file.path().to_str().context("a path")?.to_string();
     bed.pgstead(&["cluster", "create", "app", "--file", &path]).await?.output()?;
-    // The logins must work at once, because `cluster create` waits for the roles and databases of the spec.
+    // The roles of the spec must be able to log in at once, because `cluster create` waits until they and their databases exist.
     ensure!(user_and_database(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
     ensure!(user_and_database(&login(&bed, "boss", "main").await?).await? == "boss@main");
 
@@ -106,7 +106,8 @@ async fn passwords_are_rotated_and_taken_over_and_survive_a_rollback() -> anyhow
     let id = snapshot(&bed, "app").await?;
     let revision = bed.client()?.cluster("app").await?.revision;
     change_password(&bed, "--rotate", "").await?;
-    // A rotation changes the record twice: first to store the password, then to note that the leader has set it and will not set it again.
+    // A password rotation changes the Raft record twice: first to store the new password, then to note that the leader has set it in
+    // Postgres and must not set it again.
     ensure!(bed.client()?.cluster("app").await?.revision >= revision + 2, "the command has ended before the rotation");
     refuses(&leaked, "28P01").await?;
     let rotated = bed.read_write("app").await?;

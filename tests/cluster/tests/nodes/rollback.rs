@@ -88,7 +88,7 @@ async fn a_cluster_is_rolled_back_while_clients_write_and_the_rollback_is_undone
     let said = bed.pgstead(&["cluster", "rollback", "app", "--to", &id, "--yes"]).await?.output()?;
     ensure!(said.contains("--undo"), "{said}");
     writers.all_write_again(Tick::now(), SOON).await?;
-    // Clients that the gateways hold during the rollback are passed to the rolled-back cluster before the hold times out.
+    // The gateways make new connections wait during the rollback, and must pass them to the rolled-back cluster before that wait times out.
     let gap = writers.longest_gap(begun).length;
     ensure!(gap < HOLD, "for {gap:?} nobody was acknowledged anything");
     ensure!(count(&app).await? == 1000, "it is not what it was");
@@ -125,7 +125,7 @@ async fn a_rollback_is_cancelled_before_it_finishes() -> anyhow::Result<()> {
     inside.batch_execute("CREATE TABLE kept AS SELECT 1 AS id").await?;
     let id = snapshot(&bed, "app").await?;
     inside.batch_execute("INSERT INTO kept VALUES (2)").await?;
-    // Copying the replacement cluster takes seconds, which leaves time to cancel the rollback.
+    // A rollback first builds a replacement cluster from the snapshot. That takes seconds, which leaves time to cancel the rollback.
     bed.pgstead(&["cluster", "rollback", "app", "--to", &id, "--yes", "--no-wait"]).await?.output()?;
     let refused = bed.pgstead(&["cluster", "delete", "app", "--now", "--yes"]).await?;
     ensure!(!refused.succeeded() && refused.stderr.contains("--cancel"), "{refused:?}");
@@ -150,7 +150,8 @@ async fn a_snapshot_stays_known_while_the_controller_moves() -> anyhow::Result<(
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let client = bed.client()?;
     let taken = client.take_snapshot("app", &Default::default()).await?;
-    // This fork request has no effect: once the snapshot is found, it is refused because the name `app` exists.
+    // Use a fork request as a harmless test of whether the controller knows the snapshot. If it does, the request is still refused, because
+    // a cluster named `app` exists.
     let fork = ForkCluster { name: "app".into(), snapshot: Some(taken.id.to_string()), ..Default::default() };
     let unknown = async {
         loop {

@@ -47,7 +47,7 @@ async fn members_are_added_and_removed_while_clients_write() -> anyhow::Result<(
     ensure!(three.sync_set.needed == 1, "{:?}", three.sync_set);
     writers.all_write_again(Tick::now(), SOON).await?;
 
-    // Either standby may be removed, so both daemons are set to abort just before they remove a volume.
+    // Make the daemons of both standbys abort just before they remove a volume, because shrinking the cluster may remove either standby.
     let standbys = bed.standbys("app").await?;
     let point = format!("before:{}", Step::RemoveVolume);
     for standby in &standbys {
@@ -134,7 +134,7 @@ async fn data_abandoned_by_a_forced_failover_is_kept_after_its_member_is_removed
         Some(process) => Err(format!("{process}")),
     };
     bed.wait_for("its Postgres does not run", LATER, rests).await?;
-    // The operator has inspected the kept data and deletes it.
+    // Act as an operator who has inspected the old leader's data and deletes it. pgstead must then remove the rest of the volume.
     std::fs::remove_dir_all(&data)?;
     let gone = async || if folder.exists() { Err(format!("{} is there", folder.display())) } else { Ok(()) };
     bed.wait_for("the rest of it is removed", LATER, gone).await?;

@@ -99,7 +99,7 @@ async fn members_use_pools_of_their_class_and_a_missing_pool_does_not_affect_oth
     let owner = session(&bed.read_write("app").await?).await?;
     owner.batch_execute("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS id").await?;
 
-    // Only the pool that holds the volume takes the scheduled snapshot, so exactly one snapshot appears.
+    // Exactly one scheduled snapshot must appear: of the node's storage pools, only the pool with the member's volume may take it.
     let client = bed.client()?;
     let taken = async || {
         let snapshots = client.snapshots().await.map_err(|error| error.to_string())?;

@@ -72,8 +72,8 @@ impl Bed {
         Ok(Self { bed: Testbed::prepare(Place::fresh(setup.nodes)?, setup)?, _turn })
     }
 
-    /// Waits until the controller reaches `count` nodes and every intended voter votes. Before that, the record may be stored on fewer
-    /// disks than there are nodes.
+    /// Waits until the controller reaches `count` nodes, and every node that is meant to vote in Raft does so. Until then, some nodes may
+    /// have no copy of the record on their disk.
     pub async fn wait_reachable(&self, count: usize) -> anyhow::Result<()> {
         let reachable = async || self.are_reachable(count).await;
         self.wait_for(&format!("at least {count} nodes are reachable"), SOON, reachable).await

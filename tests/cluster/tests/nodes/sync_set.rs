@@ -28,8 +28,8 @@ async fn set_is(bed: &Bed, needed: u8, members: usize) -> anyhow::Result<Cluster
     bed.wait_for(&format!("{needed} of {members} acknowledge"), LATER, is_so).await
 }
 
-/// Runs `cause` to change the sync set, and makes the leader's daemon abort before or after (`when`) it loads the new set.
-/// Then restarts the daemon, and waits until the set has `members` standbys and requires `needed` of them.
+/// Tests one change of the sync set, which `cause` triggers. The leader's daemon aborts before or after (`when`) Postgres loads the new
+/// set, and is restarted. The set must end up with `members` standbys, of which a commit needs `needed`.
 async fn changes_though_the_daemon_dies(
     bed: &mut Bed,
     when: &str,
@@ -47,7 +47,8 @@ async fn changes_though_the_daemon_dies(
     cause(bed, leader).await?;
     let client = bed.client()?;
     let died = async || {
-        // On a very busy machine another member may lead by now. Then the set changes and no daemon aborts.
+        // Also stop waiting if the sync set changes without an abort. That happens if another member has become the leader on a very busy
+        // machine, because only the old leader's daemon has the kill point.
         let set = client.cluster("app").await.map(|view| view.sync_set);
         let there = |set: &SyncSetView| set.needed == needed && set.members.len() == members && set.becoming.is_none();
         if mark.exists() || set.as_ref().is_ok_and(there) { Ok(()) } else { Err(format!("{set:?}")) }
@@ -85,7 +86,7 @@ async fn sync_replicas_changes_though_the_leaders_daemon_dies_during_the_change(
         changes_though_the_daemon_dies(&mut bed, when, (needed, 2), asks).await?;
         writers.all_write_again(Tick::now(), SOON).await?;
     }
-    // Use the command line for one change that is refused and one change that the command waits for.
+    // Change `--sync-replicas` through the command line too: 3 must be refused, and for 2 the command must wait until the change is made.
     let refused = bed.pgstead(&["cluster", "update", "app", "--sync-replicas", "3"]).await?;
     ensure!(refused.code == Some(2) && refused.stderr.contains("2 standbys"), "{refused:?}");
     let done = async || {
@@ -116,8 +117,8 @@ async fn an_unreachable_standby_leaves_the_sync_set_and_rejoins_it_when_it_retur
     changes_though_the_daemon_dies(&mut bed, "before", (1, 2), returns).await?;
     writers.all_write_again(Tick::now(), SOON).await?;
 
-    // An election needs no promise from a standby that has left the sync set, so the remaining standby elects itself. It admits clients as
-    // soon as one other member returns.
+    // Kill one standby, and kill the leader once that standby has left the sync set. The remaining standby is elected alone, because an
+    // election needs only members of the sync set. It admits clients as soon as another member returns.
     bed.kill_node(away)?;
     set_is(&bed, 1, 1).await?;
     let leader = bed.leader_node("app").await?;
@@ -154,7 +155,7 @@ async fn an_available_cluster_commits_without_a_standby_until_the_standby_return
 
     let back = async |bed: &mut Bed, _| bed.start_daemon(standby);
     changes_though_the_daemon_dies(&mut bed, "after", (1, 1), back).await?;
-    // The standby now has the commits that the leader made alone, so it can take over without loss.
+    // The returned standby has caught up with the commits that the leader acknowledged without it, so a failover must lose nothing.
     let leader = bed.leader_node("app").await?;
     bed.kill_node(leader)?;
     let next = bed.leader_leaves("app", leader).await?;

@@ -37,7 +37,8 @@ async fn a_cluster_set_to_survive_its_zone_fails_over_when_the_zone_is_lost() ->
         !bed.member_on("app", 4).await?.in_sync_set && zone_of_n1(&after) == Some(LossEffect::Failover),
         "{after:?}"
     );
-    // A controller that has just taken over has no forecast of zone losses yet, so retry.
+    // `cluster show` must say what the loss of a zone would cause. Retry, because a controller that has just taken over has not yet worked
+    // that out.
     let shows = async || {
         let shown = bed.pgstead(&["cluster", "show", "app"]).await.map_err(|error| error.to_string())?.stdout;
         shown.contains("zone default/z1  automatic failover; no commit is lost").then_some(()).ok_or(shown)

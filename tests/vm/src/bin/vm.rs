@@ -14,7 +14,7 @@ const UNIT: &str = "pgstead.service";
 const SUITE: [&str; 2] = ["ext4:: xfs:: wal::", "lvm::"];
 /// The one test script that `make vm` runs by default, in addition to the volume tests. `tests/machine.rs` covers a single node.
 const FIRST: &str = "three-nodes-on-lvm.sh";
-/// Each script with the number of disks that it needs, and the size of each disk in GiB.
+/// The test scripts that run in a virtual machine, each with the number of disks that it needs and the size of each disk in GiB.
 const SCRIPTS: [(&str, usize, u64); 7] = [
     ("postgres-on-lvm.sh", 2, 8),
     ("three-nodes-on-lvm.sh", 3, 3),

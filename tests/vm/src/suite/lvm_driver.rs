@@ -148,7 +148,7 @@ pub async fn what_is_not_ours_is_not_looked_at() {
     run("lvm", &["lvcreate", "-y", "-V", "64M", "--thin", "-n", &format!("new-{}", new.id), "pgs-test/pool"]).await;
     run("lvm", &["lvcreate", "-y", "-V", "64M", "--thin", "-n", "other", "--addtag", "pgstead", "pgs-test/pool"]).await;
     assert_eq!(bench.driver().list().await.expect("LVM answers"), Default::default());
-    // The foreign volume is not removed even when a creation needs its name.
+    // The driver must not remove a logical volume that lacks pgstead's tag, even if it needs that name to create a volume.
     let create = bench.driver().create(new.clone()).await;
     assert!(matches!(create, Err(VolumeError::Unreadable { .. })), "{create:?}");
     let lvm = Lvm::find().await.expect("the machine has LVM");
@@ -236,12 +236,12 @@ pub async fn a_pool_is_made_of_disks_that_hold_nothing_and_goes_on_where_it_stop
     let made = made.expect("LVM answers").expect("it is there");
     assert!(matches!(made.kind, Kind::ThinPool { when_full: WhenFull::Error, .. }), "{made:?}");
     assert!(made.size.0 >= plan.data.0, "{made:?}");
-    // The existing volume group is refused for a pool with another name.
+    // Planning a pool must fail if its volume group already exists and was created for a pool with another name.
     let other = PoolRequest { pool: "data".parse().expect("a name"), ..ask(&[disk], false) };
     let taken = plan_pool(other).await;
     assert!(matches!(taken, Err(MakePoolError::GroupTaken { .. })), "{taken:?}");
 
-    // The LVM driver can use the new pool.
+    // Check that the LVM driver can use the thin pool that `make_pool` has just created.
     let config = LvmConfig {
         group: name("made"),
         pool: "pool".parse().expect("a name"),
@@ -409,7 +409,7 @@ pub async fn a_pool_that_is_nearly_full_takes_no_volume_and_keeps_what_it_has() 
     assert_eq!(bench.driver().extend_pool().await.expect("LVM answers"), None, "{usage:?}");
     let lvm = Lvm::find().await.expect("the machine has LVM");
     assert!(lvm.volume(&path("pool")).await.expect("LVM answers").expect("it is there").size > total);
-    // Repeating the creation of an existing volume needs no space.
+    // A repeated request to create an existing volume must succeed however full the pool is, because it needs no space.
     let again = bench.driver().create(big).await.expect("LVM answers");
     assert!(matches!(again, Creation::AlreadyThere(_)), "{again:?}");
     reboot(&mut bench).await;
@@ -458,7 +458,8 @@ pub async fn a_group_belongs_to_the_node_that_used_it_first() {
     drop(open(1, "/run/others").await.expect("it is its own"));
     let refused = open(2, "/run/others").await.expect_err("it is another node's");
     assert!(matches!(refused, LvmPoolError::OfAnotherNode { .. }), "{refused:?}");
-    // The command in the error message releases the volume group for the other node.
+    // The error message quotes an LVM command that removes the first node's claim on the volume group. Run it, and the second node must be
+    // able to open the pool.
     let said = refused.to_string();
     let command = said.split('`').nth(1).expect("a command").to_string();
     let (program, args) = command.split_once(' ').expect("arguments");

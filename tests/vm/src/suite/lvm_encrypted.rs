@@ -157,7 +157,8 @@ pub async fn a_mapping_that_was_left_open_is_used_and_one_of_another_device_is_c
     let opened = bench.driver().open(volume.id).await;
     assert!(matches!(opened, Err(VolumeError::MountedElsewhere { .. })), "{opened:?}");
     run("umount", &["/mnt"]).await;
-    // A dm-crypt mapping of another device has the volume's name. The driver must close that mapping.
+    // Open a dm-crypt mapping of another device under the name that the volume's mapping needs. The driver must close that mapping and open
+    // the right one.
     close_mappings().await;
     run("lvm", &["lvcreate", "-y", "-V", "64M", "--thin", "-n", "other", "pgs-test/pool"]).await;
     let (other, key) = (device("other").to_string_lossy().into_owned(), keys()[0].path.to_string_lossy().into_owned());
@@ -179,7 +180,8 @@ pub async fn an_encrypted_growth_that_was_cut_short_is_finished() {
     bench.reopen().await;
     open(&bench, volume.id).await;
     assert!(room() >= before + (200 << 20), "{before} bytes before, {} after", room());
-    // Simulate an interruption after the dm-crypt mapping was resized. A mapping that is opened after a reboot fills its device.
+    // Simulate a volume extension that was interrupted after the dm-crypt mapping grew and before the file system did. A reboot after
+    // `lvextend` gives that state, because a newly opened mapping fills its device.
     lvm.extend(&held, Bytes(1 << 30)).await.expect("there is room");
     reboot(&mut bench).await;
     open(&bench, volume.id).await;
@@ -294,7 +296,7 @@ pub async fn a_volume_without_its_key_is_not_touched_and_is_back_with_it() {
     let key = keys()[0].clone();
     let kept = fs::read(&key.path).expect("the test is root");
     reboot(&mut bench).await;
-    // Test first with the key file missing, and then with a different key under the same name.
+    // The encrypted volume must be reported as unusable in two cases: its key file is missing, or that file holds a different key.
     fs::remove_file(&key.path).expect("it is there");
     for is_another_there in [false, true] {
         if is_another_there {
@@ -312,7 +314,8 @@ pub async fn a_volume_without_its_key_is_not_touched_and_is_back_with_it() {
         assert_eq!(keys().len(), usize::from(is_another_there), "no key is made for what has one");
         assert_eq!(bench.driver().list().await.expect("LVM answers").volumes.len(), 1);
     }
-    // A volume that no key unlocks cannot be rotated, and so no key is reported as unneeded.
+    // A volume that no key unlocks cannot be rotated to the new key. While that rotation is pending, the driver must not report any key
+    // file as safe to delete.
     let second = KeyDirectory::new(Path::new(KEYS)).add().expect("there is room");
     let seen = bench.driver().maintain_keys(Path::new(HEADERS)).await.expect("LVM answers");
     assert_eq!((seen.pending, seen.fails.len(), seen.not_needed.len()), (1, 1, 0), "{seen:?}");

@@ -22,7 +22,7 @@ async fn bench() -> LvmFixture {
 /// Returns a path under `/run`, after deleting any directory at that path.
 fn dir(name: &str) -> PathBuf {
     let dir = Path::new("/run").join(name);
-    // The directory exists only if a test has used it before.
+    // Ignore the error if there is no directory to delete, as when no earlier test has used this name.
     let _ = fs::remove_dir_all(&dir);
     dir
 }
@@ -64,7 +64,8 @@ pub async fn metadata_that_a_crash_has_left_held_is_released_and_that_of_others_
     let Err(VolumeError::NotBackedUp { why, .. }) = refused else { panic!("another program holds it: {refused:?}") };
     assert!(why.contains("dmsetup message pgs--test-pool-tpool 0 release_metadata_snap"), "{why}");
     assert!(lvm.holds_metadata(&pool).await.expect("it is active"));
-    // A daemon that died during a backup leaves the `.new` directory, which marks the metadata snapshot as pgstead's.
+    // Simulate a daemon that died during a metadata backup, by creating the backup's temporary directory `.new`. The driver must then treat
+    // the thin pool's held metadata snapshot as its own, and release it.
     fs::create_dir_all(to.join(".new")).expect("it can be made");
     let written = bench.driver().back_up(&to).await.expect("it was its own");
     assert!(matches!(written, BackedUp::Written(_)), "{written:?}");
@@ -83,7 +84,7 @@ pub async fn a_pool_of_which_parts_were_left_active_is_back_unless_a_person_read
     let uuid = run("dmsetup", &["info", "-c", "--noheadings", "-o", "uuid", "pgs--test-pool_tmeta"]).await;
     // Keep the metadata device open during the deactivation, as a metadata backup does.
     let reader = fs::File::open(&parts).expect("it is active");
-    // LVM may report success although the metadata device stays active.
+    // Ignore the result of deactivating the thin pool: LVM may report success although the open metadata device stays active.
     let _ = lvm.deactivate(&pool).await;
     drop(reader);
     assert!(parts.exists() && lvm.pool_device(&pool).await.is_err(), "that part is there without the pool");

@@ -112,7 +112,7 @@ async fn clear(lvm: &Lvm) {
     let run = |program: &'static str, args: Vec<String>| pgstead_lvm::Run::new(program).args(args).output();
     let mounted = std::fs::read_dir("/run/volumes").into_iter().flatten().flatten();
     for entry in mounted {
-        // Ignore errors, because some of these directories are no longer mounted.
+        // Ignore errors from `umount`, because an earlier test may have left a mount point with nothing mounted on it.
         let _ = run("umount", vec!["-R".to_string(), entry.path().to_string_lossy().into_owned()]).await;
         let _ = std::fs::remove_dir(entry.path());
     }

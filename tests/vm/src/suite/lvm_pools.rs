@@ -31,12 +31,13 @@ pub async fn a_disk_of_30_tib_becomes_a_pool() {
     run("mkfs.xfs", &["-q", "-f", DISK]).await;
     fs::create_dir_all("/run/large").expect("it can be made");
     run("mount", &[DISK, "/run/large"]).await;
-    // The file is sparse, so only written blocks use space.
+    // Simulate a 30 TiB disk with a sparse file, in which only written blocks use space.
     run("truncate", &["-s", "30T", "/run/large/disk"]).await;
     let device = run("losetup", &["--find", "--show", "/run/large/disk"]).await;
     let device = device.trim();
     let mut plan = plan_pool(asked(device, false)).await.expect("it is empty");
-    // Use less metadata than planned. LVM writes the whole metadata volume once, and the test disk is too small for that.
+    // Give the thin pool a smaller metadata volume than `plan_pool` chose. LVM writes that whole volume once, and the test disk is too
+    // small for the planned size.
     plan.metadata = Bytes(256 << 20);
     make_pool(&plan).await.expect("any size will do");
     let lvm = Lvm::find().await.expect("the machine has LVM");
@@ -63,7 +64,8 @@ pub async fn a_pool_that_cannot_be_made_leaves_nothing() {
     let is_it = |path: &Path| path == Path::new(DISK);
     let left = lvm.devices().await.expect("LVM answers").into_iter().filter_map(|held| held.device);
     assert!(!left.into_iter().any(|path| is_it(&path)), "its disk is still LVM's");
-    // A pool that an earlier attempt began is not rolled back, and repeating the command continues it.
+    // Simulate an interrupted pool creation that left only the volume group. A second attempt that fails must keep that group, and a third
+    // attempt must complete the pool.
     run("lvm", &["vgcreate", "-y", "--addtag", "pgstead", "--addtag", "pgstead.pool=pool", "made", DISK]).await;
     let mut begun = plan_pool(asked(DISK, false)).await.expect("it goes on");
     assert_eq!(begun.state, PoolProgress::Group);
@@ -115,7 +117,7 @@ pub async fn a_group_that_lvm_leaves_alone_is_told_as_what_it_is() {
         matches!(error, LvmPoolError::NoGroup(_)) && error.to_string().contains("its system id is \"db0\""),
         "{error}"
     );
-    // The command in the error message assigns the volume group to this host.
+    // The error message quotes an LVM command that assigns the volume group to this host. Run it, and the pool must open.
     let said = error.to_string();
     run("sh", &["-c", &format!("lvm {}", said.split('`').nth(1).expect("a command"))]).await;
     open().await.expect("it is this host's");

@@ -59,7 +59,8 @@ pub async fn what_changed_between_two_snapshots_is_what_was_written_between_them
     write(&file, 0, 64, 1);
     snapshot("raw", "first").await;
     snapshot("raw", "same").await;
-    // Write one byte inside a chunk, which marks the whole chunk. Then write the last allocated chunk and two unallocated chunks.
+    // Make changes for `thin_delta` to find. One byte inside a chunk must mark that whole chunk as changed. The second write covers the
+    // last allocated chunk and two unallocated chunks.
     file.write_all_at(b"x", 10 * BLOCK + 17).and_then(|()| file.sync_all()).expect("it can be written to");
     write(&file, 63, 3, 2);
     run(

@@ -80,7 +80,8 @@ pub async fn a_suspended_device_holds_up_no_other_volume_and_is_back_when_it_is_
         let name = device(hangs.id).file_name().expect("it has a name").to_string_lossy().into_owned();
         run("dmsetup", &["suspend", &name]).await;
         let begun = Tick::now();
-        // Each `open` may succeed or fail, but must return, and blocked health probes must not pile up.
+        // Opening the volume on the suspended device may succeed or fail, but must return every time. The driver's health probes of the
+        // file system block on that device, and must not pile up.
         for _ in 0..3 {
             let opened = tokio::time::timeout(TIMEOUT, bench.driver().open(hangs.id)).await;
             assert!(opened.is_ok(), "{kind:?}: an open of it waits after {:?}", Tick::now().since(begun));

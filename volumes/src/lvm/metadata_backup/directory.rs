@@ -179,7 +179,8 @@ fn has_same_metadata(one: &Path, other: &Path) -> Result<bool, VolumeError> {
 /// Returns the lines of a `vgcfgbackup` file, without the header lines that say when and why it was written.
 fn without_header(text: &str) -> impl Iterator<Item = &str> {
     const HEADER_LINES: [&str; 4] = ["#", "description =", "creation_host =", "creation_time ="];
-    // The sections of logical volumes also have lines such as `creation_time =`. Those are indented, so they do not match and are kept.
+    // Only the header lines of the `vgcfgbackup` file are dropped. Each logical volume's entry also has lines such as `creation_time =`,
+    // but those are indented and so do not match.
     text.lines().filter(|line| !HEADER_LINES.iter().any(|begin| line.starts_with(begin)))
 }
 

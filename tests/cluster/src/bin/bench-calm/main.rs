@@ -26,7 +26,7 @@ struct Report {
     transactions_per_second: f64,
     changes_of_leader: u64,
     changes_of_controller: u64,
-    /// Number of checks that failed or found no confirmed leader. `last_complaint` has the last reason.
+    /// How many polls of the cluster's state failed or found no confirmed leader. `last_complaint` has the reason for the latest of them.
     unhealthy_looks: u64,
     looks: u64,
     last_complaint: Option<String>,

@@ -22,8 +22,8 @@ const IDLE: Duration = Duration::from_secs(30);
 const MANY: usize = 5;
 /// Number of acknowledged writes that shows that clients have resumed after a fault.
 const ENOUGH: usize = 100;
-/// How often the benchmark tries to have the controller on the leader's node when it injects a fault. Several attempts may be needed,
-/// because the controller moves away from that node automatically.
+/// How many times the benchmark tries to inject a fault while the controller runs on the leader's node. One try may not suffice, because
+/// the controller moves away from that node automatically.
 const ATTEMPTS: usize = 10;
 /// Size of each round's range of row ids, so that ids of different rounds never collide.
 const IDS_PER_ROUND: i64 = 1_000_000;

@@ -52,7 +52,7 @@ async fn use_every_request(bed: &Bed, port: &str) -> anyhow::Result<()> {
     bed.use_key("deleter")?;
     bed.expect_output(&format!("repository add far {far}"), &["no longer append-only"]).await?;
 
-    // Version 0.2.0 stored the prefix `c~d` as `c%7Ed`.
+    // pgstead 0.2.0 stored a repository with the S3 prefix `c~d` under `c%7Ed`. This build must still find that repository as `c~d`.
     bed.run_command(&format!("repository add old --url s3://backups/c%7Ed {by_path}")).await?;
     bed.expect_output(&format!("repository add old --url s3://backups/c~d {by_path}"), &["Opened a repository"])
         .await?;

@@ -104,8 +104,9 @@ async fn a_second_replay_does_not_copy_later_rows_of_a_template() -> anyhow::Res
     bed.take_backup().await?;
     bed.as_superuser(1, "create database early template model strategy file_copy").await?;
     bed.as_superuser_in(1, ("app", "model"), "insert into t values (2)").await?;
-    // Copy the template database a second time. Replaying this `CREATE DATABASE` flushes the template's pages to disk. Replay then stops at
-    // the prepared transaction, because `max_prepared_transactions` is too low.
+    // Create a second database from the template. When the restore replays this `CREATE DATABASE`, Postgres flushes the template's later
+    // row to disk. That replay then stops at the prepared transaction, because `max_prepared_transactions` is too low. The second replay
+    // must not copy the later row into the first database.
     bed.as_superuser(1, "create database late template model strategy file_copy").await?;
     bed.run_command("cluster update app --set max_prepared_transactions=2 --restart now").await?;
     bed.as_superuser(1, "begin; insert into t values (3); prepare transaction 'p'").await?;

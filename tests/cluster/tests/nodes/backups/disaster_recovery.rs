@@ -6,12 +6,12 @@ use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{postgres_user, run, run_postgres};
 use std::path::Path;
 
-/// Reads the restored rows, whether they have commit timestamps, the number of replication origins, the time zone, and a setting of a
-/// preloaded library.
+/// The query that checks a restored server. It reads the rows, whether they have commit timestamps, the number of replication origins, the
+/// time zone, and a setting of a preloaded library.
 const FOUND: &str = "select string_agg(id::text, ' ' order by id), count(pg_xact_commit_timestamp(xmin)) > 0, \
     (select count(*) from pg_replication_origin_status), current_setting('timezone'), \
     current_setting('pg_stat_statements.max') from t";
-/// Statements whose WAL replays only with settings that the preceding backup does not have.
+/// Statements that the test runs after a backup. Postgres can replay their WAL only with settings that the backup does not have.
 const AFTER_THE_BACKUP: [&str; 3] = [
     "begin; insert into t values (2); prepare transaction 'p'",
     "commit prepared 'p'",
@@ -19,7 +19,8 @@ const AFTER_THE_BACKUP: [&str; 3] = [
      from generate_series(1, 11) n",
 ];
 
-/// Starts a plain Postgres on a restored data directory and returns the result of `FOUND`. If this fails, the testbed kills that Postgres.
+/// Starts a plain Postgres on a restored data directory, and returns the rows and settings that the query `FOUND` reads. After an error
+/// that Postgres keeps running until the testbed kills it.
 async fn rows_in(bed: &Bed, name: &str) -> anyhow::Result<String> {
     let folder = bed.folder().join(name).display().to_string();
     std::fs::write(format!("{folder}/pg_hba.conf"), "local all all trust\n")?;

@@ -43,7 +43,8 @@ async fn change(bed: &Bed, statements: &[&str], random: &mut Random) -> anyhow::
     for statement in statements {
         bed.sql("app", &statement.replace('#', &random.below(4000).to_string())).await?;
     }
-    // Commit a row first, so that the LSN is acknowledged and no failover can abandon it.
+    // Commit a row before reading the LSN that will be a restore target. The WAL up to that LSN is then acknowledged, and no failover can
+    // abandon it.
     bed.sql("app", "insert into t select count(*) from t").await?;
     let position = bed.sql("app", "select pg_current_wal_flush_lsn()").await?;
     bed.sql("app", "insert into t select count(*) from t").await?;
@@ -52,8 +53,8 @@ async fn change(bed: &Bed, statements: &[&str], random: &mut Random) -> anyhow::
 
 async fn compare(bed: &Bed, sample: &Sample) -> anyhow::Result<()> {
     bed.run_command(&format!("cluster restore app copy --position {}", sample.position)).await?;
-    // Pages from after the recovery target become visible only when new transactions reuse their transaction ids, so also compare after
-    // writes.
+    // Compare the restored tables again after further writes. If the restore wrongly included pages from after its target, their rows
+    // become visible only when new transactions reuse their transaction ids.
     for write in [
         "select 1",
         "do $$ begin set synchronous_commit = off; for n in 1..100 loop update h set v = v where id % 100 = n; commit; end loop; end $$",

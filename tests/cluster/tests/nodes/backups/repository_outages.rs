@@ -25,7 +25,8 @@ impl Bed {
         let end = self.as_superuser(leader, "select checkpoint_lsn from pg_control_checkpoint()").await?;
         for standby in self.others(leader) {
             self.wait_true(standby, &format!("select pg_last_wal_replay_lsn() > '{end}'")).await?;
-            // The standby's slots for other members would retain the WAL for another minute, so advance them.
+            // Advance the replication slots that this standby keeps for other members. Otherwise they would keep its old WAL from being
+            // removed for another minute.
             let others = "from pg_replication_slots where slot_name not like 'pgstead%'";
             self.wait_true(standby, &format!("select count(pg_replication_slot_advance(slot_name, pg_last_wal_replay_lsn())) >= 0 {others}; checkpoint")).await?;
         }

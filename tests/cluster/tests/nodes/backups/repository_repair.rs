@@ -13,7 +13,7 @@ async fn a_damaged_key_object_is_found_and_repaired_and_a_hanging_share_is_repor
     let bed = Bed::with_backups(1, "", "").await?;
     bed.expect_output("repository add silent --url @/silent --no-encryption", &["Created a new, empty repository"])
         .await?;
-    // Opening a named pipe blocks, which simulates a hanging network share.
+    // Simulate a repository on a hanging network share: replace its `FORMAT` file with a named pipe, which blocks when it is opened.
     let pipe = bed.folder().join("silent/FORMAT");
     fs::remove_file(&pipe)?;
     mknodat(CWD, &pipe, FileType::Fifo, Mode::RUSR, 0)?;

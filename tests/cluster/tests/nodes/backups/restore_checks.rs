@@ -3,12 +3,14 @@
 use crate::support::Bed;
 use anyhow::ensure;
 
-/// Indexes for which the catalog lists no collation, although some depend on one. The indexed function catches an error.
+/// SQL that creates indexes for which the catalog lists no collation. After a change of collation, a restore must still rebuild the index
+/// on `jsonb`, and the index on a function that catches errors, but not the index on an integer.
 const INDIRECT: &str = "create table docs as select 1 as id, '[]'::jsonb as doc; \
     create function number(jsonb) returns int immutable language plpgsql as 'begin return $1::int; exception when others then return 0; end'; \
     create index by_id on docs (id); create index by_json on docs (doc); create index by_function on docs (number(doc))";
 
-/// A database without PL/pgSQL, with an index that can be rebuilt only under the database's `search_path`.
+/// SQL for a database in which it is hard to rebuild indexes after a restore: PL/pgSQL is dropped, and an index's function works only under
+/// the database's own `search_path`.
 const NEEDS_PATH: &str = "drop extension plpgsql; create schema shop; alter database bare set search_path = shop; set search_path = shop; \
     create function inner_one(text) returns text immutable language sql as 'select $1'; \
     create function outer_one(text) returns text immutable language sql as 'select inner_one($1)'; \

@@ -23,7 +23,8 @@ async fn no_restore_crosses_the_creation_of_a_tablespace_and_backups_resume_afte
     }
     bed.expect_refusal("cluster restore app copy", "CREATE TABLESPACE").await?;
 
-    // Hide the repository's marker files for WAL that creates a tablespace, because pgstead 0.2.0 stored such WAL without marker files.
+    // A repository has marker files that say which WAL creates a tablespace. Hide them to simulate pgstead 0.2.0, which wrote none.
+    // Restoring that WAL must still be refused.
     let id = bed.client()?.cluster("app").await?.id;
     let (marks, hidden) = (bed.folder().join(format!("near/clusters/{id}/tablespaces")), bed.folder().join("marks"));
     std::fs::rename(&marks, &hidden)?;

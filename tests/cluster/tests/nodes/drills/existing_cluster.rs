@@ -91,7 +91,8 @@ async fn a_drill_loses_no_data_of_an_existing_cluster_unless_the_loss_is_accepte
     in_shop.batch_execute("create unlogged table carts as select 1").await?;
     bed.refuses_drill("host-lost --confirm=app,shop", "the leader of cluster shop: 1 unlogged tables").await?;
 
-    // The setup command creates an unlogged table after the drill's first safety check.
+    // The drill's `--setup` command creates an unlogged table after the drill has first checked for data that a fault would lose. The drill
+    // must still notice the table and refuse to run.
     let setup = "psql -Xc 'create unlogged table cache as select 1' -c 'alter role app set synchronous_commit = off'";
     let said = bed.drill("rolling-restart --cluster=app --confirm=app", &["--setup", setup], 1).await?;
     ensure!(

@@ -20,9 +20,9 @@ fn misses(bed: &Bed, measures: &[&str]) -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_timeout_of_twenty_seconds_fails_the_drill_and_the_application() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
-    // Make the failover slow with a suspicion timeout of 20 s. A new controller does not apply that timeout to a node that never reported
-    // to it, so the Raft election is made equally slow. The leader is then replaced because its standbys have lost contact with it, which
-    // takes more than the 5 s that the drill `host-frozen` allows.
+    // Make the failover take longer than the 5 s that the drill `host-frozen` allows: a silent node is suspected only after 20 s. The Raft
+    // election is made equally slow, because a new controller does not apply that timeout to a node that never reported to it. The frozen
+    // leader is then replaced only when its standbys have lost contact with it.
     let file = bed.drill_file(
         "[timing]\nsuspicion_ms = 20000\nraft_election_ms_min = 20000\nraft_election_ms_max = 21000\n\
          [[fault]]\ndo = 'freeze-host'\n[expect]\nwrite_gap = '5s'\nclient_gap = '5s'\nerrors = 1\nrecovery = '1ms'",
@@ -74,8 +74,8 @@ async fn commits_that_wait_for_no_standby_are_found_lost() -> anyhow::Result<()>
 async fn a_needless_change_of_leader_and_a_slow_restore_fail_and_are_a_regression() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
     let file = bed.drill_file("[[fault]]\ndo = 'restore'\n[expect]\nleader_changes = 0\nrestore = '1ms'")?;
-    // The drill's `--command` waits until the restored copy is deleted, restarts the cluster, and waits until the drill's clients write to
-    // the new leader.
+    // Cause a change of leader that the restore drill does not expect. The drill's `--command` waits until the drill has deleted its
+    // restored cluster, restarts the original cluster, and waits until the drill's clients write to the new leader.
     let command = "rows() { psql -XAtc 'select sum(cardinality(list)) from lists' pgstead_drill; }; \
                    until \"$PGSTEAD_BIN\" operation list | grep -q 'delete.*succeeded'; do psql -Xqc 'select pg_sleep(0.2)'; done; \
                    \"$PGSTEAD_BIN\" cluster restart \"$PGSTEAD_CLUSTER\"; \

@@ -61,7 +61,7 @@ impl Bed {
             ("TMPDIR", self.folder()),
         ];
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ci/drill.sh");
-        // Hardened CI runners use umask 077.
+        // Run the drill script with umask 077, because it must work on hardened CI runners, which use that umask.
         let words = ["sh", "-c", "umask 077; exec \"$0\" \"$@\"", script]
             .into_iter()
             .chain(line.split(' '))

@@ -39,8 +39,8 @@ fn remove_abort_marks(bed: &Bed, nodes: &[usize]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whenever a daemon aborts, kills the rest of its node and restarts it with the same kill points. Returns the number of deaths once there
-/// were `at_least` deaths and the cluster is healthy.
+/// Whenever a daemon aborts at a kill point, kills the rest of its node and restarts the node with the same kill points. Returns how many
+/// times a node died, once that count has reached `at_least` and the cluster is healthy.
 async fn nodes_die(bed: &mut Bed, armed: &[(usize, Vec<String>)], at_least: usize) -> anyhow::Result<usize> {
     nodes_die_while(bed, armed, at_least, async |_| "nothing more is done".to_string()).await
 }
@@ -101,7 +101,8 @@ async fn clear_kill_points(bed: &mut Bed, nodes: &[usize]) -> anyhow::Result<()>
 fn nodes_die_during_switchovers() -> anyhow::Result<()> {
     in_lab(lab_setup(), async |bed| {
         let clients = Clients::start(bed).await?;
-        // Kill the old leader after its clean stop, and the switchover's target after it is chosen and after its promotion.
+        // In three switchovers, a node dies at a different moment: the old leader's after its clean stop, the new leader's before it
+        // prepares its promotion, and the new leader's after its promotion.
         let moments = [after(Step::StopCleanly), before(Step::PreparePromotion), after(Step::Promote)];
         for moment in moments {
             bed.wait_healthy("app", LATER).await?;
@@ -125,8 +126,8 @@ fn nodes_die_during_switchovers() -> anyhow::Result<()> {
     })
 }
 
-/// Restarts the standbys' daemons with the kill point `moment`. Returns the leader's node, the standbys' nodes, and those nodes with their
-/// kill points.
+/// Restarts the standbys' daemons so that they abort at the kill point `moment`. Returns the leader's node, the standbys' nodes, and a list
+/// that pairs each standby's node with its kill point.
 async fn arm_standbys(bed: &mut Bed, moment: &str) -> anyhow::Result<(usize, Vec<usize>, Vec<(usize, Vec<String>)>)> {
     let begun = Tick::now();
     loop {
@@ -138,7 +139,8 @@ async fn arm_standbys(bed: &mut Bed, moment: &str) -> anyhow::Result<(usize, Vec
             bed.kill_daemon(*node)?;
             start_with_kill_points(bed, *node, points)?;
         }
-        // Restarting the daemons may cause an election that hits the kill point too early. Let it finish, and reset the kill points.
+        // Restarting the daemons may cause an election, in which a daemon aborts at its kill point before the test's own fault. Let that
+        // election finish, and then make the kill points active again.
         nodes_die(bed, &armed, 0).await?;
         remove_abort_marks(bed, &others)?;
         if bed.leader_node("app").await? == leader {

@@ -22,7 +22,8 @@ const ROOM_LEFT: u64 = 24 << 20;
 fn fill(testbed: &Testbed, node: usize) -> anyhow::Result<std::path::PathBuf> {
     let path = testbed.lab()?.outside(&testbed.node(node).disk()).join("ballast");
     let mut file = File::create(&path)?;
-    // Allocating is much cheaper than writing. The writes below take the last blocks, or all blocks if the allocation fails.
+    // Fill most of the disk with `fallocate`, which is much cheaper than writing. Ordinary writes then fill the rest, or the whole disk if
+    // `fallocate` fails.
     let space = fstatvfs(&file)?;
     let most = (space.f_bavail * space.f_frsize).saturating_sub(ROOM_LEFT);
     ensure!(most < DISK_MIB << 20, "the disk of node {node} has no end");
@@ -94,7 +95,8 @@ fn a_full_disk_on_the_primary_loses_no_commit_and_freeing_space_heals_it() -> an
 }
 
 /// Only one standby has the latest acknowledged WAL, and its disk is full, so it would win the election but could not lead.
-/// The other standby must fetch that WAL before it is chosen. In the second round, its daemon dies before and after the fetch.
+/// The lagging standby must fetch that WAL before it is elected. The test runs twice, and the second time the lagging standby's daemon dies
+/// before and after the fetch.
 #[test]
 fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_disk() -> anyhow::Result<()> {
     let setup =
@@ -109,7 +111,7 @@ fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_dis
                 bed.kill_daemon(behind)?;
                 start_to_die_at(bed, behind, Step::FetchLog)?;
             }
-            // Leave a little space, so that this standby keeps writing WAL into its existing segments.
+            // Fill this standby's disk except for a little space, so that its Postgres can still write WAL into its existing segments.
             let ballast = fill(bed, holder)?;
             let length = fs::metadata(&ballast)?.len().saturating_sub(ROOM_LEFT);
             File::options().write(true).open(&ballast)?.set_len(length)?;

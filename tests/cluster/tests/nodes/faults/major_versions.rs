@@ -45,7 +45,7 @@ fn a_newer_postgres_fails_over_rewinds_and_switches_over_like_the_oldest() -> an
         for node in [1, 2, 3] {
             bed.lead_from(node).await?;
         }
-        // A rolling restart fails if a member is slow to return. An operator would then run the command again.
+        // Retry `cluster restart`, as an operator would: a rolling restart fails if a member is slow to start again.
         let restarted = async || {
             let said = bed.pgstead(&["cluster", "restart", "app"]).await.and_then(|said| said.output());
             said.map_err(|error| format!("{error:#}"))

@@ -22,8 +22,8 @@ fn is_long_run() -> bool {
     std::env::var_os("PGSTEAD_DRILL").is_some()
 }
 
-/// How long a client that connects to only one primary may wait for an acknowledgement, before the test checks that this primary still
-/// leads.
+/// How long the test waits for the first commit of a client that connects only to one primary. After that time the test assumes that
+/// another member has become the leader, and switches back.
 const PINNED_CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns how many times a test repeats its sequence of faults.
@@ -84,7 +84,7 @@ struct Clients {
     through: BTreeMap<usize, Appends>,
     /// Appending clients that bypass the gateways and connect to any member that accepts writes.
     direct: Appends,
-    /// The merged history of clients that have already stopped.
+    /// The appends that stopped clients attempted, with their outcomes. They are kept for the final check for lost commits.
     ended: History,
 }
 
@@ -93,7 +93,8 @@ struct PinnedClient {
     node: usize,
     host: String,
     appends: Appends,
-    /// When the primary was isolated. From then on the primary must acknowledge no commit to this client.
+    /// When the test cut this client's primary off from the other nodes. From then on the primary must acknowledge no commit to this
+    /// client.
     since: Tick,
     tried: usize,
     /// The timeline of the leader that was elected while this client's primary was isolated.
@@ -216,7 +217,8 @@ impl PinnedClient {
             more if more > self.tried => Ok(()),
             _ => Err("it does not try".to_string()),
         };
-        // The client's last attempt may hang until its timeout, so wait for a new attempt.
+        // The client must try to write to the isolated primary at least once more. Its previous attempt may hang until it times out, so
+        // wait.
         bed.wait_for("the client beside the primary tries", SOON, tries).await?;
         let history = self.appends.stop().await;
         let newer = self.newer.context("nobody has replaced it")?;

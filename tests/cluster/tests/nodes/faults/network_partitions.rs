@@ -125,7 +125,7 @@ fn a_flapping_network_loses_nothing_and_settles() -> anyhow::Result<()> {
         let clients = Clients::start(bed).await?;
         let leader = bed.leader_node("app").await?;
         let others = bed.others(leader);
-        // The partitions are shorter than the suspicion timeout, about as long, and longer.
+        // The partitions last less than, about as long as, and longer than the time after which the controller suspects a silent node.
         let times = [300, 900, 1600, 2400, 3200].map(Duration::from_millis);
         for _ in 0..rounds() {
             for time in times {
