@@ -103,7 +103,8 @@ impl Backend for NodeBackend {
         crate::admin_requests::settings_change::refuse_apply_delay(&Default::default(), &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, PlacementRequest::New).refused.is_none()).await;
         let mut new = self.new_cluster(spec, PlacementRequest::New)?;
-        // Test a new cluster's settings and memory only if the user gave some. The test takes a second, and pgstead's default needs none.
+        // Test whether Postgres starts with a new cluster's settings and memory only if the user gave some. The test takes a second, and
+        // pgstead's own defaults need no test.
         let asks = new.spec.memory.or(new.spec.memory_default).is_some() || !new.spec.settings.is_empty();
         new.spec.memory_default = new.spec.memory_default.or_else(|| self.default_memory(&new));
         let accepted = Accepted { operation: new.operation, cluster: new.id };

@@ -124,7 +124,8 @@ impl NodeBackend {
         }
     }
 
-    /// Starts the move or switchover for one member. It reads the record again, because the previous member may have taken a while.
+    /// Starts to take one member off a draining or lost node, by a move or, for a leader, a switchover. It reads the record afresh, because
+    /// handling the node's previous member may have taken a while.
     async fn drain_member(&self, node: NodeId, cluster: ClusterId) {
         let record = self.consensus.record();
         let Some(why) = self.leaving(&record).remove(&node) else { return };

@@ -289,7 +289,7 @@ impl NodeBackend {
     }
 }
 
-/// The extensions, in any version, and the locales of these databases.
+/// Returns the software that a host must have for these databases: their extensions, in any version, and their locales.
 fn needed_by<'a>(databases: impl IntoIterator<Item = &'a DatabaseSpec>) -> SoftwareUsed {
     let mut used = SoftwareUsed::default();
     for database in databases {

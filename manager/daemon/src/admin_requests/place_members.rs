@@ -71,7 +71,8 @@ impl NodeBackend {
         lately && record.nodes.keys().any(|node| !view.observed.nodes.contains_key(node))
     }
 
-    /// Refuses a change of the spec for which the present members are too close to each other.
+    /// Refuses a spec that asks to survive the loss of a zone or region if the cluster's current members are not spread widely enough for
+    /// that.
     pub(crate) fn check_spread(&self, cluster: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
         if spec.survive.is_host() || is_spread_for(&self.consensus.record(), &self.facts()?, cluster, spec) {
             return Ok(());
@@ -121,7 +122,8 @@ impl NodeBackend {
             }
         };
         self.await_nodes(|record, facts| placed(record, facts).is_none_or(|placed| placed.refused.is_none())).await;
-        // `facts` fails here if the request could not be forwarded to the controller.
+        // This fails on a node that is not the controller, which happens if the request could not be forwarded. Only the controller has the
+        // facts about nodes that placement needs.
         let (record, facts) = (self.consensus.record(), self.facts()?);
         let Some(Placed { judgement, refused }) = placed(&record, &facts) else {
             return Err(Rejected::Conflict { why: "the cluster was deleted meanwhile".into() });
@@ -139,7 +141,7 @@ fn present(record: &Record, facts: &Facts, cluster: &ClusterRecord) -> Vec<Prese
     let one = |member: &MemberRecord| {
         let again = place(record, facts, &cluster.spec, PlacementRequest::Existing { cluster, member: member.id });
         let at = again.judgement.of(member.node)?.clone();
-        // Another node counts as better only if it is strictly better. In a tie the member's current node wins.
+        // Name another node as a better host for this member only if placement ranks it strictly above the member's current node.
         let worth =
             |judged: &Judged| (judged.against.is_some(), judged.in_zone, judged.in_region, Reverse(judged.score));
         let best = again.judgement.chosen().next();

@@ -17,7 +17,8 @@ use uuid::Uuid;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a pending rollback is checked while clients wait for the replacement.
 const CHECK_INTERVAL_SHORT: Duration = Duration::from_millis(25);
-/// A snapshot that expires within this time is refused, because its node may remove it before it learns of the rollback.
+/// A rollback to a snapshot that expires within this time is refused, because the snapshot's node may remove it before learning of the
+/// rollback.
 const EXPIRES_SOON: Duration = Duration::from_secs(60);
 /// How many numbered names are tried for a cluster that the operator has not named.
 const NAMES_MAX: usize = 1000;
@@ -31,7 +32,7 @@ impl NodeBackend {
         let operation = OperationId::from_uuid(Uuid::now_v7());
         match asked {
             RollBackAsked::To { node, snapshot, keep_as } => {
-                // Refuse a snapshot that its node may be about to remove.
+                // Refuse to roll back to a snapshot that expires soon, because its node may remove it before the rollback uses it.
                 let soon = WallTime::now().plus(EXPIRES_SOON);
                 if let Some(expires) = snapshot.expires.filter(|expires| *expires < soon) {
                     return Err(Rejected::Conflict {
@@ -46,7 +47,8 @@ impl NodeBackend {
                     members: held.spec.members,
                     of: ForkOf::Snapshot(node, snapshot),
                     keeps_passwords: true,
-                    // Keep the system identifier, so that consumers of logical slots continue as after a switchover.
+                    // A rollback keeps Postgres' system identifier, so that consumers of logical slots can continue on the new cluster as
+                    // after a switchover.
                     renumbered: false,
                 };
                 let kept_as = keep_as.map_or_else(|| free_name(&record, name, "kept"), Ok)?;
@@ -118,7 +120,8 @@ impl NodeBackend {
                         let late = closed.is_some_and(|closed| Tick::now().since(closed) >= CLIENT_HOLD_MAX);
                         let why = finding.message.clone();
                         waits.insert(*cluster, Waits { finding, closed });
-                        // If clients have been held too long, abandon the rollback so that the old cluster serves them again.
+                        // Clients wait while the old cluster is being replaced. If they have waited too long, abandon the rollback so that
+                        // the old cluster serves them again.
                         let Some(held) = record.clusters.get(cluster).filter(|_| late) else { continue };
                         let Some(place) = &held.takes_place else { continue };
                         tracing::warn!(%cluster, why, "a rollback was abandoned");
@@ -149,15 +152,15 @@ impl NodeBackend {
     }
 }
 
-/// Returns whether the cluster that `taker` replaces has already stopped accepting clients.
+/// Returns whether a rollback is already making clients wait: the old cluster, which `taker` is to replace, has stopped accepting them.
 fn are_clients_held(record: &Record, taker: ClusterId) -> bool {
     let of = |held: &ClusterRecord| held.takes_place.as_ref().map(|place| place.of);
     let of = record.clusters.get(&taker).and_then(of).and_then(|of| record.clusters.get(&of));
     of.is_some_and(|of| of.aside.is_some_and(|aside| aside.to == taker))
 }
 
-/// Returns the change that abandons a rollback and readmits the old cluster's clients. A new fork is deleted, but a cluster that was kept
-/// aside stays so.
+/// Returns the change that abandons a rollback and readmits the old cluster's clients. If the replacement (`taker`) is a new fork, it is
+/// deleted. If it is a cluster that an earlier rollback kept aside, it stays kept aside.
 fn abandon(taker: &ClusterRecord, operation: OperationId, why: String) -> ClusterChange {
     match taker.aside {
         Some(_) => ClusterChange::CancelPlace { operation, why },

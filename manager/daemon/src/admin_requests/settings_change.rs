@@ -29,7 +29,8 @@ impl NodeBackend {
         let libraries = &SoftwareUsed::of_new(spec).libraries - &SoftwareUsed::of_new(&cluster.spec).libraries;
         let used = SoftwareUsed { libraries, ..SoftwareUsed::default() };
         let view = self.controller.view().ok_or(Rejected::NotController)?;
-        // Check only the standbys' lists of installed software, which may be 30 s old. The leader's host is asked directly.
+        // Look for the new libraries only in the standbys' reported lists of installed software, which may be 30 s old. The leader's host
+        // needs no list, because its Postgres tests the settings directly.
         let standbys = cluster.members.values().filter(|member| Some(member.id) != cluster.leadership.leader());
         for member in standbys {
             let host = view.observed.nodes.get(&member.node).and_then(|seen| seen.report.software.as_ref());
@@ -110,7 +111,8 @@ impl NodeBackend {
         spec: &ClusterSpec,
     ) -> Result<BTreeSet<String>, Rejected> {
         refuse_apply_delay(&cluster.spec.settings, &spec.settings)?;
-        // Compare with the last proven settings, so that earlier changes that still wait for a restart count too.
+        // Compare the new settings with the last ones that every member has started with, so that earlier changes that still wait for a
+        // restart count too.
         let before = cluster.unproven.as_ref();
         let before =
             before.map_or_else(|| cluster.spec.effective_settings(), |unproven| unproven.effective(&cluster.spec));
@@ -129,7 +131,8 @@ impl NodeBackend {
             let name = name.to_ascii_lowercase();
             match &answer.of_libraries {
                 _ if !name.contains('.') => answer.at_start.contains(&name),
-                // A setting that the running Postgres does not know may belong to a library that the restart loads.
+                // If the running Postgres does not know a library's setting, assume that it needs a restart when the change also loads
+                // other libraries: it may belong to one of them.
                 Some(known) => known.get(&name).copied().unwrap_or(loads_others),
                 None => true,
             }
@@ -137,7 +140,8 @@ impl NodeBackend {
         Ok(differences.iter().map(|one| one.name).filter(at_start).map(str::to_string).collect())
     }
 
-    /// Checks the new settings. Returns `restart` if any of them needs a restart, and `None` otherwise.
+    /// Tests a cluster's changed Postgres settings. Passes on the requested time for the restart (`restart`) if any of them needs a
+    /// restart, and returns `None` otherwise.
     pub(crate) async fn checked_settings(
         &self,
         cluster: &ClusterRecord,

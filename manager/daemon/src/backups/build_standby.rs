@@ -20,10 +20,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// How long a standby's restore from a repository may make no progress. The time covers the checkpoints before a backup. The cluster lacks
-/// a standby meanwhile.
+/// Building a standby from a repository is given up after this long without progress. The time must cover the checkpoints before the backup
+/// that the build takes first, but the cluster lacks a standby meanwhile.
 const STALL_TIME: Duration = Duration::from_mins(5);
-/// A member that needs data again within this time is copied from the leader, because its slot may have been lost during a slow restore.
+/// For this long after a member was built from a repository, a further rebuild copies the leader instead. The first build may have been so
+/// slow that the member lost its replication slot.
 const PAUSE: Duration = Duration::from_hours(6);
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 

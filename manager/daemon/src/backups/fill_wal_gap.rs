@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// How long a member may make no progress with sending WAL. A store takes far less for one object.
+/// The leader gives up on a member that makes no progress for this long while it sends missing WAL to a repository. Storing one object
+/// takes far less.
 const STALL_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Runs on the leader's node, and asks the other members to send the WAL before `oldest`, where the leader's own WAL begins.
@@ -66,7 +67,8 @@ pub async fn fill(instances: Instances, asked: FillAsked, progress: Arc<Progress
         return Ok(false);
     }
     let archive = blocking(move || Repository::open(&repository)).await?.archive(cluster);
-    // The history file of the leader's timeline keeps a former leader from sending its abandoned WAL.
+    // Send as of the current leader's timeline. Its history file says where older timelines end, so a former leader does not send the WAL
+    // that a failover has abandoned.
     stoppable(&progress, move |progress| {
         let sender = Sender::open(archive, &wal.directory, timeline, wal.segment_size, wal.oldest)?;
         sender.fill_gap(leader_oldest, flushed, progress)

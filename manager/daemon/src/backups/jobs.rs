@@ -27,7 +27,7 @@ struct Job<T> {
     progress: Arc<Progress>,
     end: watch::Receiver<Option<JobState<T>>>,
     asked: Tick,
-    /// Dropping this task set cancels the job.
+    /// Holds the job's async task, so that dropping the `Job` cancels the work.
     _task: JoinSet<()>,
 }
 

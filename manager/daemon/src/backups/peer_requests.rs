@@ -49,7 +49,8 @@ pub struct CopyAsked {
     pub cluster: ClusterId,
     pub source: Incarnation,
     pub repository: RepositoryRecord,
-    /// A standby must replay up to this LSN before its copy begins.
+    /// A standby must replay up to this LSN, from the leader's checkpoint for this backup, before its files are copied. It is 0 if the
+    /// leader itself is copied.
     pub after: Lsn,
     pub reuse: Reuse,
 }
@@ -62,7 +63,8 @@ pub struct FillAsked {
     pub cluster: ClusterId,
     pub member: MemberId,
     pub repository: RepositoryRecord,
-    /// The leader's timeline. `leader_oldest` and `flushed` are the oldest and the newest LSN of the leader's WAL.
+    /// The leader's current timeline, on which the other member sends the missing WAL. `leader_oldest` and `flushed` are the oldest and the
+    /// newest LSN of the leader's WAL.
     pub timeline: Timeline,
     pub leader_oldest: Lsn,
     pub flushed: Lsn,

@@ -105,7 +105,8 @@ impl Restores {
             }
             let prepared = instance.restored_prepared().await?;
             if from.drill {
-                // A drill rolls back prepared transactions, because their locks would make the checks of an intact backup fail.
+                // A restore drill rolls back the prepared transactions in the restored data. Their locks would otherwise make the drill's
+                // checks fail although the backup is intact.
                 instance.roll_back_restored(&prepared).await?;
             } else if !prepared.is_empty() {
                 let names = prepared.iter().take(PREPARED_NAMED_MAX).map(ToString::to_string).collect();
@@ -142,7 +143,8 @@ impl Restores {
     }
 }
 
-/// Switches the restore to an older backup if the error names one. A drill fails instead, because its purpose is to find damage.
+/// Switches a failed restore to an older backup if the error says that it needs one. A restore drill fails instead, because its purpose is
+/// to find damaged backups.
 async fn fall_back(
     nodes: &Nodes,
     from: Restored,

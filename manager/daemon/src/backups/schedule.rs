@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// The longest pause between two checks of the schedule. Each check lists the cluster's whole archive.
+/// The longest pause between two checks of whether a backup is due. Each check lists the cluster's whole archive.
 const CHECK_EVERY: Duration = Duration::from_hours(1);
 const VERIFY_EVERY: Duration = Duration::from_hours(30 * 24);
 /// The delay after the first failed backup. It doubles with each further failure.
 const RETRY: Duration = Duration::from_secs(5);
-/// A failed backup is tried this many times before retention runs again. Retention must run eventually, because the store may be full.
+/// While backups fail, expired objects are not deleted until this many attempts have failed in a row. Deletion must resume eventually,
+/// because a full repository may be the cause.
 const ATTEMPTS_FIRST: u32 = 5;
 
 pub async fn run(keeper: Arc<Keeper>) {
@@ -29,7 +30,7 @@ pub async fn run(keeper: Arc<Keeper>) {
             .send_modify(|summary| summary.backup_failure = next.as_ref().err().map(|why| format!("{why:#}")));
         failures = if next.is_ok() { 0 } else { failures + 1 };
         if !(1..ATTEMPTS_FIRST).contains(&failures) {
-            // A failed verification is repeated only after a day, and does not block retention.
+            // If verifying the archive fails, try again only after a day, and still delete the expired backups and WAL.
             if Tick::now() >= verify_after {
                 verify_failure = ensure_verified(&keeper).await.err().map(|why| format!("cannot verify it: {why:#}"));
                 verify_after = Tick::now() + Duration::from_hours(24);
@@ -62,8 +63,8 @@ async fn ensure_backup(keeper: &Keeper, interval: Duration) -> anyhow::Result<Du
     // Send WAL before listing, because a gap is visible only when the repository has WAL after it.
     let flushed = keeper.flush().await;
     let mut catalog = keeper.look().await?;
-    // The leader has a tablespace. An older build may have sent the WAL record that creates it without marking that in the repository, so
-    // search the repository's WAL for the record.
+    // The leader has a tablespace, and WAL that creates one cannot be restored. An older build may have sent that WAL without marking it in
+    // the repository, so search the repository's WAL for it.
     if flushed.is_ok() && keeper.summary.borrow().tablespace.is_some() && catalog.current().is_some() {
         let archive = keeper.archive().await?;
         let marked = stoppable(&Arc::default(), move |progress| find_tablespaces(&archive, &catalog, progress)).await?;

@@ -75,7 +75,8 @@ async fn open_without_gap(
     if !has_gap {
         return Ok(opened);
     }
-    // No member's slot advances while the gap is being filled, because this leader has not reported any WAL as sent.
+    // The other members keep the WAL that the repository lacks until the gap is filled: their slots advance only after this leader has
+    // reported some WAL as sent.
     match fill_wal_gap::ask_members(keeper, opened.sender.sent().lsn, flushed, &mut since).await {
         Ok(true) => open(keeper, cluster_name).await,
         Ok(false) => Ok(opened),
@@ -141,7 +142,8 @@ async fn send_all(
         *stamp_due = begun + STAMP_EVERY;
         open.spec.allow_retry();
     }
-    // Store the spec before the round counts as complete, because a cluster's deletion waits for a complete round.
+    // Store the cluster's spec in the repository before this round of WAL sending counts as complete. A cluster's deletion waits for a
+    // complete round, and so for the spec too.
     open.spec.ensure(keeper).await;
     keeper.wal.send_modify(|wal| {
         (wal.complete, wal.stamped) = (Some(round), is_due.then_some(round).or(wal.stamped));

@@ -73,7 +73,7 @@ async fn run_job(
     let catalog = match job {
         JobAsked::Verify => schedule::verify(&keeper, &progress).await?,
         JobAsked::Backup { member, full } => match keeper.look().await? {
-            // An earlier leader has already finished this backup.
+            // The repository already has a backup with this id, which an earlier leader finished, so do not take it again.
             catalog if catalog.backup(id).is_ok() => catalog,
             _ => {
                 take_backup::take(

@@ -36,10 +36,11 @@ pub struct Keeper {
 pub struct WalState {
     /// The repository has the WAL before this LSN, so the members' slots may release that WAL.
     pub sent: Lsn,
-    /// The end of the last WAL that cannot be restored: it was removed before it could be sent, or it creates a tablespace.
+    /// The LSN at which the most recent unrestorable stretch of WAL ends. WAL is unrestorable if it was removed before it could be sent to
+    /// the repository, or if it creates a tablespace.
     pub skipped: Lsn,
-    /// The last round of WAL sending that sent all flushed WAL. `stamped` is the last such round that also stored its time in the
-    /// repository.
+    /// The last time that all flushed WAL was sent to the repository. `stamped` is the last such round that also stored a timestamp there,
+    /// which says that no WAL is outstanding.
     pub complete: Option<Round>,
     pub stamped: Option<Round>,
     /// The start time and the error of the last round of sending, if that round failed.
@@ -51,7 +52,7 @@ pub struct Round {
     pub begun: Tick,
     /// The repository has every commit that was acknowledged before this time.
     pub at: Moment,
-    /// No commit in the WAL up to the position `end` is later than this time.
+    /// An upper bound for the commit times in the WAL that this round has sent, which ends at `end`.
     pub read_at: Moment,
     pub end: Position,
 }
@@ -140,7 +141,8 @@ impl Keeper {
         blocking(move || work().inspect(remember)).await
     }
 
-    /// Waits until the repository has all WAL that is flushed now, and a timestamp that says so.
+    /// Waits until the repository has all WAL that the leader has flushed by now, and also a stored timestamp that says that no WAL was
+    /// outstanding.
     pub async fn flush(&self) -> anyhow::Result<Round> {
         let (asked, mut wal) = (Tick::now(), self.wal.subscribe());
         self.send_now.notify_one();

@@ -6,7 +6,7 @@ use pgstead_types::spec::ClusterSpec;
 
 #[derive(Default)]
 pub struct SpecCopy {
-    /// The spec that the last attempt tried to store.
+    /// The cluster's spec as it was last written to the repository, successfully or not. An unchanged spec is not written again.
     tried: Option<ClusterSpec>,
     has_failed: bool,
 }

@@ -36,7 +36,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         Some(range) if summary.current.is_some_and(|end| end > wal.skipped) => {
             range.until = wal.complete.map_or(range.until, |round| round.at.max(range.until))
         }
-        // The finding `tablespace` below explains why the restorable range ends.
+        // Report no gap in the WAL if a tablespace is why later moments cannot be restored. The finding `tablespace` says that.
         Some(_) if is_stopped_by_tablespace => {}
         Some(range) => {
             let text = format!(

@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// How often the tasks are checked without a change of the record. A member's instance may be opened after the last change.
+/// How often missing backup tasks are started while the record does not change. A task needs its member's Postgres instance, which may be
+/// opened only after the last change.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A copy job is cancelled if the leader, which polls every second, is silent this long. Only that leader could publish the backup.
 const ORPHANED_AFTER: Duration = Duration::from_secs(30);

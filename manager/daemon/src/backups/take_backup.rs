@@ -13,7 +13,8 @@ use uuid::Uuid;
 /// How long a backup's copy may make no progress. It is longer than the checkpoint at the start of the copy may take.
 const STALL_TIME_MAX: Duration = Duration::from_mins(15);
 
-/// What to do if the member lacks pages of the last backup, and the WAL does not explain it.
+/// Whether a backup is refused or accepted if the member lacks data pages that the previous backup has, and no WAL record explains their
+/// removal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LostPages {
     Refuse,
@@ -33,9 +34,11 @@ pub async fn take(
     let (cluster, last) = (keeper.nodes.cluster(keeper.cluster)?, keeper.summary.borrow().source);
     let mut sources: Vec<_> =
         cluster.members.values().filter(|member| only.is_none_or(|only| only == member.id)).collect();
-    // Prefer standbys, and then the last backup's source. Members differ in hint bits, so the same source gives the fewest changed pages.
+    // Back up a standby rather than the leader, and preferably the member that the last backup read. Members differ in hint bits, so
+    // reading the same member again finds the fewest changed pages.
     sources.sort_by_key(|member| (member.id == keeper.promotion.leader, Some(member.id) != last));
-    // A full backup of a named member is how an operator accepts that pages are lost on every member.
+    // A backup normally fails if the member has lost data pages since the last one. If every member has lost them, an operator accepts the
+    // loss by asking for a full backup of a named member.
     let losses = if only.is_some() && reuse == Reuse::Nothing { LostPages::Accept } else { LostPages::Refuse };
     let mut failures = Vec::new();
     for source in sources {
@@ -84,7 +87,8 @@ async fn take_from(
     if losses == LostPages::Accept {
         contents.accept_lost_pages();
     }
-    // A member on another timeline can have plausible LSNs, but its files do not match the leader's WAL.
+    // Refuse a backup that was copied from a member on another timeline. Its LSNs can look plausible, but its files do not match the
+    // leader's WAL.
     let timeline = keeper.promotion.timeline;
     ensure!(end.timelines == (timeline, timeline), "the member is not on the leader's timeline {timeline}");
     let round = keeper.flush().await?;

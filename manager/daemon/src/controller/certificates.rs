@@ -61,7 +61,8 @@ async fn renew(consensus: &Consensus<TokioRuntime>, record: &Record, cluster: &C
     let change = ClusterChange::ReplaceSecrets { secrets };
     let command =
         Command::ChangeCluster { at: WallTime::now(), cluster: cluster.id, revision: cluster.revision, change };
-    // The record refuses the change if the cluster has changed in the meantime. The next pass tries again.
+    // The record refuses the renewed certificate if the cluster has changed in the meantime. The next check of the certificates tries
+    // again.
     if let Err(error) = consensus.propose(command, PROPOSE_TIMEOUT).await {
         tracing::info!(cluster = %cluster.spec.name, %error, "the server certificate is not renewed yet");
     }

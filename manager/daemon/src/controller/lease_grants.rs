@@ -21,7 +21,7 @@ pub struct Asked {
 
 /// The result of one round in which the controller asked the Raft quorum to confirm its leadership.
 pub struct Round {
-    /// The Raft term in which the round began.
+    /// The Raft term in which the controller asked the quorum for confirmation. No lease is granted if the term has changed since.
     pub term: u64,
     pub asked: Vec<Asked>,
     pub confirmed: bool,
@@ -52,7 +52,8 @@ impl Granting {
         self.waiting.clear();
     }
 
-    /// Starts a confirmation round for all queued requests. If a round is running, they wait for the next: they arrived after it began.
+    /// Asks the Raft quorum to confirm that this node still leads, on behalf of all queued lease requests. If such a round is already
+    /// running, the requests wait for the next, because a round counts only for requests that arrived before it began.
     pub fn begin(&mut self, consensus: &Consensus<TokioRuntime>, term: u64) {
         if self.running || self.waiting.is_empty() {
             return;

@@ -21,7 +21,7 @@ const CHECK_SOON: Duration = Duration::from_millis(200);
 const MOVE_EVERY: Duration = Duration::from_secs(5);
 /// Raft leadership is transferred only to a voter that has answered within this time.
 const REACHABLE_WITHIN: Duration = Duration::from_secs(1);
-/// A learner that has been silent for this long is passed over when voters are spread across zones or regions.
+/// A Raft learner that has been silent for this long is not chosen as a voter when the voters must be spread across zones or regions.
 const LEARNER_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The nodes that should be Raft voters but are not.
@@ -64,7 +64,8 @@ pub fn absent(record: &Record, node: &NodeRecord) -> Finding {
 pub fn better_controller(record: &Record, me: NodeId, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
     let settled = |cluster: &ClusterRecord| cluster.is_confirmed() && cluster.switchover.is_none();
     if !record.clusters.values().all(settled) {
-        // A running failover or switchover finishes sooner under the controller that already has its reports.
+        // Do not hand the controller's role to another node during a failover or switchover. The current controller already has the
+        // members' reports, and finishes sooner.
         return None;
     }
     let led: BTreeSet<NodeId> =
@@ -77,7 +78,8 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
     let mut moved: Option<Tick> = None;
     let mut logged_reason = String::new();
     loop {
-        // Read the nodes before adjusting the membership, so that a node that joins in the meantime wakes this loop at once.
+        // Read the record's nodes before adjusting Raft's membership. A node that joins during the adjustment then shows up as a change,
+        // and wakes this loop at once.
         let (nodes, survives) = (record.get().nodes.clone(), record.get().survives());
         if consensus.leadership().am_leader {
             let adjusted = adjust(&consensus).await.map_err(|why| why.to_string());
@@ -107,7 +109,8 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
 async fn hand_over(consensus: &Consensus<TokioRuntime>) -> bool {
     let voters = consensus.membership().voters;
     let Some(to) = better_controller(&consensus.record(), consensus.node(), &voters) else { return false };
-    // The target must be reachable and have the whole Raft log, because nothing can be recorded until it has taken over.
+    // Transfer Raft leadership only to a voter that is reachable and has the whole Raft log, because nothing can be recorded until that
+    // voter has taken over.
     let ready = consensus
         .peers()
         .get(&to)
@@ -148,8 +151,8 @@ async fn adjust(consensus: &Consensus<TokioRuntime>) -> Result<(), MembershipErr
     Ok(())
 }
 
-/// Chooses the voters among the nodes that answer, because a silent learner would block every membership change. A learner that has never
-/// answered may have abandoned its join. A learner that is down must not keep the majority of voters in one zone.
+/// Chooses Raft's voters only among the nodes that answer. A silent learner would block every membership change: it may have abandoned its
+/// join, or be down and so keep the majority of voters in one zone.
 fn possible_voters(
     record: &Record,
     survive: Survive,

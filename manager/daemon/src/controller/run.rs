@@ -131,10 +131,10 @@ impl Controller {
                 self.observed.since = now;
             }
             leading = term;
-            // Apply the reports after `begin`, which forgets all reports: a node lists its snapshots and software only in its first report
-            // of a term.
+            // Apply the nodes' reports only after `begin`, which forgets all reports when this node becomes the controller. A node lists
+            // its snapshots and software only in its first report of a Raft term, so that report must not be lost.
             reports.into_iter().for_each(|arrived| self.on_report(arrived));
-            // Handle a closed connection after the reports that arrived on it.
+            // Apply a node's last reports before noting that its connection has closed, which is the order in which they happened.
             if let Some(closed) = just_closed {
                 self.on_closed(closed);
             }
@@ -165,7 +165,7 @@ impl Controller {
     }
 
     /// Grants the requested leases if a quorum has confirmed, after the requests arrived, that this node leads Raft. The controller notes
-    /// each grant before it answers. The grant names the revision of the record, which is read in the same step.
+    /// each grant before it answers. Each grant names the record's current revision, which the node must reach before it uses the lease.
     fn on_round(&mut self, round: Round, leading: Option<u64>) {
         self.granting.on_ended();
         let still = self.consensus.leadership();
@@ -258,7 +258,8 @@ impl Controller {
         for node in record.nodes.keys() {
             let heard = self.observed.nodes.get(node).map_or(self.observed.since, |seen| seen.reported_at);
             let silent = now.since(heard);
-            // A node that has never reported is suspected sooner than one that fell silent, so use the shorter limit.
+            // Decide about a node's clusters once it has been silent for the shorter of two limits: the one for nodes that have never
+            // reported, and the one for nodes that fell silent.
             if silent >= self.policy.first_report.min(self.policy.suspicion) {
                 self.dirty.extend(record.clusters_on(*node).map(|(cluster, _)| cluster.id));
             }
@@ -296,10 +297,10 @@ impl Controller {
                 Ok(Ok(_)) => {}
                 Ok(Err(refusal)) => tracing::info!(cluster = %name, %refusal, "a change was refused; deciding again"),
                 Err(why @ ProposeError::NotLeader { .. }) => tracing::info!(cluster = %name, %why, "not recorded"),
-                // A lost quorum can last long, and `network::reachability` has already logged it.
+                // Wait without logging the failed proposal. A lost quorum can last long, and `network::reachability` has already logged it.
                 Err(ProposeError::NoQuorum) => tokio::time::sleep(TICK).await,
                 Err(why) => {
-                    // The controller outlives a lost quorum. Wait before proposing again.
+                    // This node stays the controller even without a Raft quorum, so pause before it proposes the change again.
                     tracing::warn!(cluster = %name, %why, "not recorded");
                     tokio::time::sleep(TICK).await;
                 }

@@ -34,7 +34,7 @@ fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, listen: Op
         .values()
         .filter(|_| takes_clients(cluster))
         .filter(|member| {
-            // An asynchronous cluster has no sync set, so all of its standbys serve reads.
+            // Read-only clients normally go to the sync set. An asynchronous cluster has none, so all of its standbys serve them.
             config.is_some_and(|config| match config.asynchronous {
                 true => config.leader.member != member.id,
                 false => config.sync_set.members.contains(&member.current()),

@@ -169,7 +169,7 @@ impl PoolConfig {
                         Some(text) => text.parse().map_err(of)?,
                     },
                     loop_files: self.loop_files.clone(),
-                    // The node's id is not in `node.toml`. The code that opens the pool fills it in.
+                    // The volume driver needs the node's id, which is not in `node.toml`. The code that opens the pool fills it in.
                     node: None,
                     size_default: size.flatten().map(Bytes),
                     encrypts: self.encrypt,

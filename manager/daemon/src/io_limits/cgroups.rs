@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 /// The cgroup controllers that write limits need. Without `memory`, the kernel cannot attribute the writeback of a page to a cgroup.
 const CONTROLLERS: [&str; 2] = ["io", "memory"];
-/// The cgroup controllers that limits do not need. With `cpu`, busy members get equal shares, however many sessions each has.
+/// The cgroup controllers that are enabled if possible, although no I/O or memory limit needs them. With `cpu`, busy members get equal
+/// shares of CPU time, however many sessions each has.
 const OPTIONAL_CONTROLLERS: [&str; 2] = ["cpu", "pids"];
 const OWN_NAME: &str = "daemon";
 const PREFIX: &str = "pgstead-";
@@ -121,7 +122,8 @@ fn top(mount: &Path, own: &Path, service: Option<&Path>, configured: Option<&Pat
         return found.ok_or_else(|| GroupError::NotBelow { asked: asked.into(), mount: mount.into() });
     }
     if let Some(name) = service.and_then(Path::file_stem) {
-        // systemd leaves this cgroup alone: it disables a controller only if no descendant needs it, and removes only empty cgroups.
+        // Keep the members in a top-level cgroup outside the daemon's service. systemd leaves it alone: it disables a controller only if no
+        // descendant needs it, and removes only empty cgroups.
         return Ok(ParentGroup { path: mount.join(format!("{}-members", name.to_string_lossy())), is_ours: true });
     }
     let named = own.file_name().is_some_and(|name| name == OWN_NAME);
@@ -131,8 +133,8 @@ fn top(mount: &Path, own: &Path, service: Option<&Path>, configured: Option<&Pat
     }
 }
 
-/// Returns the cgroup of the daemon's systemd service, if that is the packaged service or has the same `DelegateSubgroup`.
-/// systemd knows `DelegateSubgroup` from version 254 on.
+/// Returns the cgroup of the systemd service that the daemon runs in, if the service's name begins with `pgstead` or it sets
+/// `DelegateSubgroup=daemon` like the packaged unit. systemd knows `DelegateSubgroup` from version 254 on.
 fn service_of(own: &Path) -> Option<&Path> {
     let name = own.file_name()?.to_str()?;
     let service = if name == OWN_NAME { own.parent()? } else { own };
@@ -140,8 +142,9 @@ fn service_of(own: &Path) -> Option<&Path> {
     (is_service && (name == OWN_NAME || name.starts_with("pgstead"))).then_some(service)
 }
 
-/// Disables the controllers below the service's cgroup, where earlier builds kept members. systemd 258 and 259 start the daemon in that
-/// cgroup, which the kernel refuses while its children have controllers. Members that are still there keep running, and are moved later.
+/// Disables the cgroup controllers for the children of the daemon's systemd service, where earlier builds kept members. systemd 258 and 259
+/// start the daemon in the service's own cgroup, which the kernel refuses while its children have controllers. Members that are still there
+/// keep running, and are moved later.
 fn disable_controllers(service: &Path) -> Result<(), GroupError> {
     let path = service.join("cgroup.subtree_control");
     for controller in read(&path)?.split_whitespace() {
@@ -302,7 +305,8 @@ mod tests {
     fn no_member_has_its_group_where_systemd_starts_the_daemon() {
         let mount = Path::new("/sys/fs/cgroup");
         let service = mount.join("system.slice/pgstead.service");
-        // Test with and without `DelegateSubgroup`, and with a configured cgroup inside the service.
+        // The members' parent cgroup must be outside the daemon's systemd service, with or without `DelegateSubgroup`, and even if the
+        // configuration names a cgroup inside the service.
         for own in [service.join("daemon"), service.clone()] {
             for configured in [None, Some(service.join("members"))] {
                 let found = top(mount, &own, service_of(&own), configured.as_deref()).unwrap();

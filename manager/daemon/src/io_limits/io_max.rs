@@ -52,7 +52,7 @@ pub fn changes(found: &IoMax, wanted: &IoMax) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// The contents of `io.max` as recorded on Linux 6.1.
+    /// A sample of a cgroup's `io.max` file with limits for two devices, captured on Linux 6.1.
     const RECORDED: &str =
         "253:4 rbps=2097152 wbps=max riops=max wiops=120\n259:0 rbps=max wbps=1048576 riops=max wiops=max\n";
 

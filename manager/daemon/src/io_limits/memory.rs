@@ -79,7 +79,8 @@ pub struct MemoryKeeper {
 }
 
 impl MemoryKeeper {
-    /// Runs until the record no longer has the member, or `stop`. Without a limit it wakes only when the cluster's record changes.
+    /// Enforces a member's memory limit until the member leaves the record, or until `stop`. If the cluster has no memory limit, the task
+    /// wakes only when the cluster's record changes.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut record = self.consensus.watch_record();
         let mut sessions: Option<(Option<Bytes>, JoinHandle<bool>)> = None;

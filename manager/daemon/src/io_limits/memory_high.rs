@@ -7,7 +7,8 @@ use pgstead_replication::{cgroup, proc};
 use pgstead_types::Bytes;
 use rustix::process::Signal;
 
-/// Some page cache, such as the code of Postgres, is never reclaimed. So a stall begins a little before the limit is reached.
+/// A member's memory limit counts as exhausted once unreclaimable memory fills this share of it. The kernel stalls the member a little
+/// below 100%, because some page cache, such as the code of Postgres, is never reclaimed either.
 const EXHAUSTED_PERCENT: u64 = 95;
 /// The least memory for which a session is terminated. If no session uses this much, the member's memory limit stays lifted, and a finding
 /// asks for more memory.

@@ -86,7 +86,8 @@ impl Limiter {
                 tokio::task::spawn_blocking(move || apply(&groups, member, &wanted))
             }
         };
-        // Do not wait a second time for an attempt that has already timed out.
+        // If applying the I/O limits has already timed out and is still blocked in the kernel, only poll it, so that it does not delay the
+        // member's task again.
         let patience = if self.failed.as_deref() == Some(STUCK) { Duration::ZERO } else { APPLY_TIMEOUT };
         let failed = match tokio::time::timeout(patience, &mut running).await {
             Err(_) => {
@@ -126,7 +127,7 @@ fn apply(groups: &Groups, member: MemberId, wanted: &Wanted) -> Result<(), Apply
     let limited = |dir: &PathBuf| Ok::<_, ApplyError>((device::disk_below(dir)?, wanted.limits));
     match &wanted.folders[..] {
         _ if wanted.limits.is_none() => group.ensure_limits(&IoMax::new())?,
-        // The volume is not available, so keep the current limits until it is.
+        // The member's volume is not available, so its disks are unknown. Keep the cgroup's current I/O limits until it is back.
         [] => {}
         folders => group.ensure_limits(&folders.iter().map(limited).collect::<Result<IoMax, _>>()?)?,
     }

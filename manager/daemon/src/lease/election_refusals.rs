@@ -23,9 +23,10 @@ pub struct PendingRefusal {
 pub struct RefusalQueues(Arc<Mutex<BTreeMap<MemberId, mpsc::Sender<PendingRefusal>>>>);
 
 impl RefusalQueues {
-    /// Creates the queue for a member's task. It replaces the queue of any earlier task for that member.
+    /// Creates the queue on which a member's task receives its leader's requests to refuse elections. It replaces the queue of any earlier
+    /// task for that member.
     pub fn of(&self, member: MemberId) -> mpsc::Receiver<PendingRefusal> {
-        // A leader asks each member about once a second.
+        // A small queue is enough, because a leader asks each member to refuse elections only about once a second.
         let (sender, refusal_requests) = mpsc::channel(4);
         self.0.lock().expect("nothing panics while it holds this").insert(member, sender);
         refusal_requests

@@ -99,7 +99,7 @@ impl LeaseKeeper {
             logged.alone = false;
             return;
         }
-        // While the lease is about to expire, ask the other members about once per second.
+        // While the leader's lease is about to expire, ask the other members to refuse elections, but only about once per second.
         if asked_at.is_some_and(|at| now.since(at) < times.refusal() / 6) {
             return;
         }

@@ -50,7 +50,7 @@ pub fn init(config: &NodeConfig) -> anyhow::Result<PathBuf> {
     config.check_can_listen().map_err(anyhow::Error::msg)?;
     let deployment = DeploymentId::from_uuid(Uuid::now_v7());
     let node = NodeId::from_uuid(Uuid::now_v7());
-    // The result is unused: the call only fails early if Postgres is missing or broken.
+    // Describe this node only to fail before anything is created if Postgres is missing or broken. The description is not needed yet.
     describe(config, node, WallTime::now())?;
     let ca = pki::make_ca(&pki::ca_name(deployment))?;
     let pair = pki::make_node(&ca, node, config.certified_hosts().iter().map(String::as_str))?;

@@ -39,7 +39,7 @@ pub fn instance_config(
     // The full member id would make the socket paths too long. The random end of a UUIDv7 is unique enough on one node, and the guard's own
     // checks catch a collision.
     let run_dir = context.layout.run().join(member.id.short());
-    // Without a volume, point the data directory at a path that never holds data.
+    // While the member has no volume, its configuration still needs a data directory. Use a placeholder path that never holds data.
     let data_dir = volume.map_or_else(|| run_dir.join("no-volume"), |volume| volume.path.join("pgdata"));
     Ok(InstanceConfig {
         bin_dir,

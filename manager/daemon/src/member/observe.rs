@@ -36,7 +36,8 @@ impl Observer {
             }
             Default::default()
         });
-        // Check for `ALTER SYSTEM` before the probe, so that the probe reports no sync set if the set was overridden.
+        // Look for settings made with `ALTER SYSTEM` before probing Postgres. If one has overridden `synchronous_standby_names`, the probe
+        // then reports no sync set.
         let overrides = setting_overrides::observe(instance, cluster, self.member, &data, notes).await;
         let postgres = instance.probe().await;
         let receiving = matches!(&postgres, PostgresSeen::Standby(standby) if standby.receiver.is_some());

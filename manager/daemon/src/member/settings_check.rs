@@ -19,12 +19,13 @@ pub struct SettingsQuestion {
     /// The cluster's member on that node, if the cluster already exists.
     pub member: Option<MemberId>,
     pub settings: Settings,
-    /// The database in which `member` tries the settings in a session. Earlier builds do not send it.
+    /// The database in which the running member tests the new Postgres settings, in a session of its own. Controllers of earlier builds do
+    /// not send it.
     #[serde(default)]
     pub database: Option<String>,
 }
 
-/// The node's answer if Postgres accepts the settings.
+/// A node's answer when a test has shown that its Postgres would start with the proposed settings.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SettingsAnswer {
     /// The names of all settings that need a restart of Postgres, except those defined by libraries.
@@ -32,7 +33,8 @@ pub struct SettingsAnswer {
     /// The shared memory that Postgres would allocate with these settings. Nodes of an earlier version do not send it.
     #[serde(default)]
     pub shared_memory: Option<Bytes>,
-    /// For each setting of a library that the running member has loaded: whether it needs a restart. `None` if no member was asked.
+    /// The settings that the running member's loaded libraries define, each with whether changing it needs a restart. `None` if no member
+    /// was asked.
     #[serde(default)]
     pub of_libraries: Option<BTreeMap<String, bool>>,
 }
@@ -90,8 +92,8 @@ impl SettingsCheck {
         }
     }
 
-    /// Tries the settings in a session, and returns [`SettingsAnswer::of_libraries`]. If the member is down, the settings pass: the change
-    /// may be its repair.
+    /// Tests new Postgres settings in a session on the running member, and returns [`SettingsAnswer::of_libraries`]. If the member is down,
+    /// the test is skipped, because the new settings may be what lets it start again.
     async fn check_in_session(&self, asked: &SettingsQuestion) -> Result<Option<BTreeMap<String, bool>>, String> {
         let Some(instance) = asked.member.and_then(|member| self.instances.get(member).ok()) else { return Ok(None) };
         let Ok(contexts) = instance.setting_contexts().await else { return Ok(None) };

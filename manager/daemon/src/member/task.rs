@@ -229,7 +229,8 @@ impl MemberTask {
             };
         }
         if let Some(why) = &self.volume_error {
-            // Report an unreadable volume as foreign data, because it must not count as lost.
+            // If the volume cannot be opened, report its contents as unrecognized (`Foreign`), not as absent. The data may still be there,
+            // and must not count as lost.
             seen.data = DataSeen::Foreign { why: format!("its volume cannot be used: {why}") };
         }
         self.growth.note_copying(seen.data == DataSeen::Partial);
@@ -241,7 +242,7 @@ impl MemberTask {
         seen.troubles = self.watch.look(&self.instance, &seen, &mut self.notes, source).await;
         let volume = cluster.held(self.member).map(|member| member.volume);
         seen.troubles.extend(volume.and_then(|volume| self.context.storage.trouble(volume, &seen.postgres)));
-        // A thin volume may report free space that its pool does not have.
+        // Limit the member's free space to its pool's, because a thin volume may report free space that its pool does not have.
         let in_pool = volume.and_then(|volume| self.context.storage.free(volume));
         let free = self.watch.free().map(|free| in_pool.map_or(free, |in_pool| free.min(in_pool)));
         seen.slots = self.slots.look(&self.context, &self.instance, cluster, &seen, free, &mut self.notes).await;
@@ -290,7 +291,8 @@ impl MemberTask {
             let gone = leaves && !seen.volume_present && matches!(seen.postgres, PostgresSeen::Down { .. });
             if gone && let Err(error) = self.forget_member() {
                 tracing::warn!(%error, cluster = %cluster.spec.name, member = %self.member, "cannot clean up after a removed member");
-                // Keep reporting the volume until the cleanup succeeds. Once it is reported as gone, this task ends and nothing retries.
+                // The removed member's run directory or notes could not be deleted, so report its volume as still present. Once the volume
+                // is reported as gone, this task ends and nothing retries the cleanup.
                 seen.volume_present = true;
             }
             self.discard_previous(cluster, &seen).await;
@@ -420,7 +422,8 @@ impl MemberTask {
             let (id, epoch, lifecycle) = (cluster.id, cluster.epoch, cluster.lifecycle);
             tokio::select! {
                 result = executor.execute(&action) => result,
-                // Cancel the step when the epoch changes. The new epoch may have another leader, and this copy may be of the wrong history.
+                // Cancel a step that copies data when the epoch changes. The new epoch may have another leader, whose WAL history the
+                // copied data may not match.
                 _ = record.wait_until(|next| {
                     let held = next.clusters.get(&id);
                     held.is_none_or(|held| held.epoch != epoch || held.lifecycle != lifecycle)

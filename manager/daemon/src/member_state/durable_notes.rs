@@ -18,10 +18,11 @@ pub struct Noted {
     /// The last incarnation whose data was complete on this node. If the data directory is missing now, the data was lost.
     #[serde(default)]
     pub complete: Option<Incarnation>,
-    /// The number of the requested restart for which Postgres was last started.
+    /// The member's restart counter (`MemberRecord::restarts`) when Postgres was last started. A higher value in the record orders a
+    /// restart.
     #[serde(default)]
     pub restarts: u32,
-    /// The version of the record from which Postgres last loaded a sync set.
+    /// The epoch and revision of the record from which Postgres last loaded a sync set. A sync set from an older record is refused.
     #[serde(default)]
     pub set_by: Option<SetBy>,
     #[serde(default)]
@@ -44,13 +45,14 @@ pub struct Noted {
     /// How much WAL a replication slot may retain, calculated from the last measured free space.
     #[serde(default)]
     pub slot_share: Option<Bytes>,
-    /// The spec's settings with which Postgres last started.
+    /// The Postgres settings from the spec with which this member last started. It falls back to them if new settings keep Postgres from
+    /// starting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_with: Option<Settings>,
     /// New settings with which Postgres failed to start, although it started with the previous ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<RefusedSettings>,
-    /// The last settings from outside the spec that were removed.
+    /// The Postgres settings that pgstead last undid because they were made outside the spec, such as with `ALTER SYSTEM`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overrides: Option<OverridesSeen>,
 }
@@ -67,7 +69,8 @@ pub struct RefusedSettings {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NotedFetch {
     pub epoch: Epoch,
-    /// The end of the member's own WAL before the fetch, from the promise that was withdrawn.
+    /// Where this member's WAL ended before it fetched more from another member. It gave this position with its promise, and withdrew it
+    /// for the fetch.
     pub own: Position,
     /// Whether the fetch of WAL from another member has ended, successfully or not.
     pub done: bool,
@@ -130,14 +133,14 @@ impl Notes {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NotedRefusal {
     pub epoch: Epoch,
-    /// The refusal's full duration, including the safety margin.
+    /// For how many milliseconds the member refuses to take part in elections, including the safety margin.
     pub for_ms: u64,
 }
 
 /// A WAL sender that used a member's name without its certificate. It is saved, so that the finding survives a restart of the daemon.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FalseSender {
-    /// The epoch in which the sender was first seen.
+    /// The epoch in which the leader first saw the WAL sender that used another member's name.
     pub epoch: Epoch,
     pub name: String,
 }

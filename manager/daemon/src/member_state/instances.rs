@@ -61,7 +61,8 @@ impl Instances {
     pub async fn wal_needed(&self, member: MemberId) -> Result<Option<WalNeeded>, String> {
         self.get(member)?.wal_needed().await.map_err(|error| crate::error_chain::chain(&error))
     }
-    /// Whether the member still has all the WAL that `wal_needed` returned.
+    /// Whether the member still has the WAL that a copy of its data needs for recovery. `needed` comes from `wal_needed`, called before the
+    /// copy.
     pub async fn still_has_wal(&self, member: MemberId, needed: &WalNeeded) -> Result<bool, String> {
         self.get(member)?.still_has_wal(needed).await.map_err(|error| crate::error_chain::chain(&error))
     }

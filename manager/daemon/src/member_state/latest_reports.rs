@@ -62,7 +62,8 @@ fn without_clocks(report: &MemberReport) -> MemberReport {
     if let Some(working) = &mut report.working {
         working.elapsed_ms = 0;
     }
-    // The oldest retained WAL only advances, and matters only for members that are down. The next heartbeat reports it soon enough.
+    // A change of the member's oldest retained WAL does not trigger a report. That position only advances, and matters only for members
+    // that are down, so the next heartbeat is soon enough.
     report.oldest_log = None;
     report.slots = None;
     if let Some(lease) = &mut report.lease {

@@ -95,7 +95,8 @@ impl OwnAddress {
             return Ok(());
         }
         let ca = Pair { cert_pem: deployment.ca_cert_pem.clone(), key_pem: deployment.ca_key_pem.clone() };
-        // Keep the old host in the certificate. An older daemon verifies the recorded name until the record has the new one.
+        // Keep this node's previous host name in its new certificate. Daemons of older builds verify the name that is in the record, which
+        // is the previous one until the change is recorded.
         let before = record.nodes.get(&self.identity.node).map(|held| held.host.as_str());
         let present = self.config.certified_hosts();
         let hosts: BTreeSet<&str> = before.into_iter().chain(present.iter().map(String::as_str)).collect();
@@ -136,7 +137,7 @@ impl OwnAddress {
             .chain(record.nodes.values().map(|node| (node.id, PeerAddress::from(node))))
             .collect();
         known.remove(&self.identity.node);
-        // If the address is already recorded, announce it only to the voters, which can elect a controller.
+        // If the record already has this node's new address, announce it only to the voters, which can elect a controller.
         let voters = self.consensus.membership().voters;
         known.retain(|node, _| !record.removed_nodes.contains(node) && (!is_recorded || voters.contains(node)));
         // Contact all nodes in parallel. Some may be down, and any of them may know the controller.
@@ -146,7 +147,8 @@ impl OwnAddress {
             match answer {
                 Ok(Greeted { recorded: true, .. }) => return Ok(()),
                 Ok(Greeted { controller: Some(controller), .. }) if !known.values().any(|peer| *peer == controller) => {
-                    // The controller's address has changed too, so contact it at the new one.
+                    // Another node has named the controller at an address that this node did not know. Announce this node's address there
+                    // too.
                     match self.greet(&controller, &now).await {
                         Ok(Greeted { recorded: true, .. }) => return Ok(()),
                         Ok(_) => {}
@@ -167,7 +169,8 @@ impl OwnAddress {
             anyhow::Ok(answer)
         };
         let mut answer = post("/internal/greeting").await?;
-        // An older daemon has only `/internal/node`. It records the join time from the request, so that time must be known.
+        // A daemon of an older build accepts a new address only at `/internal/node`. That route also records the node's join time from the
+        // request, so use it only if this node knows its join time.
         if answer.status() == http::StatusCode::NOT_FOUND && now.joined_at != WallTime(0) {
             answer = post("/internal/node").await?;
         }

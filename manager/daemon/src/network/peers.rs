@@ -60,7 +60,7 @@ pub enum PeerError {
     /// The connection failed, so the request was not sent.
     #[error("cannot connect to {host}:{port}: {why}")]
     Connect { host: String, port: u16, why: String },
-    /// The peer may or may not have executed the request.
+    /// The other node did not answer in time, and may or may not have executed the request.
     #[error("no answer within {0:?}")]
     Timeout(Duration),
     #[error("the connection broke: {0}")]
@@ -131,7 +131,7 @@ impl Peers {
         self.moved.lock().expect("nothing panics while it holds the addresses").retain(|_, moved| !is_known(&moved.to));
     }
 
-    /// The address to use for a node: its announced address if `to` is outdated, and otherwise `to`.
+    /// Returns the address at which to call a node: `to`, unless the node has announced that it has moved from there to a new address.
     pub fn present(&self, to: &PeerAddress) -> PeerAddress {
         let moved = self.moved.lock().expect("nothing panics while it holds the addresses");
         moved.get(&to.node).filter(|moved| moved.from.contains(to)).map_or(to, |moved| &moved.to).clone()

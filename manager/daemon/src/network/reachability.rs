@@ -15,7 +15,8 @@ use tokio::sync::watch;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A node counts as silent if its last answer is older than this. It covers several heartbeats, a slow disk, and a Raft election.
 const SILENCE: Duration = Duration::from_secs(1);
-/// A silent node counts as unreachable after this further time. With less, a busy host would fill the daemon's log with changes of state.
+/// A node that does not answer Raft's messages is logged as unreachable once it has counted as silent for this long. With less, a busy host
+/// would fill the daemon's log with changes between reachable and unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// How often a node that cannot reach a controller probes the voters.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
@@ -116,7 +117,8 @@ impl Reachability {
             return;
         }
         if record.deployment.is_none() {
-            // This node has just joined, and does not know the voters yet.
+            // This node has just joined and has not received the record, so it knows no voters to probe. Note only that it has no Raft
+            // leader.
             return self.note(Seen { leaderless: true, ..Seen::default() });
         }
         if silence.probed.is_some_and(|at| now.since(at) < PROBE_EVERY) {

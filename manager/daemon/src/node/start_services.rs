@@ -247,7 +247,8 @@ impl<'a> Services<'a> {
         Ok(tokio::spawn(supervise(Arc::new(context), self.reports.clone(), stop.clone())))
     }
 
-    /// Starts the task that sends this node's reports. It takes the remaining handles, so that only the tasks hold them from here on.
+    /// Starts the task that sends this node's reports to the controller. It consumes `self`, so that from here on only the running tasks
+    /// hold handles to the daemon's services.
     pub fn start_reporter(self, session: u64, gateway: &GatewayHealth, stop: &Stop) {
         let reporter = Reporter {
             consensus: self.consensus,

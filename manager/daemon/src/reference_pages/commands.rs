@@ -19,7 +19,7 @@ struct Leaf<'a> {
     other_options: Vec<&'a Arg>,
 }
 
-/// For each option that several commands explain in the same words, its line on the page.
+/// The options that several commands share with the same help text, each with the line that explains it once in `commands.md`.
 type SharedOptions = BTreeMap<String, String>;
 
 fn options(command: &Command) -> impl Iterator<Item = &Arg> {
@@ -69,7 +69,8 @@ fn option_line(option: &Arg) -> String {
     line
 }
 
-/// If commands explain one option in different words, only the commonest explanation is shared.
+/// Finds the options that several commands share, so that `commands.md` explains them once. If an option's help text differs between
+/// commands, only the commonest text is shared.
 fn shared_options(leaves: &[Leaf<'_>]) -> SharedOptions {
     let mut uses: BTreeMap<(String, String), usize> = BTreeMap::new();
     for option in leaves.iter().flat_map(|leaf| &leaf.other_options) {
@@ -84,7 +85,7 @@ fn shared_options(leaves: &[Leaf<'_>]) -> SharedOptions {
     shared
 }
 
-/// The command with its arguments and required options.
+/// Formats a command's usage line for `commands.md`: its name, its positional arguments and its required options.
 fn synopsis(leaf: &Leaf<'_>) -> String {
     let mut words = vec![leaf.name.clone()];
     for argument in leaf.command.get_positionals() {

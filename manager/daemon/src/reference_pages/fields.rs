@@ -11,7 +11,7 @@ pub fn keys<T: DeserializeOwned>(path: &[&str]) -> Vec<String> {
 
 /// The type of a key of `T` in serde's words, such as `u16` or `a string`.
 pub fn expected_type<T: DeserializeOwned>(key: &str) -> String {
-    // No key accepts 0.5, so serde fails with an error that names the expected type.
+    // No configuration key accepts the value 0.5, so serde fails with an error that names the key's type.
     expectation::<T>(json!({ key: 0.5 }))
 }
 

@@ -8,12 +8,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// The keys that have a section of their own.
+/// The keys of `node.toml` that are TOML tables. Each has its own section in `node-file.md`.
 const TOML_TABLES: [&str; 4] = ["pool", "ports", "timing", "gateway"];
 
 fn type_name(expected: &str) -> &'static str {
     match expected {
-        // serde describes an enum as "string or map".
+        // serde's errors describe an enum as "string or map". In `node.toml` it is written as a string.
         "a string" | "string or map" => "string",
         "path string" => "path",
         "IP address" => "IP address",

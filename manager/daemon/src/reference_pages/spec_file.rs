@@ -7,7 +7,8 @@ use pgstead_types::spec::ClusterSpec;
 use serde_json::{Value, json};
 
 fn type_name(schema: &Value) -> &str {
-    // An optional key has the type `[TYPE, "null"]`, and a nested struct has only a `$ref`.
+    // In the API's JSON schema, an optional key of the spec has the type `[TYPE, "null"]`, and a nested struct has only a `$ref` and no
+    // type.
     match schema["type"].as_str().or(schema["type"][0].as_str()) {
         Some("array") => "list",
         Some("object") | None => "table",
@@ -15,7 +16,8 @@ fn type_name(schema: &Value) -> &str {
     }
 }
 
-/// Splits off a description's last sentence if it has the form ``Default `VALUE`.`` or `Default NUMBER.`.
+/// Splits the description of a key of the spec into its meaning and its default value. The default is the last sentence, if that has the
+/// form ``Default `VALUE`.`` or `Default NUMBER.`.
 fn split_default(description: &str) -> (&str, Option<&str>) {
     let split = description.strip_suffix('.').and_then(|text| text.rsplit_once(" Default "));
     match split {

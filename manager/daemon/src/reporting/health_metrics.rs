@@ -18,7 +18,8 @@ const HEALTHS: [(Health, &str); 7] = [
     (Health::Deleting, "deleting"),
 ];
 
-/// The health metrics of these clusters. They have no series unless `world` has the controller's observations.
+/// The Prometheus metrics for the health of these clusters. They have no series unless `world` has the controller's observations of the
+/// members.
 pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a ClusterRecord>) -> [Family; 6] {
     let [mut health, mut writable, mut rpo_zero, mut findings, mut replay_lag, mut versions] =
         [const { Vec::new() }; 6];
@@ -63,7 +64,8 @@ pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a Cluste
     ]
 }
 
-/// False if the cluster takes no writes on purpose, which must not raise an alert.
+/// Whether the cluster is expected to accept writes. One that takes none on purpose, such as a read-only or deleted cluster, gets no series
+/// for writability, so that it raises no alert.
 fn is_meant_to_commit(cluster: &ClusterRecord) -> bool {
     cluster.lifecycle == Lifecycle::Active
         && (cluster.creating.is_none() || cluster.is_confirmed())

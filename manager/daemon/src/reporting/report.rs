@@ -33,7 +33,8 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Which storage inventory the controller last received. The inventory may be large, so reports omit it while it is unchanged.
 #[derive(Default)]
 struct StorageSent {
-    /// The controller and its Raft term. The same node starts with no knowledge in each new term.
+    /// The controller that last received this node's storage inventory, and its Raft term. A controller forgets all reports in a new term,
+    /// so the inventory is then sent again.
     controller: Option<(NodeId, u64)>,
     look: u64,
     /// The number of reports since the inventory was last sent.

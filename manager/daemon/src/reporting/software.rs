@@ -17,7 +17,8 @@ use tokio::sync::watch;
 
 /// How often the installed software is listed. An operator who has installed a package waits up to this long for pgstead to notice.
 const LIST_EVERY: Duration = Duration::from_secs(30);
-/// The shorter interval while a leader on this node has not yet been asked which software it uses.
+/// How often the software is listed while a leader on this node could not yet be asked which extensions, libraries and locales its cluster
+/// uses.
 const LIST_SOON: Duration = Duration::from_secs(2);
 /// An unchanged software list is sent again after this many reports, because the controller may have dropped the report that carried it.
 const RESEND_EVERY: u32 = 600;
@@ -29,9 +30,9 @@ pub struct Software(Arc<Mutex<Held>>);
 #[derive(Default)]
 struct Held {
     seen: Arc<SoftwareSeen>,
-    /// A counter that increases with each change of the list. It is 0 before the first listing.
+    /// A counter that increases whenever the list of installed and used software changes. It is 0 before the first listing.
     change: u64,
-    /// The controller and Raft term that last received the list, and the change counter at that time.
+    /// The controller that last received the software list, its Raft term, and the value of `change` for that list.
     told: Option<((NodeId, u64), u64)>,
     reports: u32,
 }
@@ -41,7 +42,8 @@ impl Software {
         self.0.lock().expect("nothing panics while it holds what was seen")
     }
 
-    /// The software list, if this controller does not have it yet. After the delivery, pass the returned counter to `told`.
+    /// Returns the list of installed and used software with its change counter, if this controller does not have that list yet. After the
+    /// delivery, pass the counter to `told`.
     pub fn news_for(&self, controller: (NodeId, u64)) -> Option<(u64, Arc<SoftwareSeen>)> {
         let mut held = self.held();
         held.reports += 1;
@@ -74,7 +76,8 @@ impl Software {
             let mut seen = tokio::task::spawn_blocking(move || list_installed(&installed)).await.unwrap_or_default();
             let record = consensus.record();
             seen.used = self.held().seen.used.clone();
-            // Keep the entries of clusters whose leader has moved away. They are useful until the new leader's node has reported.
+            // Keep reporting which software a cluster uses even after its leader has moved to another node. The list is useful until that
+            // node has reported its own.
             seen.used.retain(|cluster, _| record.clusters.contains_key(cluster));
             let mut wait = LIST_EVERY;
             for (cluster, leader) in led_from(&record, consensus.node()) {
@@ -95,7 +98,8 @@ impl Software {
     }
 }
 
-/// Waits until the next listing is due, or only briefly if this node has got a new leader. Returns `false` if the daemon is stopping.
+/// Waits until this host's software is due to be listed again, or only briefly if a member on this node has just become a leader. Returns
+/// `false` if the daemon is stopping.
 async fn await_next(
     consensus: &Consensus<TokioRuntime>,
     stop: &mut watch::Receiver<bool>,

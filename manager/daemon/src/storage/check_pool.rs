@@ -31,8 +31,8 @@ impl Storage {
         self.state().storage.as_ref().map(|seen| seen.pool.free)
     }
 
-    /// Returns the problem that a member reports if its pool is full. Before the pool's first check, a leader keeps its current
-    /// restrictions.
+    /// Returns the problem that a member reports if its pool is full. Until the pool has been checked once, the pool counts as full if the
+    /// member is a read-only primary, so that its restrictions stay.
     pub fn trouble(&self, of: &PostgresSeen) -> Option<Trouble> {
         let brimming = match (self.state().fullness.level, of) {
             (Some(level), _) => level?,
@@ -96,8 +96,8 @@ impl Storage {
         let mut backing_up: Option<JoinHandle<()>> = None;
         let mut maintaining_keys: Option<JoinHandle<()>> = None;
         loop {
-            // See whether a scheduled snapshot is being taken before checking the pool. The check may miss that snapshot, which would then
-            // seem due again.
+            // Note whether a scheduled snapshot is in progress before listing the pool. The listing may miss a snapshot that finishes
+            // meanwhile, which would then seem due and be taken twice.
             let takes = taking.as_ref().is_some_and(|taking| !taking.is_finished());
             let begun = self.state().look;
             let found = match self.check_once(&mut candidates).await {
@@ -107,7 +107,7 @@ impl Storage {
                     let (orphans, mut expired) = (storage.orphans.clone(), expired(&storage.snapshots, now));
                     expired.extend(self.removable_rewind_snapshots(&storage, now));
                     let mut due = due(&self.consensus.record(), self.consensus.node(), &storage.snapshots, now);
-                    // Keep only this pool's volumes. The other due snapshots belong to other pools of this node.
+                    // The list of due snapshots covers the whole node. Keep only those of this pool's volumes.
                     due.retain(|due| contents.has(due.volume));
                     self.back_up_when_due(contents, &mut backing_up);
                     {
@@ -184,7 +184,8 @@ impl Storage {
             }
         }
         let PoolReport { usage, inventory, snapshots, .. } = look;
-        // Read the record after the inventory, so that the record knows every volume that was created for it.
+        // Read the record after listing the pool's volumes. Otherwise a volume that was just created for a new member could look like an
+        // orphan.
         let mut orphans = match self.known() {
             Some(record) => {
                 let mut orphans = orphans(&record, self.consensus.node(), &inventory);
@@ -193,7 +194,8 @@ impl Storage {
                 *candidates = found;
                 orphans
             }
-            // The record may be outdated, so keep the previous list of orphans.
+            // This node's copy of the record may be outdated, and cannot tell which volumes belong to no member. Keep the previous list of
+            // orphaned volumes.
             None => self.state().storage.as_ref().map(|seen| seen.orphans.clone()).unwrap_or_default(),
         };
         orphans.truncate(ORPHANS_MAX);
@@ -256,7 +258,8 @@ impl Storage {
         }
     }
 
-    /// Updates the observed state after a change, so that it is visible before the next check confirms it.
+    /// Updates the pool's cached state after this node has changed the pool, so that reports show the change before the next periodic
+    /// check.
     pub(super) fn change_seen(&self, change: impl FnOnce(&mut StorageSeen)) {
         let mut seen = self.state();
         if let Some(storage) = &mut seen.storage {

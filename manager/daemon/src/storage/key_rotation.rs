@@ -7,19 +7,20 @@ use std::time::Duration;
 
 /// How often the keys are checked. Each check runs LVM's `lvs`.
 const EVERY: Duration = Duration::from_secs(60);
-/// The most errors that key rotation reports. Volumes that are being created or removed change from minute to minute anyway.
+/// The most errors that the rotation of a pool's encryption keys reports. A full list is not needed: the volumes that are being created or
+/// removed change from minute to minute anyway.
 pub(super) const ERRORS_REPORTED_MAX: usize = 5;
-/// A bound on the rotations in one run, so that the loop always ends. A pool has fewer volumes and snapshots than this.
+/// The most steps in one run of a pool's key rotation, so that its loop always ends. A pool has fewer volumes and snapshots than this.
 pub(super) const ROUNDS_MAX: usize = 10_000;
 
-/// The state of a pool's key rotation since the daemon started.
+/// When this daemon last tried to rotate the encryption keys of a pool's volumes, and with what result.
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
     pub(super) tried: Option<Tick>,
     pub(super) seen: Seen,
 }
 
-/// The driver's last report about the keys, with its errors as text.
+/// The volume driver's last report about the encryption keys of a pool's volumes, with its errors as text.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seen {
     pub(super) encrypted: usize,

@@ -44,7 +44,7 @@ impl Contents {
 #[derive(Clone, Debug, Default)]
 pub struct Backups {
     tried: Option<Tick>,
-    /// The pool's contents at the last successful backup.
+    /// The pool's size, volumes and snapshots when its metadata was last backed up successfully.
     of: Option<Contents>,
     fails: Option<(Tick, String)>,
 }

@@ -62,9 +62,9 @@ pub struct Seen {
     failed: Option<String>,
     /// The clusters and members whose scheduled snapshot could not be taken, each with the error.
     not_taken: Vec<(ClusterId, MemberId, String)>,
-    /// How full the pool counts for its members. The level rises at once, and falls only after a delay.
+    /// How full the pool is reported to be in its members' reports. The level rises at once, and falls only after a delay.
     fullness: Fullness,
-    /// The volumes of the members that stream or lead.
+    /// The volumes whose members stream or lead again, so that the snapshots from before their rewinds may be removed.
     settled: BTreeSet<VolumeId>,
     /// The member whose data is being copied now, for a snapshot in a directory pool.
     copying: Option<Copying>,
@@ -75,8 +75,8 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Stores the result of a pool check. `begun` is the state's update count from when the check began. If the state was updated since,
-    /// its newer lists of snapshots and orphans are kept.
+    /// Stores the result of a pool check. `begun` is the value of the update counter `look` when the check began. If the counter has moved
+    /// since, the stored lists of snapshots and orphans are newer than the check's, and are kept.
     fn note_check(&mut self, begun: u64, mut found: StorageSeen) {
         if let Some(newer) = self.storage.take().filter(|_| self.look != begun) {
             (found.snapshots, found.orphans) = (newer.snapshots, newer.orphans);
@@ -85,18 +85,20 @@ impl Seen {
         (self.storage, self.failed) = (Some(found), None);
     }
 
-    /// Returns the pool's state to report. After a failed check the pool is unhealthy, and `unseen` stands in if no check ever succeeded.
+    /// Returns the pool's state for the node's report. If the last check failed, the pool is reported as unhealthy, with its last known
+    /// state, or with the placeholder `unseen` if no check ever succeeded.
     fn storage_or(&self, unseen: PoolSeen) -> Option<StorageSeen> {
         let Some(why) = &self.failed else { return self.storage.clone() };
         let nothing = StorageSeen { pool: unseen, others: Vec::new(), orphans: Vec::new(), snapshots: Vec::new() };
         let mut storage = self.storage.clone().unwrap_or(nothing);
-        // Report the last known contents, but mark the pool as unhealthy, because they cannot be confirmed.
+        // The pool's last check failed. Report its last known volumes and snapshots, but mark the pool as unhealthy.
         storage.pool.state = PoolState::Unwell { why: why.clone() };
         Some(storage)
     }
 }
 
-/// A pool's fullness with hysteresis. Without it, short-lived data would restrict and readmit clients in quick succession.
+/// How full a pool is, with hysteresis. A leader on a full pool restricts its clients, so without hysteresis, short-lived files would
+/// switch those restrictions on and off in quick succession.
 #[derive(Clone, Copy, Debug, Default)]
 struct Fullness {
     /// How full the pool is: `None` before the first check, `Some(None)` with free space, `Some(Some(false))` for `PoolState::Full`, and
@@ -111,7 +113,7 @@ impl Fullness {
             PoolState::Fine | PoolState::NearlyFull { .. } => None,
             PoolState::Full { .. } => Some(false),
             PoolState::Brimming { .. } => Some(true),
-            // An unhealthy pool has not gained free space, so it counts as just as full as before.
+            // A pool that has become unhealthy keeps its last level of fullness, because a fault does not free any space.
             PoolState::Unwell { .. } => return,
         };
         let Some(level) = self.level.filter(|level| seen < *level) else {
@@ -124,7 +126,8 @@ impl Fullness {
     }
 }
 
-/// Before the first check of a pool, a leader keeps its current restrictions for a full pool.
+/// Guesses whether a pool is full before it has been checked once. It counts as full if the member is a read-only primary, so that a
+/// restart of the daemon does not lift the leader's restrictions.
 fn trouble_before_first_check(of: &PostgresSeen) -> Option<Trouble> {
     let PostgresSeen::Primary(primary) = of else { return None };
     primary.read_only.then_some(Trouble::PoolFull { brimming: primary.access == ClientAccess::Holding })

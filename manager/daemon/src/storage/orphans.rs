@@ -8,7 +8,7 @@ use pgstead_volumes::{Inventory, Removal, Removed, Stray, StrayKind, VolumeError
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Why a volume is not removed.
+/// Why an operator's request to remove an orphaned volume has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
     #[error("there is no volume {0} on this node that belongs to no member")]
@@ -37,14 +37,16 @@ impl Storage {
                 if in_use || !is_empty(Path::new(&orphan.path)) {
                     return Ok(false);
                 }
-                // A volume with snapshots has been written to, so keep it.
+                // Do not delete an orphaned volume that has snapshots, even if it looks empty: the snapshots show that it has been written
+                // to.
                 if self.volumes.snapshots().await?.iter().any(|snapshot| snapshot.of == orphan.id) {
                     return Ok(false);
                 }
                 VolumeTags { deployment: *deployment, cluster: *cluster, member: *member }
             }
             OrphanState::SetAside { .. } => {
-                // A removal deletes everything with this id. Skip it if an operator has restored the volume or is inspecting a part of it.
+                // Emptying a volume out of the trash deletes everything with its id. Skip it if an operator has restored the volume or is
+                // inspecting a part of it.
                 let unreadable =
                     |stray: &Stray| stray.id == orphan.id && matches!(stray.kind, StrayKind::Unreadable { .. });
                 if inventory.volumes.iter().any(|volume| volume.id == orphan.id)

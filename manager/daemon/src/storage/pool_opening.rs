@@ -196,7 +196,7 @@ mod tests {
         let path = dir.path().join("pool");
         let pool = Pool::Dir(DirConfig::new(&path));
         let late = OpeningDriver::new("nvme", &pool);
-        // Simulate LVM's check: the pool opens only when the test sends `done`.
+        // Simulate LVM's slow check of a thin pool after a power failure: the pool opens only when the test sends `done`.
         let (done, checked) = oneshot::channel::<()>();
         late.attempt(async move {
             checked.await?;

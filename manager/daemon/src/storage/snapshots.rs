@@ -29,10 +29,10 @@ pub struct SnapshotRequest {
     pub member: MemberId,
     /// The snapshot's lifetime in seconds, by the clock of its node. Without it the snapshot never expires.
     pub keep_s: Option<u64>,
-    /// The snapshot is taken for a fork.
+    /// Whether the snapshot is requested as the starting data of a fork.
     #[serde(default)]
     pub fork: bool,
-    /// An orphaned volume that the member once had, to snapshot instead of the member's current volume.
+    /// If set, the snapshot is taken of this orphaned volume, which once belonged to the member, instead of the member's current volume.
     #[serde(default)]
     pub orphan: Option<VolumeId>,
 }
@@ -59,7 +59,8 @@ impl Storage {
     /// Takes a snapshot of a member's volume before `pg_rewind` overwrites it. Repeating the call with the same id changes nothing.
     pub async fn keep_before_rewind(&self, id: SnapshotId, member: &MemberRecord) -> Result<(), SnapshotError> {
         let of = member.volume;
-        // Refuse if the snapshot would be a file copy. A safety copy on the volume itself is as good, and its space is accounted for.
+        // If the storage has no native snapshots, do not imitate one by copying files. The caller then makes a safety copy on the volume
+        // itself, which protects the data as well and whose space is accounted for.
         if let Support::Unsupported { why } = self.volumes.support(Capability::Snapshot) {
             return Err(SnapshotError::Refused(why.to_string()));
         }
@@ -218,7 +219,8 @@ impl Storage {
         let storage = self.clone();
         let taken = tokio::spawn(async move {
             let (id, turn) = (new.id, storage.copy_turn().await);
-            // A repeated request gets the result of the first. A failed copy is not started again for a caller that missed the error.
+            // If copying the data for this snapshot id has already failed, return that error. A caller that missed the error and repeats
+            // its request must not start the copy again.
             if let Some(why) = storage.state().failed_copies.get(&id) {
                 return Err(SnapshotError::Refused(why.clone()));
             }
@@ -239,7 +241,7 @@ impl Storage {
                 other => return Ok(other),
             };
             let fits = match needed {
-                // The volume has no data that needs WAL for recovery.
+                // The volume has no Postgres data yet, so its snapshot needs no WAL and is valid as it is.
                 None => Ok(true),
                 Some(needed) => self.instances.still_has_wal(member, &needed).await,
             };
@@ -353,7 +355,7 @@ impl Storage {
 }
 
 pub(super) fn expired(snapshots: &[SnapshotSeen], now: WallTime) -> Vec<SnapshotId> {
-    // Snapshots from before rewinds are not removed here, because their removal depends on the member's health.
+    // The snapshot that is taken before a rewind does not expire by time alone. It is removed elsewhere, depending on the member's health.
     let by_time = snapshots.iter().filter(|seen| seen.why != SnapshotWhy::Rewind);
     by_time.filter(|seen| seen.expires.is_some_and(|at| at <= now)).map(|seen| seen.id).collect()
 }

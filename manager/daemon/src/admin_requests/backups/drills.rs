@@ -13,7 +13,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A restore drill fails if its host is unreachable this long. Retention of the source's backups waits while the drill lasts.
+/// A restore drill fails if its host is unreachable this long. The limit is needed because the tested cluster's old backups are not deleted
+/// while the drill lasts.
 const LOST_AFTER: Duration = Duration::from_mins(10);
 /// The delay before a restore drill that could not start is tried again.
 const RETRY: Duration = Duration::from_secs(60);

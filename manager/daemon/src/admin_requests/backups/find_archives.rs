@@ -41,7 +41,8 @@ pub async fn find(
     if found.is_empty() { Err(Rejected::Conflict { why }) } else { Ok(found) }
 }
 
-/// Returns the name and the result of each repository that holds the cluster or cannot be read.
+/// Searches the repositories for a cluster's backups. Returns each repository that has them, or that cannot be read, by name, with the
+/// cluster's archive or the error.
 pub async fn find_any(
     nodes: &Nodes,
     source: &str,

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 /// The time limit for sending the last WAL. It is shorter than the time that a client waits for the answer to a deletion.
 const SEND_TIME_MAX: Duration = Duration::from_secs(10);
-/// A repository's WAL has a gap if its restorable range ends this long before the leader last sent all its WAL. The range's end is by the
-/// leader's clock, so a smaller value would mistake clock skew for a gap.
+/// A repository's WAL is taken to have a gap if its latest restorable time is this much earlier than the moment when the leader last sent
+/// all its WAL. The restorable time is by the leader's clock, so a smaller value would mistake clock skew for a gap.
 const GAP_MIN: Duration = Duration::from_secs(20);
 
 pub async fn send(backend: &NodeBackend, cluster: ClusterId) -> Vec<BackupNote> {
     let record = backend.consensus.record();
-    // A cluster that has never had a primary has no commits of its own.
+    // Send no final WAL for a cluster that has never had a primary: it has no commits of its own to save before its deletion.
     let held = record.clusters.get(&cluster).filter(|held| held.check_active().is_ok() && !held.begins());
     let Some(names) = held.map(|held| &held.spec.repositories) else { return Vec::new() };
     let flushes = names.iter().map(|name| backend.backups.nodes.flush(cluster, name, SEND_TIME_MAX));

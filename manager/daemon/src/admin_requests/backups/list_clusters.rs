@@ -32,7 +32,7 @@ pub async fn list(
     pairs.into_iter().for_each(|(id, name)| names.entry(id).or_default().push(name));
     names.retain(|_, names| called.is_none_or(|called| names.iter().any(|name| name == called)));
     let mut listings = Vec::new();
-    // List the newest clusters first, in case the time runs out.
+    // Read the archives of the newest clusters first, so that a listing that runs out of time lacks only details of the oldest.
     for (id, names) in names.into_iter().rev() {
         let present = record.clusters.get(&id).map(|cluster| cluster.spec.name.clone());
         listings.push(describe(opened.archive(id), present, names, until));

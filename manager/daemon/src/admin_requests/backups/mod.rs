@@ -32,7 +32,8 @@ impl BackupService for NodeBackend {
     }
 
     async fn remove_repository(&self, name: String) -> Result<(), Rejected> {
-        // Check that the repository exists first. Otherwise a command could be proposed that stops a voter with an older build.
+        // Check that the repository exists before proposing its removal to Raft. Otherwise the command could reach a voter with an older
+        // build, which would stop on it.
         self.consensus.record().repository(&name)?;
         self.propose(Command::RemoveRepository { at: WallTime::now(), name }).await.map(drop)
     }
@@ -113,7 +114,8 @@ impl BackupService for NodeBackend {
                 Ok(JobState::Running(done)) => (done.to_string(), None),
                 Ok(JobState::Ended(archive)) => ("done".to_string(), Some(archive)),
                 Ok(JobState::Failed(why)) => return Err(refused(why)),
-                // The leader is unreachable. The client's next poll starts the job again on the next leader.
+                // The leader is unreachable, so report the backup or verification as waiting. The client's next poll starts it again on the
+                // next leader.
                 Err(why) => {
                     tokio::time::sleep(ANSWER_AFTER).await;
                     (format!("waiting for the leader: {why:#}"), None)

@@ -36,22 +36,24 @@ impl NodeBackend {
         let held = self.consensus.record().repositories.get(&name).cloned();
         let is_new = held.is_none();
         let unlock = move || {
-            // Create a repository only under a new name. A recorded repository that is not found must never be created again, empty.
+            // Initialize the repository's storage only if its name is new to the record. If a recorded repository is not found at its
+            // location, it must not be replaced by an empty one.
             if is_new {
                 Repository::ensure(&location, key.as_ref())?;
             }
             Repository::unlock(&name, &location, key.as_ref())
         };
         let mut repository = blocking(unlock).await.map_err(refused)?;
-        // If the repository's key differs from the recorded one, its `FORMAT` object is damaged. An unencrypted `FORMAT` without a checksum
-        // shows damage in no other way.
+        // If the key read from the repository differs from the key in the record, the repository's `FORMAT` object, which holds the key, is
+        // damaged. An unencrypted `FORMAT` without a checksum shows damage in no other way.
         if held.is_some_and(|held| held.id == repository.id && held.key != repository.key) {
             return Err(refused(format!(
                 "FORMAT is damaged; run `pgstead repository repair {}` first",
                 repository.name
             )));
         }
-        // During an upgrade, record the repository without the wrapped key, as version 0.2.0 would. A finding asks for the key later.
+        // While some host still runs an older build, record the repository without the encrypted copy of its key (`wrapped_key`), as
+        // version 0.2.0 would. A finding later asks the operator for the key.
         repository.wrapped_key.take_if(|_| self.check_known(SAFEGUARDS, "").is_err());
         self.try_and_record(repository, "Add it again with the same recovery key").await
     }
@@ -78,7 +80,8 @@ impl NodeBackend {
         let is_used = record.clusters.values().any(|cluster| cluster.spec.repositories.contains(&repository.name));
         let call = match (is_used || repository.location.append_only, self.check_known(SAFEGUARDS, "")) {
             (false, _) => Call::Find(repository.clone()),
-            // A damaged FORMAT must not prevent a new access key: the repair may need that key.
+            // Check only that the hosts can access the repository, not that its `FORMAT` object is intact. The operator may need to record
+            // a new access key in order to repair that object.
             (true, Ok(())) => Call::CheckAccess(repository.clone()),
             (true, Err(_)) => Call::Check(repository.clone()),
         };

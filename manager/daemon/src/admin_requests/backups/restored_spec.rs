@@ -32,7 +32,7 @@ pub fn parse(spec: Value) -> Result<ClusterSpec, Rejected> {
     })
 }
 
-/// The spec of the new cluster, and the parts of the source's spec that it lacks although the operator has not changed them.
+/// Returns the spec of a restored cluster, and a list of the source cluster's settings that the restore drops without being asked to.
 pub fn for_restore(
     record: &Record,
     live: Option<&ClusterRecord>,
@@ -41,7 +41,8 @@ pub fn for_restore(
 ) -> Result<(ClusterSpec, Vec<String>), Rejected> {
     let base = match live {
         Some(live) => live.spec.clone(),
-        // Drop the source's placement rules, because the hosts that they were chosen for may be lost.
+        // A restored copy does not inherit the source cluster's regions, zones or storage class, because the hosts that these were chosen
+        // for may be lost.
         None => ClusterSpec {
             regions: Default::default(),
             zones_min: None,

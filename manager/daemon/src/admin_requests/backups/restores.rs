@@ -27,7 +27,7 @@ struct Planned {
     repository: String,
     cluster: ClusterId,
     plan: Plan,
-    /// The source's newest spec, and a warning if it may be outdated.
+    /// The newest spec of the cluster whose backup is restored, and a warning for the operator if that spec may be outdated.
     spec: (serde_json::Value, Option<String>),
 }
 
@@ -68,7 +68,8 @@ impl NodeBackend {
             .new_cluster(spec.clone(), placement)
             .map_err(|why| self.with_lacking_software(why, &spec, placement))?;
         if live.is_none() {
-            // pgstead chose the default memory for the source's hosts. The new hosts may be smaller.
+            // Lower the restored cluster's default memory to what its new hosts allow. pgstead chose that default for the source cluster's
+            // hosts, which may have been larger.
             let here = self.default_memory(&new);
             new.spec.memory_default = new.spec.memory_default.map(|had| here.map_or(had, |here| here.min(had)));
         }
@@ -179,8 +180,8 @@ impl NodeBackend {
             let (record, name, from_backup) = (self.consensus.record(), repository.clone(), asked.from_backup);
             let planned = async {
                 let Source { archive, catalog, .. } = found?;
-                // Fail the drill if `FORMAT` is damaged. The drill would pass with the deployment's key, which is gone after the loss of
-                // all hosts.
+                // Fail the restore drill if the repository's `FORMAT` object is damaged. The drill would pass by using the repository's key
+                // from the record, but a real restore after the loss of all hosts has no record.
                 if let Some(object) = catalog.damaged_format.first().filter(|_| purpose == RestorePurpose::Drill) {
                     anyhow::bail!(
                         "{object} is missing or damaged; run `pgstead repository repair {name}` before a drill"

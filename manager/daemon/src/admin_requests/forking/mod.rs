@@ -65,13 +65,15 @@ impl NodeBackend {
         let fork =
             |beside| PlacementRequest::Fork { of: source, first: first_node, major: held.postgres_major, beside };
         self.await_nodes(|record, facts| place(record, facts, &spec, fork(&nowhere)).refused.is_none()).await;
-        // Check for a repeated request only now, because it may have arrived while the first request waited for nodes.
+        // Check whether this fork request is a client's retry only after waiting for the nodes' reports, because the retry may have arrived
+        // while the original request was still waiting for them.
         if let Some(id) = asked.id
             && let Some(made) = self.begun_before(id, &asked.name).await
         {
             return made;
         }
-        // Choose the seeds after waiting for the nodes, because a newly elected controller knows no standbys yet.
+        // Choose the standbys whose snapshots will seed the fork only after the nodes have reported. A newly elected controller knows no
+        // standbys before that.
         let beside = match self.controller.view().filter(|_| seeds_fit) {
             Some(view) => seeds::beside(&held, &view.observed),
             None => BTreeSet::new(),
@@ -154,7 +156,8 @@ impl NodeBackend {
             Err(why) => why,
             made => return made,
         };
-        // The fork may have been recorded in spite of the error, or by another controller.
+        // The fork request failed, but the fork may be in the record anyway, or another controller may have recorded it. Then report
+        // success.
         if let Some(made) = creation_of(&self.consensus.record(), id, name) {
             return Ok(made);
         }
@@ -199,7 +202,8 @@ impl NodeBackend {
                     let now = Tick::now();
                     let answer = self.ask_snapshot(node, asked).await;
                     match &answer {
-                        // The copy takes longer than the request's timeout. Repeating the request with the same id waits for the same copy.
+                        // The node is still copying data for the snapshot, which can outlast the request's timeout. Ask again: a request
+                        // with the same id waits for the same copy.
                         Err(Rejected::Unknown { .. }) if now.since(begun) < FORK_TIME_MAX => {
                             copying = Some(Tick::now())
                         }
@@ -241,10 +245,12 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
     }
 }
 
-/// Returns the spec for a cluster that will replace `source`. It gets the source's snapshot schedule only when it replaces the source.
+/// Returns the spec for a cluster that will replace `source`. Scheduled snapshots are off in it: the new cluster takes over the snapshot
+/// schedule of `source` at the moment of the replacement.
 pub(crate) fn taker_spec(source: &ClusterSpec, name: &str) -> ClusterSpec {
     let mut settings = source.settings.clone();
-    // Keep logical replication workers off. The subscriptions would consume their publishers' changes before they are disabled.
+    // Keep logical replication workers off in the new cluster. Otherwise the subscriptions in its copied data would consume their
+    // publishers' changes before pgstead has disabled those subscriptions.
     settings.retain(|name, _| !name.eq_ignore_ascii_case("max_logical_replication_workers"));
     ClusterSpec { name: name.to_string(), snapshots: SnapshotSchedule::Off, settings, ..source.clone() }
 }

@@ -16,10 +16,12 @@ use uuid::Uuid;
 
 /// The time limit for taking a seed. The fork request waits for all seeds, so a slower standby is skipped.
 const TAKEN_WITHIN: Duration = Duration::from_secs(15);
-/// How long the removal of a late seed is attempted. After that the snapshot is left to expire.
+/// How long the controller tries to remove a seed snapshot whose request timed out and that the fork does not use. After that the snapshot
+/// is left to expire.
 const LATE_MAX: Duration = Duration::from_secs(600);
 
-/// The largest lag of a standby that can give a seed. The leader keeps only 256 MB of WAL for standbys, and the seed needs that WAL.
+/// A standby that lags by more bytes than this is not snapshotted as a seed for a fork's standby. The fork's standby needs the missing WAL
+/// from its leader, which keeps only 256 MB of WAL for standbys.
 const BEHIND_MAX: u64 = 128 << 20;
 
 /// Returns the nodes whose standby can give a seed. Both the standby and the leader must be healthy and have instant snapshots.
@@ -72,8 +74,8 @@ fn why_too_far_behind(leader: &MemberReport, standby: &MemberReport) -> Option<S
 }
 
 impl NodeBackend {
-    /// Takes a seed snapshot for each of a fork's standbys (`further`) whose node is in `beside`. Call this before the leader's snapshot is
-    /// taken, so that no seed has WAL that the fork's first member lacks.
+    /// Snapshots the source cluster's standbys on the nodes in `beside`, as seeds for the fork's standbys (`further`) on the same nodes.
+    /// Call this before the leader's snapshot is taken, so that no seed has WAL that the fork's first member lacks.
     pub(super) async fn take_seeds(
         &self,
         source: &ClusterRecord,

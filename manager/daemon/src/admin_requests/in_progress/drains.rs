@@ -71,7 +71,8 @@ impl Draining {
     pub(crate) fn waits_still(&self, key: Key, now: Tick) -> bool {
         self.held().get(&key).is_some_and(|waits| now < waits.until)
     }
-    /// Clears the reason of an earlier refusal, because the member is not due to move now.
+    /// Forgets why a member's move off its node was last refused. Called when the member is not due to move now, so that the old reason is
+    /// no longer reported.
     pub(crate) fn is_not_due(&self, key: Key) {
         self.held().entry(key).and_modify(|waits| waits.why = None);
     }

@@ -23,7 +23,8 @@ impl Forks {
     pub(crate) fn of(&self, id: ClusterId) -> Option<Begun> {
         self.0.lock().expect("nothing panics while it holds the forks").get(&id).cloned()
     }
-    /// Registers a fork request, and returns the first request with this id, which may be this one.
+    /// Registers a running fork request under the new cluster's id, unless one is registered already. Returns the registered request, so
+    /// that a client's retry waits for the original.
     pub(crate) fn first(&self, id: ClusterId, begun: Begun) -> Begun {
         let mut forks = self.0.lock().expect("nothing panics while it holds the forks");
         let first = forks.entry(id).or_insert(begun).clone();

@@ -14,7 +14,8 @@ pub struct PendingRollbacks {
 #[derive(Clone, Debug)]
 pub(crate) struct Waits {
     pub(crate) finding: Finding,
-    /// When this node first saw that the replaced cluster accepts no clients.
+    /// When this node first saw that the cluster being rolled back had stopped accepting clients. The rollback is abandoned if they wait
+    /// too long.
     pub(crate) closed: Option<Tick>,
 }
 

@@ -69,7 +69,8 @@ pub fn run(args: &ExpireArgs, output: Output) -> anyhow::Result<()> {
         let ids: BTreeSet<ClusterId> = asked.map(|(id, _)| *id).collect();
         let names: BTreeSet<&String> = held.iter().map(|(_, name)| name).collect();
         ensure!(!ids.is_empty(), "the repository has no cluster {:?}; it has {names:?}", args.cluster);
-        // Another deployment may use the same name in this repository, with another policy.
+        // Refuse a name that several clusters in the repository have had, unless `--all` is given. One of them may belong to another
+        // deployment, with another retention policy.
         ensure!(
             args.all || ids.len() == 1,
             "several clusters were called {}: {}; give an id, or --all if this policy is right for each of them",

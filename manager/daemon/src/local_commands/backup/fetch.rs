@@ -40,7 +40,8 @@ pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
     if let Some(backup) = args.from_backup {
         plan = plan.starting_from(&catalog, backup)?;
     }
-    // Use the newest spec only for the latest state. An earlier target may have had other settings.
+    // Use the cluster's newest spec only when fetching the latest state. At an earlier point in time, the cluster may have had other
+    // Postgres settings.
     let spec = if target == Target::Latest { archive.newest_spec()? } else { None };
 
     let progress = &Progress::default();
@@ -63,7 +64,7 @@ pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
                 }
             }
         });
-        // Each retry of the fetch begins with an older backup than the attempt before it.
+        // This loop ends, because each retry of the fetch begins with an older backup than the attempt before it.
         loop {
             match fetch(&archive, backup, plan.stop, spec.as_ref(), into, progress) {
                 Err(Error::NeedsOlderBackup { why, older }) => {

@@ -17,7 +17,8 @@ pub fn note(instance: &Instance, notes: &mut Notes, epoch: Epoch) {
     }
 }
 
-/// The finding about a false WAL sender. It lasts for that epoch and the next, in which commits may turn out to be missing.
+/// Returns the finding about a WAL sender that used a member's name without its certificate. It lasts for the epoch in which the sender was
+/// seen, and for the next, in which commits that it acknowledged may turn out to be missing.
 pub fn finding(notes: &Notes, cluster: &ClusterRecord, member: &str) -> Option<Finding> {
     let FalseSender { epoch, name } = notes.get().false_sender.as_ref()?;
     if cluster.epoch.0 > epoch.0 + 1 {

@@ -39,7 +39,8 @@ pub struct HealthWatch {
     upstream_wal: UpstreamWalCheck,
     unanswered_since: Option<Tick>,
     recovery: Option<(RecoveryProgress, Tick)>,
-    /// The incarnation whose recovery was stuck, and the reason. It is still reported after Postgres has been stopped.
+    /// The incarnation whose WAL recovery made no progress, and the reason. It is remembered so that the member still reports the problem
+    /// after Postgres has been stopped.
     stuck: Option<(Incarnation, String)>,
     starts: VecDeque<Tick>,
     /// When Postgres first answered after it was last restarted from an unplanned exit.
@@ -143,8 +144,8 @@ impl HealthWatch {
         }
         let (Some(upstream), Some(standby)) = (upstream, standby) else { return None };
         if standby.receiver.is_some_and(|receiver| receiver.streaming) {
-            // A probe may catch the WAL receiver between two refused attempts. Only a stream that has just delivered a message resets the
-            // check.
+            // A WAL receiver can appear to stream for a moment between two attempts that its upstream refuses. So the standby counts as
+            // streaming again only if it has just received a message.
             if standby.receiver.is_some_and(|receiver| receiver.silent_ms < 1000) {
                 self.unstreamed_since = None;
                 self.upstream_wal = UpstreamWalCheck { upstream: Some(upstream), ..UpstreamWalCheck::default() };
@@ -214,7 +215,8 @@ impl HealthWatch {
 }
 
 impl UpstreamWalCheck {
-    /// Asks the upstream in a background task, so that an unresponsive upstream cannot block the member's task.
+    /// Asks a standby's upstream whether it still has the WAL that the standby needs next. The query runs in the background, so that an
+    /// unresponsive upstream cannot block the member's task.
     async fn ask(
         &mut self,
         instance: &Arc<Instance>,
@@ -225,7 +227,8 @@ impl UpstreamWalCheck {
         if let Some(question) = self.question.take_if(|question| question.is_finished()) {
             match question.await {
                 Ok(Ok(why)) => self.why = why,
-                // The upstream may be down or may admit no connections. Its previous answer stays in effect.
+                // The upstream may be down or may admit no connections. Keep its last answer about whether it has the WAL that this standby
+                // needs.
                 Ok(Err(error)) => tracing::debug!(%error, "cannot ask the upstream for its WAL"),
                 Err(_) => {}
             }

@@ -9,8 +9,8 @@ use pgstead_types::sessions::PREPARED_NAMED_MAX;
 
 #[derive(Default)]
 pub struct InheritedPrepared {
-    /// The prepared transactions that came with the source's data. `None` until this member has been queried as the primary. No such
-    /// transaction can appear later, so an empty list is final.
+    /// The prepared transactions that a fork or a restored cluster inherited with its data. `None` until this member has been queried as
+    /// the primary. None can be inherited later, so an empty list is final.
     found: Option<Vec<PreparedTransaction>>,
 }
 

@@ -19,7 +19,8 @@ const REFUSED_OWNER_EVERY: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub struct LoginWatch {
-    /// The running test login. It returns its result, and whether Postgres refused the owner's role.
+    /// The background task that is testing whether an application can log in. Its flag says whether Postgres refused the role of the
+    /// database's owner.
     attempt: Option<JoinHandle<(LoginResult, bool)>>,
     /// When the last test login began, and the generation of Postgres' configuration at that time.
     last: Option<(Tick, u64)>,

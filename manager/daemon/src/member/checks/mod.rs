@@ -1,4 +1,5 @@
-//! Checks that a member's task runs between steps. Most of them detect one kind of problem and report it as a finding.
+//! The checks of a running member, which its task performs between the agent's steps. Most of them detect one kind of problem and report it
+//! as a finding.
 
 pub mod collations;
 pub mod connection_slots;

@@ -3,7 +3,7 @@
 use pgstead_replication::Instance;
 use pgstead_types::Finding;
 
-/// The finding names at most this many links, so that it fits on one line.
+/// The finding about symbolic links in a member's directories names at most this many, so that it fits on one line.
 const NAMED_MAX: usize = 3;
 
 pub fn finding(instance: &Instance, member: &str) -> Option<Finding> {

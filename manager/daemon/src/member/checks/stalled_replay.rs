@@ -1,5 +1,5 @@
-//! Watches a standby that has WAL on disk and does not replay it. If `max_connections` or a similar setting is lower than on its
-//! leader, Postgres has stopped replaying for good, and a restart repairs that. Any other cause gets a finding.
+//! Detects a standby that has WAL on disk and does not replay it. If the standby's `max_connections` or a similar setting is lower than its
+//! leader's, Postgres has stopped replaying for good, and the standby is restarted. Any other cause gets a finding.
 
 use pgstead_replication::Instance;
 use pgstead_types::record::ClusterRecord;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// How many abandoned incarnations a member keeps. Each is as large as the database.
+/// How many old data directories a member keeps after they were declared lost and then returned. Each is as large as the database.
 const KEPT_MAX: usize = 2;
 
 const BETWEEN: &str = ".given-up-";
@@ -53,12 +53,14 @@ pub fn incarnations(data_dir: &Path) -> io::Result<BTreeSet<u32>> {
     Ok(kept(data_dir)?.into_iter().map(|(number, _)| number).collect())
 }
 
-/// Whether the data directory is on this volume and the volume is present. Only then does the directory show what the volume holds.
+/// Whether the member's data directory is on this volume and the volume is present. Otherwise, finding no abandoned data beside that
+/// directory does not prove that the volume has none.
 pub fn is_on_volume(volume: &Path, data_dir: &Path) -> bool {
     data_dir.starts_with(volume) && volume.is_dir()
 }
 
-/// Tells the operator where abandoned data is kept. `own`: the member is being removed, and its current data directory is abandoned too.
+/// Returns a finding that tells the operator where a member's abandoned data directories are kept. If `own` is set, the member is being
+/// removed, and its current data directory is listed too.
 pub fn finding(data_dir: &Path, name: &str, own: bool) -> Option<Finding> {
     let kept = kept(data_dir).unwrap_or_default().into_iter().map(|(_, path)| path);
     let paths: Vec<String> = kept.chain(own.then(|| data_dir.into())).map(|path| path.display().to_string()).collect();
@@ -93,7 +95,7 @@ mod tests {
         assert!(is_on_volume(directory.path(), &data) && !is_on_volume(&directory.path().join("another"), &data));
         let unmounted = directory.path().join("unmounted");
         assert!(!is_on_volume(&unmounted, &unmounted.join("pgdata")));
-        // An unreadable path gives an error, not an empty list.
+        // If the directory cannot be read, listing its abandoned data must fail. An empty list would claim that there is none.
         assert!(incarnations(&directory.path().join("pgdata.given-up-10/number/pgdata")).is_err());
         let told = finding(&data, "app-1", false).unwrap();
         assert!(told.message.contains("pgdata.given-up-11") && !told.message.contains("pgdata:"), "{told}");

@@ -17,7 +17,8 @@ const STOP_TIME: Duration = Duration::from_secs(8);
 pub async fn end_at_old_address(instance: &Instance, host: &str) -> Result<(), InstanceError> {
     let Some(old) = instance.listen_address().filter(|old| old != host) else { return Ok(()) };
     if instance.guard_status().await?.is_none_or(|status| status.postmaster.is_none()) {
-        // Postgres is not running. The old address came from the file that a killed postmaster left behind.
+        // Postgres is not running, so there is nothing to stop. The outdated listen address was read from a file that a killed postmaster
+        // left behind.
         return Ok(());
     }
     tracing::info!(%old, new = %host, member = %instance.config().incarnation.member, "stops Postgres, which listens at this node's old address");

@@ -170,7 +170,8 @@ impl Executor<'_> {
                 if self.notes.get().set_by > by {
                     return Err(ExecuteError::StaleSet);
                 }
-                // Replace a fork's passwords before any standby is admitted that could copy the old ones.
+                // Give a fork its own passwords before its leader admits any standby, which could otherwise copy the source cluster's
+                // passwords.
                 self.isolate().await?;
                 Ok(self.instance.update_sync_set_within(*epoch, sync_set, admitted, CHECKPOINT_WAIT).await?)
             }
@@ -282,8 +283,8 @@ impl Executor<'_> {
         }
     }
 
-    /// Enlarges the new volume for a restore. The source's volumes may have grown beyond the spec, and a restore needs space for all its
-    /// WAL at once.
+    /// Enlarges a restored cluster's new volume to fit the backup. The backed-up cluster's volumes may have grown beyond the size in its
+    /// spec, and a restore needs space for all the WAL to replay at once.
     async fn fit_to_backup(&self, driver: &dyn VolumeDriver, volume: &Volume) -> Result<(), ExecuteError> {
         let Some(from) = self.cluster.restored.as_ref().filter(|_| self.cluster.creating.is_some()) else {
             return Ok(());
@@ -312,7 +313,7 @@ impl Executor<'_> {
                 let free = volumes.usage().await?.free;
                 let progress = |percent: u8| self.reports.progress(self.member, percent);
                 if let Err(error) = pgstead_replication::copy_directory(&from, &into, free, &progress).await {
-                    // Remove the incomplete copy. It is useless, and takes space from other volumes.
+                    // Remove the fork's partly copied volume. It is useless, and takes space from the pool's other volumes.
                     volumes.remove(id, &tags, Removal::Hard).await?;
                     return Err(error.into());
                 }
@@ -376,7 +377,8 @@ impl Executor<'_> {
             (_, Some(from)) => (&from.name, from.keeps_passwords, &from.verifiers),
             (None, None) => return Ok(()),
         };
-        // A fork that keeps its snapshot's passwords ignores newer passwords in the record, unless it replaces its source in a rollback.
+        // A fork that was asked to keep the passwords in its snapshot does not apply the record's newer passwords. The exception is a
+        // rollback, in which the fork replaces its source cluster.
         let recorded_hold = !keeps_passwords || self.cluster.takes_place.is_some();
         let recorded = Some(&self.cluster.secrets.roles.known).filter(|_| recorded_hold);
         let isolation = Isolation {
@@ -434,7 +436,8 @@ impl Executor<'_> {
         let data_dir = self.instance.config().data_dir.clone();
         let previous = self.instance.kept_data();
         let set_aside = |source| ExecuteError::SetAside { path: data_dir.clone(), source };
-        // Complete data of an older incarnation is kept until the copy is complete.
+        // Before a rebuild, set the member's old data directory aside if it is complete. It is kept at least until the new copy is
+        // complete.
         let old = self.notes.get().complete.filter(|incarnation| *incarnation != self.instance.config().incarnation);
         if let Some(old) = old.filter(|old| self.cluster.is_abandoned(*old) && pgstead_nofollow::exists(&data_dir)) {
             tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
@@ -446,7 +449,7 @@ impl Executor<'_> {
         let progress = |percent: u8| self.reports.progress(self.member, percent);
         let backups = &self.context.backups;
         backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
-        // `copy_from` does nothing if the repository has already supplied complete data.
+        // Copy the data from the leader. This does nothing if the standby has just been restored completely from a repository.
         self.instance.copy_from(&source, &progress).await?;
         Ok(())
     }
@@ -462,7 +465,7 @@ impl Executor<'_> {
         let kept = self.keep_snapshot().await?;
         if !kept {
             self.keep_copy(&|percent: u8| self.reports.progress(self.member, percent)).await?;
-            // The rewind is about to change the data, so a retry must not take a snapshot of it.
+            // Note that this rewind has no snapshot, so that a retry does not snapshot data that `pg_rewind` has already begun to change.
             self.note_kept(Keeping::Refused)?;
         }
         let progress = |percent: u8| self.reports.progress(self.member, percent);
@@ -474,7 +477,8 @@ impl Executor<'_> {
     async fn keep_snapshot(&mut self) -> Result<bool, ExecuteError> {
         let record = self.record()?.clone();
         let current = record.current();
-        // Take no snapshot if the data is already rewound (though perhaps not started), or if its incarnation is unknown.
+        // Skip the snapshot that protects the data from a rewind if the data is already rewound (though perhaps not started), or if its
+        // incarnation is unknown.
         let Some(old) = self.notes.get().complete.filter(|incarnation| *incarnation != current) else {
             return Ok(false);
         };
@@ -515,7 +519,8 @@ impl Executor<'_> {
                 tracing::info!(%cluster, %member, bytes, shared, "a safety copy is made before the rewind");
             }
             SafetyCopy::AlreadyThere => {}
-            // Refuse to rewind without a copy: only the leader's disk may hold the same commits as this member.
+            // The pool has no space for a safety copy, and the leader's disk may hold the only other copy of this member's commits. Refuse
+            // to rewind.
             SafetyCopy::NoRoom { needed, free } if self.leader_is_alone() => {
                 return Err(ExecuteError::NoRoomBesideOne { needed: Bytes(needed), free: Bytes(free) });
             }
@@ -559,7 +564,8 @@ impl Executor<'_> {
     }
 
     async fn stop_cleanly(&mut self) -> Result<(), ExecuteError> {
-        // Read the standby's timeline while Postgres still runs. Files of later timelines can be removed only after it has stopped.
+        // A standby that follows no upstream must lose the history files of timelines later than its own, so that it can follow any new
+        // leader. Read its timeline while Postgres still runs, and remove the files after the stop.
         let own = match self.instance.probe().await {
             PostgresSeen::Standby(standby) if standby.upstream.is_none() && standby.receiver.is_none() => {
                 standby.position.filter(|_| standby.expects.is_some())

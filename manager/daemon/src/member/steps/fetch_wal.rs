@@ -38,7 +38,8 @@ impl Executor<'_> {
         let answered = noted.answer.filter(|answer| answer.epoch == epoch).map(|answer| answer.position);
         let own = begun.or(answered).filter(|own| own.timeline == upto.timeline);
         if let Some(own) = own {
-            // Withdraw the promised WAL position first, so that the controller does not rely on a position that is about to change.
+            // Fetching WAL moves the end of this member's WAL. So first withdraw the position that it gave with its promise, which the
+            // controller must no longer rely on in the election.
             self.note(|noted| {
                 noted.fetch = Some(NotedFetch { epoch, own, done: false });
                 noted.answer = None;

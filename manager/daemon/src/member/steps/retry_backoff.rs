@@ -8,8 +8,8 @@ use std::time::Duration;
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 pub const RETRY_LONGEST: Duration = Duration::from_secs(5);
 
-/// Remembers the last failed step until the agent chooses a different one. A failed removal of that step's partial data has its own
-/// backoff.
+/// Delays the retries of a member's failed step, until the agent chooses a different step. Removing the failed step's partial data can fail
+/// too, and has a separate delay.
 #[derive(Debug, Default)]
 pub struct RetryBackoff {
     failed: Option<Failed>,
@@ -63,7 +63,7 @@ impl RetryBackoff {
         }
     }
 
-    /// Forgets all failures, because the agent has no step for the member.
+    /// Forgets the failed steps and their retry delays. Called when the agent has nothing left to do for the member.
     pub fn reset(&mut self) {
         *self = Self::default();
     }
@@ -83,7 +83,7 @@ impl RetryBackoff {
         })
     }
 
-    /// The failure that currently blocks the member.
+    /// The failed step that the member is waiting to retry. A failed removal of partial data takes precedence.
     fn last(&self) -> Option<&Failed> {
         self.discard.as_ref().or(self.failed.as_ref())
     }

@@ -23,7 +23,8 @@ impl Executor<'_> {
             match self.instance.lower_settings().await {
                 Ok(false) => {}
                 Ok(true) => tracing::info!(member = %self.member, "settings that standbys share are lower now"),
-                // The settings that standbys share could not be lowered, so Postgres starts with the previous, higher values.
+                // Settings such as `max_connections`, which a standby must not have below its primary's, could not be lowered to the spec's
+                // values. Start Postgres anyway, with the previous, higher values.
                 Err(error) => {
                     let error = crate::error_chain::chain(&error);
                     tracing::warn!(member = %self.member, %error, "settings that standbys share cannot be lowered");
@@ -60,7 +61,8 @@ impl Executor<'_> {
     }
 }
 
-/// Replaces the spec's settings (`asked`) with the previous ones (`before`). Settings that pgstead added itself are kept.
+/// Returns the settings for falling back after Postgres failed to start: the spec's new settings (`asked`) are replaced with the previous
+/// ones (`before`), and those that pgstead added itself are kept.
 fn with_others(held: &Settings, asked: &Settings, before: Settings) -> Settings {
     let own = held.iter().filter(|(name, _)| !asked.contains_key(*name));
     own.map(|(name, value)| (name.clone(), value.clone())).chain(before).collect()
@@ -69,16 +71,16 @@ fn with_others(held: &Settings, asked: &Settings, before: Settings) -> Settings 
 /// Tracks which of the spec's settings a running Postgres has loaded, and which need a restart.
 #[derive(Default)]
 pub struct SettingsWatch {
-    /// For one generation of the configuration files: the settings that need a restart, and those among them whose running value is higher
-    /// than the spec's.
+    /// The generation of Postgres' configuration files that was last checked, the settings in them that take effect only after a restart,
+    /// and those of these settings whose running value is higher than the spec's.
     waiting: Option<(u64, BTreeSet<String>, BTreeSet<String>)>,
     asked: Option<Tick>,
     versions: VersionWatch,
 }
 
 impl SettingsWatch {
-    /// Queries Postgres again if its configuration files have been rewritten. Does nothing unless the member is steady and the epoch
-    /// confirmed.
+    /// Asks Postgres which settings still need a restart, if its configuration files have been rewritten since the last query. Does nothing
+    /// unless the member is a primary or a streaming standby, and the epoch is confirmed.
     pub async fn look(
         &mut self,
         instance: &Instance,
@@ -115,7 +117,7 @@ impl SettingsWatch {
                 }
             }
         }
-        // A result for an older generation of the configuration files says nothing about the current files.
+        // Report the settings that need a restart only if Postgres was asked about the current generation of its configuration files.
         let (known, waiting, higher) = self.waiting.clone()?;
         (known == generation).then_some(SettingsSeen { loaded, waiting, higher, refused: None, versions })
     }

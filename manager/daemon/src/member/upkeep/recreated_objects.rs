@@ -9,21 +9,22 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Recreated {
     /// The roles and databases that the spec named when the leader last checked them. `None` before the first check.
     named_before: Option<BTreeSet<String>>,
-    /// The recreated roles and databases that have no event in the record yet, each with the lowest sequence number that its event can
-    /// have. There are at most as many as the spec names.
+    /// The spec's roles and databases that the leader found dropped and created again, until the record has an event that says so. Each has
+    /// the lowest sequence number that its event can have. There are at most as many as the spec names.
     unrecorded: BTreeMap<String, u64>,
     next_event: u64,
 }
 
 impl Recreated {
-    /// The spec's roles and databases that must exist already. Creating any other is expected, and needs no event in the record.
+    /// Returns the spec's roles and databases that should already exist in Postgres. If one of these has to be created, it was dropped, and
+    /// the record gets an event. The others are new in the spec, and get none.
     pub fn expected(&self, cluster: &ClusterRecord, named: &BTreeSet<String>) -> BTreeSet<String> {
         let is_new_spec = cluster.updating.is_some() || (cluster.creating.is_some() && !cluster.has_source());
         self.named_before.clone().unwrap_or_else(|| if is_new_spec { BTreeSet::new() } else { named.clone() })
     }
 
-    /// Remembers the roles and databases that a check has recreated. `named` lists all those in the spec, and is `None` if the check did
-    /// not finish.
+    /// Remembers the dropped roles and databases that the leader has just created again. `named` lists all roles and databases in the spec,
+    /// and is `None` if the leader did not finish checking them.
     pub fn note(&mut self, recreated: Vec<String>, named: Option<BTreeSet<String>>) {
         self.unrecorded.extend(recreated.into_iter().map(|object| (object, self.next_event)));
         if let Some(named) = named {
@@ -32,7 +33,8 @@ impl Recreated {
         }
     }
 
-    /// Forgets which roles and databases the spec named. While another member leads, the spec may change without this member noticing.
+    /// On a standby, forgets which roles and databases the spec named when this member last led. That list would go stale, because only the
+    /// leader checks the spec's roles and databases.
     pub fn on_standby(&mut self) {
         self.named_before = None;
     }

@@ -24,8 +24,8 @@ use tokio::task::JoinHandle;
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// How often a standby advances the slots that it keeps for other members. It acts at once if the set of slots is wrong.
 const ADVANCE_EVERY: Duration = Duration::from_secs(60);
-/// The shorter interval during a rolling restart, or while a synchronized slot is still temporary. The leader is stopped only when the
-/// standbys report copies of its slots.
+/// How often the slots are checked during a rolling restart, or while a synchronized slot is still temporary. The interval is short,
+/// because the leader's restart waits until the standbys report copies of its slots.
 const CHECK_SOON: Duration = Duration::from_secs(1);
 /// The Postgres setting that enforces the WAL budget of slots.
 const SETTING: &str = "max_slot_wal_keep_size";
@@ -49,18 +49,20 @@ pub struct SlotWatch {
     budget_measured: Bytes,
     /// Since when the free space has called for a lower WAL budget.
     lower_since: Option<Tick>,
-    /// The WAL budget in Postgres' configuration. It follows the calculated budget only while the cluster is steady.
+    /// The value of `max_slot_wal_keep_size` in Postgres' configuration. It is updated to the calculated WAL budget only while no election,
+    /// switchover or change of the sync set is in progress.
     budget_applied: Bytes,
     /// When this standby last advanced the slots that it keeps for other members.
     moved: Option<Tick>,
-    /// Connection slots and inherited prepared transactions are checked together with the replication slots, so those checks also pause
-    /// during a failover.
+    /// The check for exhausted client connections. It runs together with the check of replication slots, as does the check for inherited
+    /// prepared transactions, so both also pause during a failover.
     pub connections: ConnectionSlotWatch,
     pub prepared: InheritedPrepared,
 }
 
 impl SlotWatch {
-    /// Starts with the WAL budget that was saved in the member's notes, so that a restart of the daemon does not change it.
+    /// Creates the slot watch with the slots' WAL budget that was saved in the member's notes, so that a restart of the daemon does not
+    /// change the budget.
     pub fn found(notes: &Notes) -> Self {
         Self::of(notes.get().slot_share.unwrap_or(BUDGET_INITIAL))
     }
@@ -234,7 +236,8 @@ impl SlotWatch {
         Ok(())
     }
 
-    /// Keeps a slot marked as ahead of the leader's WAL for as long as the slot exists.
+    /// Once a logical slot's consumer has been seen ahead of the leader's WAL, keeps reporting that for as long as the slot exists, even
+    /// after new WAL has passed the consumer's position.
     fn note_ahead(&mut self, slots: &mut SlotsSeen) {
         self.ahead.retain(|name| slots.slots.iter().any(|slot| slot.name == *name && !slot.synced));
         for slot in &mut slots.slots {
@@ -269,7 +272,7 @@ async fn make_room_for_copies(
     member: MemberId,
 ) -> Result<(), SetupError> {
     let (Some(leader), Some(own)) = (cluster.leadership.leader(), cluster.members.get(&member)) else { return Ok(()) };
-    // A cascaded standby synchronizes no slots, and the leader does not admit its connections.
+    // Skip a cascaded standby: it synchronizes no logical slots from the leader, and the leader would not admit its connection.
     if leader == member || cluster.relay_of(member).is_some() || instance.slots_left_over().await?.is_empty() {
         return Ok(());
     }
@@ -336,7 +339,7 @@ mod tests {
         assert_eq!(watch.budget_measured, gib(8));
         watch.note_free_space(room(20), begin + LOWER_AFTER * 2);
         assert_eq!(watch.budget_measured, gib(4));
-        // A nearly full volume lowers the budget at once, and more free space raises it at once.
+        // A nearly full volume lowers the slots' WAL budget without the usual delay, and more free space raises it at once.
         watch.note_free_space(Space { free: Bytes(FREE_SPACE_LOW.0 - 1), wal: Bytes(0) }, begin + LOWER_AFTER * 2);
         assert_eq!(watch.budget_measured, Bytes(512 << 20));
         watch.note_free_space(room(100), begin + LOWER_AFTER * 2);

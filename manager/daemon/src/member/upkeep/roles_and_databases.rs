@@ -114,8 +114,8 @@ impl ObjectsWatch {
     }
 }
 
-/// Whether a fork or a restored cluster has its own passwords yet. It keeps its source's until just before it first admits clients, and
-/// those must not be reported as changed.
+/// Whether a fork or a restored cluster has its own passwords yet. Until just before it first admits clients, it has its source cluster's
+/// passwords, which must not be reported as changed with SQL.
 async fn has_own_passwords(instance: &Instance, cluster: &ClusterRecord, report: &MemberReport) -> bool {
     let is_open = report.as_primary().is_some_and(|primary| primary.access == ClientAccess::Open);
     !cluster.has_source() || is_open || instance.is_isolated(cluster.id).await.unwrap_or(false)

@@ -1,4 +1,5 @@
-//! Undoes settings that were made outside the spec, such as with `ALTER SYSTEM`, and reports them until the record has noted them.
+//! Undoes Postgres settings that were made outside the spec, such as with `ALTER SYSTEM`. The member lists the undone settings in its
+//! reports until the controller has put them into the record.
 
 use crate::error_chain::chain;
 use crate::member_state::durable_notes::Notes;
@@ -37,8 +38,8 @@ pub async fn observe(
     (next.number > recorded).then_some(next)
 }
 
-/// Gives newly found settings from outside the spec the next sequence number for reporting. Merges in those found earlier if the record
-/// does not have them yet.
+/// Numbers a new batch of Postgres settings that were made outside the spec, so that the member can tell when the record has that batch. An
+/// earlier batch that is not in the record yet is merged into it.
 fn numbered(noted: Option<&OverridesSeen>, recorded: u32, mut found: Overrides) -> OverridesSeen {
     let unrecorded = noted.filter(|noted| noted.number > recorded);
     if let Some(earlier) = unrecorded {

@@ -42,8 +42,8 @@ struct Seen {
 }
 
 impl Growth {
-    /// Resets the tracked sizes after the volume was opened. `limits` says whether the pool enforces volume sizes. If it does not, no size
-    /// is tracked.
+    /// Starts tracking the sizes of a newly opened volume and its WAL volume, so that they can be grown. If the pool does not enforce
+    /// volume sizes (`limits` is false), nothing is tracked.
     pub fn opened(&self, volume: Option<&Volume>, limits: bool) {
         let mut seen = self.seen();
         seen.clear();
@@ -68,7 +68,7 @@ impl Growth {
     }
 
     fn change(&self, part: Part, change: impl FnOnce(&mut Seen)) {
-        // The volume may have been closed in the meantime.
+        // If the member's volume has been closed in the meantime, its size is no longer tracked, and there is nothing to update.
         if let Some(seen) = self.seen().get_mut(&part) {
             change(seen);
         }
@@ -203,7 +203,8 @@ impl Grower {
         }
         let Some(home) = self.storage.home(volume) else { return true };
         let mut extended = home.volumes.extend(volume, part, to).await;
-        // Automatic growth has exceeded the pool's size. If the spec's size still fits, grow to the pool's size instead.
+        // Automatic growth asked for a volume larger than the whole pool. Grow the volume to the pool's size instead, unless the size in
+        // the spec is larger than the pool too.
         if let Ok(Extension::Refused(Refusal::LargerThanPool { size: most, .. })) = extended
             && most > size
             && asked(spec, part).is_none_or(|asked| asked <= most)
@@ -213,7 +214,8 @@ impl Grower {
         let failed = match extended {
             Ok(Extension::Holds(size)) => {
                 look.checked = true;
-                // Forget the free space, so that it is measured again before the volume can grow further.
+                // The volume's old free space is outdated by the extension. Forget it, so that the volume does not grow again before a new
+                // measurement.
                 self.growth.change(part, |seen| (seen.size, seen.free, seen.failed) = (size, None, None));
                 return true;
             }
