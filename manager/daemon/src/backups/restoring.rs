@@ -128,6 +128,11 @@ impl Restores {
             if from.drill {
                 reported.set(Stage::Doing("starting Postgres with the cluster's settings".into()));
                 instance.try_start_restored().await?;
+            } else if let Err(error) = instance.lower_settings().await {
+                // Replay ran with the backup's `max_connections` and the like, and left these as the minimums for a start as standby. If
+                // they cannot be lowered to the spec's values, the data is still good, and Postgres starts with the higher values.
+                let error = crate::error_chain::chain(&error);
+                tracing::warn!(cluster = %cluster.spec.name, %error, "settings that standbys share cannot be lowered");
             }
             anyhow::Ok(())
         };

@@ -1,5 +1,6 @@
 //! Lowers settings such as `max_connections`, which a standby must not have below its primary's. The control file holds these minimums, and
 //! only a start as primary lowers them. So a cleanly stopped leader runs once in single-user mode before it leads again.
+//! A restored backup does the same before its first start.
 
 use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::{Instance, InstanceError};
