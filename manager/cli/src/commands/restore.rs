@@ -34,7 +34,13 @@ async fn read_file(args: &RestoreArgs, client: &Client, screen: &mut Screen<'_>)
     let source: ClusterSpec = serde_json::from_value(source).map_err(|why| {
         Failure::failed(format!("the source's spec is from a newer pgstead ({why}); upgrade pgstead"))
     })?;
-    spec_file::read_change(path, screen.input, &ClusterSpec { name: args.name.clone(), ..source })
+    let source = ClusterSpec { name: args.name.clone(), ..source };
+    let change = spec_file::read_change(path, screen.input, &source)?;
+    change.check_schedule(&source).map_err(Failure::usage)?;
+    if change.backups.is_some() || change.recovery_window.is_some() {
+        super::removal::note_policy(&change.apply_to(source), screen)?;
+    }
+    Ok(change)
 }
 
 pub async fn in_place(

@@ -57,6 +57,8 @@ pub fn for_restore(
     change.settings.retain(|name, _| !name.eq_ignore_ascii_case(WORKERS));
     Ok(match asked.purpose {
         RestorePurpose::NewCluster => {
+            change.check_size(&base).map_err(|why| Rejected::Invalid { why })?;
+            change.check_schedule(&base).map_err(|why| Rejected::Invalid { why })?;
             change.members = asked.members.or(change.members);
             let spec = change.apply_to(fork_spec(&base, &name("restored")?, change.members.unwrap_or(1)));
             crate::admin_requests::settings_change::refuse_apply_delay(&base.settings, &spec.settings)?;
@@ -73,6 +75,15 @@ pub fn for_restore(
     })
 }
 
+/// Warns of each setting that the restore is asked to unset and the source does not have, because its name may be misspelled.
+pub fn warn_of_absent_settings(source: &ClusterSpec, asked: &RestoreBody) -> Vec<String> {
+    let changed = asked.spec.iter().flat_map(|change| &change.settings);
+    changed
+        .filter(|(name, value)| value.is_none() && source.setting(name).is_none())
+        .map(|(name, _)| format!("--unset {name:?} has no effect: the spec of {} has no such setting", source.name))
+        .collect()
+}
+
 /// Lists the source's settings that the restore drops unasked. It compares JSON, so keys that specs get later are covered too.
 fn left_out(source: &ClusterSpec, new: &ClusterSpec, change: &SpecChange) -> Vec<String> {
     let [had, has, changed] = [serde_json::to_value(source), serde_json::to_value(new), serde_json::to_value(change)]
@@ -87,6 +98,25 @@ fn left_out(source: &ClusterSpec, new: &ClusterSpec, change: &SpecChange) -> Vec
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rule_that_keeps_backups_for_minutes_is_refused_unless_the_source_has_it() {
+        let mut source = ClusterSpec::named("app");
+        let change = SpecChange { backups: Some("monthly keep 12m".parse().unwrap()), ..SpecChange::default() };
+        let asked = RestoreBody { spec: Some(change.clone()), ..RestoreBody::default() };
+        assert!(matches!(for_restore(&Record::default(), None, &source, &asked), Err(Rejected::Invalid { .. })));
+        source = change.apply_to(source);
+        for_restore(&Record::default(), None, &source, &asked).unwrap();
+    }
+
+    #[test]
+    fn unsetting_an_absent_setting_gives_a_warning() {
+        let source = ClusterSpec { settings: [("jit".into(), "off".into())].into(), ..ClusterSpec::named("app") };
+        let change =
+            SpecChange { settings: [("jit".into(), None), ("wrok_mem".into(), None)].into(), ..SpecChange::default() };
+        let warnings = warn_of_absent_settings(&source, &RestoreBody { spec: Some(change), ..RestoreBody::default() });
+        assert_eq!(warnings, ["--unset \"wrok_mem\" has no effect: the spec of app has no such setting"]);
+    }
 
     #[test]
     fn only_the_parts_that_nobody_asked_to_change_are_named_as_left_out() {

@@ -60,6 +60,7 @@ impl NodeBackend {
         }
         let source_spec = restored_spec::parse(source_spec)?;
         let (spec, left_out) = restored_spec::for_restore(&record, live, &source_spec, &asked)?;
+        warnings.extend(restored_spec::warn_of_absent_settings(&source_spec, &asked));
         let placement = PlacementRequest::Restore { of: cluster, major: plan.backup.postgres_major };
         spec.check()?;
         refuse_apply_delay(&source_spec.settings, &spec.settings)?;
