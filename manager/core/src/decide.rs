@@ -37,6 +37,12 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
             plan.change = departed.change.or_else(|| remove_members::release(cluster, observed, policy, memory));
         }
     }
+    // To repair an overridden sync set, the leader's node ends every WAL sender. The standbys then need a moment to reconnect, which is no
+    // sign of a network fault. This comes last and leaves the error `commits_at_risk`, so it affects no decision.
+    let may_reconnect = memory.cut.is_some_and(|since| observed.now < since + policy.cut_patience);
+    if may_reconnect && plan.findings.iter().any(|finding| finding.code == "commits_at_risk") {
+        plan.findings.retain(|finding| finding.code != "cut_from_standbys");
+    }
     plan
 }
 

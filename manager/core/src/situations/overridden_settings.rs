@@ -110,6 +110,15 @@ mod tests {
     }
 
     #[test]
+    fn standbys_that_reconnect_after_the_repair_are_not_reported_as_cut_off() {
+        let mut world = recorded(overridden(true).disconnected("b").disconnected("c"));
+        assert_eq!(world.decide().change, None);
+        let codes = world.findings();
+        assert!(codes.contains(&"commits_at_risk".to_string()), "{codes:?}");
+        assert!(!codes.contains(&"cut_from_standbys".to_string()), "{codes:?}");
+    }
+
+    #[test]
     fn a_leader_that_returns_is_elected_and_still_waits_for_a_standby() {
         let world = recorded(overridden(true)).electing(EpochReason::PostgresEnded, None).gone("b").gone("c");
         let (epoch, timeline) = (world.record.epoch.0, world.record.configs[0].timeline.0);
