@@ -187,9 +187,11 @@ impl NodeBackend {
         if record.cluster_named(&spec.name).is_some() {
             return Err(Rejected::Refused(Refusal::Exists { what: "cluster".into(), name: spec.name.clone() }));
         }
-        let (nodes, postgres_major) = place(&record, &self.facts()?, &spec, placement)
-            .nodes()
-            .map_err(|error| Rejected::Conflict { why: error.to_string() })?;
+        let placed = place(&record, &self.facts()?, &spec, placement);
+        if let Some(why) = super::place_members::describe_lacking_software(&record, &placed) {
+            return Err(Rejected::Conflict { why });
+        }
+        let (nodes, postgres_major) = placed.nodes().map_err(|error| Rejected::Conflict { why: error.to_string() })?;
         let ports = free_ports(&record)?;
         let member = |(index, node): (usize, NodeId)| MemberRecord {
             id: MemberId::from_uuid(Uuid::now_v7()),

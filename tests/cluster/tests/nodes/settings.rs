@@ -143,7 +143,7 @@ async fn no_cluster_is_created_with_settings_that_postgres_refuses() -> anyhow::
     for (setting, said) in [
         ("max_connection=100", "unrecognized configuration parameter \"max_connection\""),
         ("timezone=Europe/Berln", "invalid value for parameter \"TimeZone\": \"Europe/Berln\""),
-        ("shared_preload_libraries=pg_nowhere", "without the required software"),
+        ("shared_preload_libraries=pg_nowhere", "without the required software); install library pg_nowhere on "),
         ("ssl_ciphers=HIHG", "could not set the cipher list"),
         ("recovery_min_apply_delay=1h", "cannot be set"),
         ("superuser_reserved_connections=200", "must be less than max_connections"),
