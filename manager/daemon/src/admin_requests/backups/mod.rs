@@ -56,7 +56,11 @@ impl BackupService for NodeBackend {
             Ok(found) => archive_view(&record, found.archive.cluster, &repository, &found.catalog),
             Err(why) => ArchiveView { repository, failure: Some(format!("{why:#}")), ..ArchiveView::default() },
         };
-        Ok(find_archives::find(&self.backups.nodes, source, repository).await?.into_iter().map(view).collect())
+        let found = match find_archives::find(&self.backups.nodes, source, repository).await {
+            Err(Rejected::Conflict { why }) => return Err(self.with_namesakes(why, source, repository).await),
+            found => found?,
+        };
+        Ok(found.into_iter().map(view).collect())
     }
 
     async fn held_clusters(&self, repository: &str) -> Result<Vec<HeldClusterView>, Rejected> {

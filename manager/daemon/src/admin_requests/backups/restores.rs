@@ -39,7 +39,9 @@ impl NodeBackend {
         asked: RestoreBody,
     ) -> Result<RestoreView, Rejected> {
         let planned = match self.best_plan(source, target, &asked).await {
-            Err(Rejected::Conflict { why }) => return Err(self.with_namesakes(why, source, &asked).await),
+            Err(Rejected::Conflict { why }) => {
+                return Err(self.with_namesakes(why, source, asked.repository.as_deref()).await);
+            }
             planned => planned?,
         };
         let Planned { repository, cluster, plan, spec: (source_spec, outdated) } = planned;
@@ -134,12 +136,12 @@ impl NodeBackend {
         Ok(view)
     }
 
-    /// Adds other clusters of the same name to an error, because the requested time may belong to one of them.
-    async fn with_namesakes(&self, why: String, source: &str, asked: &RestoreBody) -> Rejected {
+    /// Adds other clusters of the same name to an error, because the wanted backups may belong to one of them.
+    pub(super) async fn with_namesakes(&self, why: String, source: &str, only: Option<&str>) -> Rejected {
         let record = self.consensus.record();
         let live = find_archives::live(&record, source);
         let name = live.map_or(source, |live| &live.spec.name);
-        match list_clusters::namesakes(&record, name, asked.repository.as_deref(), live.map(|live| live.id)).await {
+        match list_clusters::namesakes(&record, name, only, live.map(|live| live.id)).await {
             Some(others) => refused(format!("{why}. {others}")),
             None => refused(why),
         }

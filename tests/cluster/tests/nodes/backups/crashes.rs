@@ -113,10 +113,11 @@ async fn a_second_replay_does_not_copy_later_rows_of_a_template() -> anyhow::Res
     bed.as_superuser(1, "commit prepared 'p'").await?;
     bed.wait_protected("app").await?;
     bed.run_command("cluster delete app --now --yes").await?;
-    bed.run_command("cluster restore app copy --unset max_prepared_transactions --set max_connections=50").await?;
-    let connections = bed.sql("copy", "show max_connections").await?;
+    bed.run_command("cluster restore app app --unset max_prepared_transactions --set max_connections=50").await?;
+    let connections = bed.sql("app", "show max_connections").await?;
     ensure!(connections == "50", "the restored cluster runs with the backup's max_connections, {connections}");
-    let rows = bed.as_superuser_in(1, ("copy", "early"), "table t").await?;
+    bed.expect_refusal("backup list app", "have had the name app").await?;
+    let rows = bed.as_superuser_in(1, ("app", "early"), "table t").await?;
     ensure!(rows == "1", "{rows}");
-    bed.has_rows("copy", "3").await
+    bed.has_rows("app", "3").await
 }
