@@ -5,9 +5,10 @@ use crate::args::{RestoreArgs, RollbackArgs, WaitArgs};
 use crate::exit::Failure;
 use crate::screen::Screen;
 use crate::{render, spec_file};
-use pgstead_api::SpecChange;
 use pgstead_api::backups::{RestoreBody, RestorePurpose};
 use pgstead_api::client::Client;
+use pgstead_api::view::Health;
+use pgstead_api::{Code, SpecChange};
 use pgstead_types::backups::BackupNote;
 use pgstead_types::spec::ClusterSpec;
 use std::time::Duration;
@@ -24,7 +25,29 @@ pub async fn to_new_cluster(args: &RestoreArgs, client: &Client, screen: &mut Sc
     let name = Some(name);
     let body =
         RestoreBody { name, repository, members, keep_passwords, dry_run, from_backup, spec, ..args.target.body() };
-    run(&args.source, &body, args.wait, &done, client, screen).await
+    match run(&args.source, &body, args.wait, &done, client, screen).await {
+        Err(failure) if failure.code == Some(Code::Exists) => {
+            Err(explain_taken_name(failure, &args.name, client).await)
+        }
+        outcome => outcome,
+    }
+}
+
+/// Adds to "exists already" that the cluster with this name is deleted, or is still being created by an interrupted command.
+async fn explain_taken_name(mut failure: Failure, name: &str, client: &Client) -> Failure {
+    let cause = match client.cluster(name).await {
+        Ok(held) if held.deleted_until.is_some() => {
+            format!(
+                "That cluster is deleted; `pgstead cluster delete {name} --now` removes its data and frees the name"
+            )
+        }
+        Ok(held) if held.health == Health::Creating => {
+            "That cluster is still being created or restored; `pgstead operation list` shows the operation".to_string()
+        }
+        _ => return failure,
+    };
+    failure.message = format!("{}. {cause}", failure.message);
+    failure
 }
 
 /// The changes that `--file` makes to the source's spec.

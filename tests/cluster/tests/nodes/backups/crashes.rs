@@ -112,6 +112,8 @@ async fn a_second_replay_does_not_copy_later_rows_of_a_template() -> anyhow::Res
     bed.as_superuser(1, "begin; insert into t values (3); prepare transaction 'p'").await?;
     bed.as_superuser(1, "commit prepared 'p'").await?;
     bed.wait_protected("app").await?;
+    bed.run_command("cluster delete app --yes").await?;
+    bed.expect_refusal("cluster restore app app", "cluster delete app --now").await?;
     bed.run_command("cluster delete app --now --yes").await?;
     bed.run_command("cluster restore app app --unset max_prepared_transactions --set max_connections=50").await?;
     let connections = bed.sql("app", "show max_connections").await?;
