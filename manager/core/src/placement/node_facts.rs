@@ -40,7 +40,7 @@ impl Facts {
     /// Collects the facts from the reports that the controller has received by `now`.
     pub fn seen(observed: &Observed, policy: &Policy, now: Tick) -> Self {
         let of = |(node, seen): (&NodeId, &crate::observed::NodeSeen)| {
-            let is_recent = now.since(seen.is_recent) < policy.suspicion;
+            let is_recent = now.since(seen.reported_at) < policy.suspicion;
             (*node, NodeFacts::from_report(&seen.report, seen.connection == Connection::Open && is_recent))
         };
         Self(observed.nodes.iter().map(of).collect())
