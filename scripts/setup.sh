@@ -95,6 +95,8 @@ check_faults() {
 check_test() {
     check_faults
     has xz || packages+=(xz-utils)
+    has curl || packages+=(curl)
+    has jq || packages+=(jq)
     has mkfs.xfs || [ -x /usr/sbin/mkfs.xfs ] || packages+=(xfsprogs)
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || packages+=(python3-psycopg2)
     scripts/newer-postgres.sh --have || newer=yes
