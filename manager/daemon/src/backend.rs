@@ -1,12 +1,12 @@
 //! Implements the API's `Backend` trait. Reads are answered from the record or the controller's view. Most changes go to `operator`.
 
-use crate::backups::status;
-use crate::controller::raft_membership;
-use crate::network::peers::{Lane, PeerAddress, PeerError};
 use crate::admin_requests::context::{FORWARD_TIMEOUT, NodeBackend, node_of};
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::in_progress::drains;
 use crate::admin_requests::new_cluster;
+use crate::backups::status;
+use crate::controller::raft_membership;
+use crate::network::peers::{Lane, PeerAddress, PeerError};
 use crate::pki;
 use crate::storage::{RemoveError, SnapshotRequest};
 use async_trait::async_trait;

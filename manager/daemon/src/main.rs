@@ -4,6 +4,7 @@
 #[macro_use]
 mod printing;
 
+mod admin_requests;
 mod backend;
 mod backups;
 mod controller;
@@ -13,13 +14,12 @@ mod host;
 mod internal_routes;
 mod io_limits;
 mod lease;
+mod local_commands;
 mod member;
 mod member_state;
 mod network;
 mod node;
-mod admin_requests;
 mod pki;
-mod local_commands;
 #[cfg(test)]
 mod reference_pages;
 #[cfg(test)]
@@ -31,10 +31,10 @@ mod storage;
 use anyhow::Context;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use host::{command, config};
+use local_commands::{backup, init_and_join, inject_fault, make_pool, man_pages, recover_quorum};
 use network::{address_check, tls};
 use pgstead_cli::{Failure, Output};
 use pgstead_types::Secret;
-use local_commands::{backup, init_and_join, inject_fault, make_pool, recover_quorum, man_pages};
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,9 +1,9 @@
 //! Runs the volume tests inside the virtual machine one after another, and prints each result and duration.
 
-pub mod lvm_fixture;
 pub mod lvm_driver;
 pub mod lvm_encrypted;
 pub mod lvm_faults;
+pub mod lvm_fixture;
 pub mod lvm_loop_file;
 pub mod lvm_pools;
 pub mod lvm_thin_delta;

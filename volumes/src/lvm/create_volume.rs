@@ -1,11 +1,11 @@
 //! Creates a thin volume and its file system under a temporary name, and renames the volume when it is complete.
 
+use super::data_and_wal_parts::FoundVolume;
 use super::filesystem::FileSystemKind;
 use super::part_id::PartId;
-use super::data_and_wal_parts::FoundVolume;
 use super::tags::{Layout, WalLocation};
 use super::tasks::blocking;
-use super::{ADMISSION_LIMIT, Inner, Pool, create_dir, filesystem, data_and_wal_parts, tags, unusable};
+use super::{ADMISSION_LIMIT, Inner, Pool, create_dir, data_and_wal_parts, filesystem, tags, unusable};
 use crate::directory_access;
 use crate::driver::{Creation, VolumeError};
 use crate::keys::Key;

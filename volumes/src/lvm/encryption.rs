@@ -1,8 +1,8 @@
 //! Opens and closes encrypted volumes. The mounted device is a dm-crypt mapping on the logical volume, named after the volume's id.
 //! The driver asks the kernel whether a mapping exists and on which device, so it reuses a mapping that a dead daemon left open.
 
-use super::part_id::PartId;
 use super::data_and_wal_parts::VolumePart;
+use super::part_id::PartId;
 use super::tags::Layout;
 use super::tasks::blocking;
 use super::{Inner, LvmPoolError, filesystem, luks, tags, unusable};

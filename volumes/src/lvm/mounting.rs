@@ -1,10 +1,10 @@
 //! Mounts each volume exactly once at its mount point, and verifies the mounted device in the kernel's mount table. A file system that has
 //! shut down after an error is checked and remounted as soon as no process uses it.
 
+use super::data_and_wal_parts::VolumePart;
 use super::encryption::Attached;
 use super::filesystem::{Check, FileSystemKind};
 use super::part_id::PartId;
-use super::data_and_wal_parts::VolumePart;
 use super::tasks::blocking;
 use super::{Inner, create_dir, filesystem, luks, unusable};
 use crate::driver::VolumeError;

@@ -1,11 +1,11 @@
 //! The operator's requests. Each request is checked here, and becomes a change of the record.
 
+pub mod admit_nodes;
 pub mod backups;
 pub mod context;
 pub mod forking;
-pub mod admit_nodes;
-pub mod leader_changes;
 pub mod in_progress;
+pub mod leader_changes;
 pub mod move_members;
 pub mod new_cluster;
 pub mod objects;

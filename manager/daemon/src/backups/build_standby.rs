@@ -3,8 +3,8 @@
 //! An incremental backup is taken for the standby after the leader has created the standby's slot. The restored data is therefore like a
 //! copy of the leader: it is on the leader's timeline, has little WAL to replay, and the slot keeps all later WAL.
 
-use super::peer_requests::{Call, Nodes};
 use super::detached_threads::{blocking, stoppable, unless_stalled};
+use super::peer_requests::{Call, Nodes};
 use anyhow::{Context, ensure};
 use pgstead_api::backups::JobAsked;
 use pgstead_api::view::ArchiveView;

@@ -1,8 +1,8 @@
 //! The part of a backup that runs on the source member's node: it copies the files into packs between `pg_backup_start` and
 //! `pg_backup_stop`.
 
-use super::peer_requests::{Copied, CopyAsked, Nodes};
 use super::detached_threads::{blocking, stoppable};
+use super::peer_requests::{Copied, CopyAsked, Nodes};
 use crate::member_state::instances::Instances;
 use anyhow::ensure;
 use pgstead_backups::{Progress, Repository};

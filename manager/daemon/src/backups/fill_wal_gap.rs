@@ -1,9 +1,9 @@
 //! Fills a gap in a repository's WAL after a failover. A leader that was built while the repository was unreachable lacks the older unsent
 //! WAL. Another member has kept that WAL in its slot, and sends it before the leader continues.
 
+use super::detached_threads::{blocking, stoppable, unless_stalled};
 use super::peer_requests::{Call, FillAsked};
 use super::shared_task_state::Keeper;
-use super::detached_threads::{blocking, stoppable, unless_stalled};
 use crate::member_state::instances::Instances;
 use anyhow::ensure;
 use pgstead_backups::{Progress, Repository, Sender};

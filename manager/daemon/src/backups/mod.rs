@@ -2,22 +2,22 @@
 //! backups (`take_backup`) and expire them (`schedule`). Every member keeps WAL for the repositories (`slots`).
 
 mod build_standby;
-pub mod peer_requests;
 mod copy_files;
+pub mod detached_threads;
 mod fill_wal_gap;
 pub mod jobs;
-mod shared_task_state;
+pub mod peer_requests;
 mod restoring;
 mod schedule;
 mod send_wal;
 mod serve_peer_requests;
+mod shared_task_state;
 mod slots;
 mod spec_copy;
 mod state;
 pub mod status;
 mod supervise;
 mod take_backup;
-pub mod detached_threads;
 
 pub use serve_peer_requests::serve;
 pub use state::Backups;

@@ -1,8 +1,8 @@
 //! Restores the data of a restored cluster's first member. A restore drill, or a restore that cannot succeed, never completes the data.
 //! It reports its result and waits for the controller to delete the cluster.
 
-use super::peer_requests::Nodes;
 use super::detached_threads::stoppable;
+use super::peer_requests::Nodes;
 use anyhow::Context;
 use pgstead_backups::{Error, Progress, Repository, Unfinished, can_replay_again, restore};
 use pgstead_replication::Instance;

@@ -1,8 +1,8 @@
 //! Schedules a repository's automatic work: backups when they are due or the WAL has a gap, retention, and verification.
 
+use super::detached_threads::stoppable;
 use super::shared_task_state::Keeper;
 use super::take_backup;
-use super::detached_threads::stoppable;
 use pgstead_backups::{Catalog, Progress, Reuse, expire, find_tablespaces, merge};
 use pgstead_types::backups::Moment;
 use pgstead_types::{BackupId, Tick, WallTime};

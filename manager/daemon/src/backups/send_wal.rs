@@ -1,9 +1,9 @@
 //! Sends a leader's WAL to one repository every few seconds. Postgres never waits for the sending.
 
+use super::detached_threads::blocking;
 use super::fill_wal_gap;
 use super::shared_task_state::{Keeper, Round};
 use super::spec_copy::SpecCopy;
-use super::detached_threads::blocking;
 use backon::{ConstantBuilder, Retryable};
 use pgstead_backups::Sender;
 use pgstead_replication::InstanceError;

@@ -1,10 +1,10 @@
 //! Serves the requests about backups from other nodes and from this node.
 
+use super::detached_threads::{blocking, open_in_time};
 use super::peer_requests::Call;
 use super::shared_task_state::Keeper;
 use super::state::Backups;
 use super::status::archive_view;
-use super::detached_threads::{blocking, open_in_time};
 use super::{copy_files, fill_wal_gap, schedule, take_backup};
 use anyhow::Context;
 use pgstead_api::backups::JobAsked;

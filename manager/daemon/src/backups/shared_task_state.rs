@@ -1,7 +1,7 @@
 //! The shared state of the tasks that back up one cluster to one repository. It exists on the leader's node, for one epoch.
 
-use super::peer_requests::Nodes;
 use super::detached_threads::blocking;
+use super::peer_requests::Nodes;
 use anyhow::anyhow;
 use pgstead_backups::{Archive, Catalog, Repository};
 use pgstead_replication::Instance;

@@ -1,7 +1,7 @@
 //! Keeps the cluster's spec in a repository up to date, so that a restore after a disaster has the settings that go with the data.
 
-use super::shared_task_state::Keeper;
 use super::detached_threads::blocking;
+use super::shared_task_state::Keeper;
 use pgstead_types::spec::ClusterSpec;
 
 #[derive(Default)]

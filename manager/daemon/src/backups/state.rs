@@ -1,10 +1,10 @@
 //! This node's in-memory state for backups. None of it is needed after a restart.
 
 use super::build_standby::Builds;
-use super::peer_requests::{Copied, Nodes};
 use super::jobs::Jobs;
-use super::shared_task_state::Keeper;
+use super::peer_requests::{Copied, Nodes};
 use super::restoring::Restores;
+use super::shared_task_state::Keeper;
 use crate::member_state::instances::Instances;
 use anyhow::Context;
 use pgstead_api::view::ArchiveView;

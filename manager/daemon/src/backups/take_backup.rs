@@ -1,8 +1,8 @@
 //! The leader's part of a backup: it chooses the member to read, waits for the copy and its WAL, and publishes the manifest.
 
+use super::detached_threads::unless_stalled;
 use super::peer_requests::{Call, Copied, CopyAsked};
 use super::shared_task_state::Keeper;
-use super::detached_threads::unless_stalled;
 use anyhow::{bail, ensure};
 use pgstead_backups::{Catalog, DAMAGED_MEMBER, Manifest, Progress, Reuse, publish};
 use pgstead_types::record::{ClusterRecord, MemberRecord};

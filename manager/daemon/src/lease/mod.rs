@@ -1,11 +1,11 @@
 //! The node's side of leases: the latest grant from the controller, and a task per member that passes it to a leader's guard. That task is
 //! separate from the member's steps, so that a slow step cannot let the lease expire.
 
-mod renew_at_guard;
 mod election_refusals;
+mod renew_at_guard;
 
-pub use renew_at_guard::LeaseKeeper;
 pub use election_refusals::{PendingRefusal, RefusalQueues, Refusing};
+pub use renew_at_guard::LeaseKeeper;
 
 use pgstead_types::Tick;
 use pgstead_types::lease::LeaseTimes;

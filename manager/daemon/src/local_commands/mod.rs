@@ -4,7 +4,7 @@ pub mod backup;
 pub mod init_and_join;
 pub(crate) mod inject_fault;
 pub mod make_pool;
-pub mod recover_quorum;
 pub(crate) mod man_pages;
+pub mod recover_quorum;
 pub mod rotate_luks_key;
 mod round_trips;

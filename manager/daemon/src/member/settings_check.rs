@@ -2,7 +2,7 @@
 
 use crate::member_state::instances::Instances;
 use crate::pki;
-use pgstead_replication::instance::{ServerTls, SettingsCheck, SettingsRefused};
+use pgstead_replication::instance::{ServerTls, SettingsRefused, SettingsTrial};
 use pgstead_replication::{PostgresPrograms, RunAs};
 use pgstead_types::settings::Settings;
 use pgstead_types::{Bytes, MemberId};

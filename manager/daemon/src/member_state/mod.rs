@@ -1,5 +1,5 @@
 //! The state of this node's members that other parts of the daemon also use: Postgres instances, notes on disk and latest reports.
 
-pub mod instances;
 pub mod durable_notes;
+pub mod instances;
 pub mod latest_reports;

@@ -1,8 +1,8 @@
 //! `pgstead node run`: starts the parts of the daemon in the order in which they need each other, and stops them again.
 
-mod prepare_host;
 mod open_pools;
 mod open_raft_store;
+mod prepare_host;
 mod start_services;
 
 use crate::gateway::process::GatewayHealth;
@@ -10,8 +10,8 @@ use crate::host::config::NodeConfig;
 use crate::member_state::instances::Instances;
 use crate::network::reachability::Reachability;
 use anyhow::bail;
-use prepare_host::LocalHost;
 use pgstead_consensus::{Consensus, TokioRuntime};
+use prepare_host::LocalHost;
 use start_services::Services;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};

@@ -1,6 +1,11 @@
 //! Connects the daemon's services with each other, and starts their tasks. `node::run` decides the order.
 
 use super::prepare_host::LocalHost;
+use crate::admin_requests::context::NodeBackend;
+use crate::admin_requests::in_progress::drains::Draining;
+use crate::admin_requests::in_progress::drills::Drills;
+use crate::admin_requests::in_progress::forks::Forks;
+use crate::admin_requests::in_progress::rollbacks::PendingRollbacks;
 use crate::backups::peer_requests::Nodes;
 use crate::backups::{self, Backups};
 use crate::controller::raft_leader_death::ExitedDaemons;
@@ -19,11 +24,6 @@ use crate::network::peers::Peers;
 use crate::network::reachability::Reachability;
 use crate::network::tls::NodeCertificate;
 use crate::network::{region_links, server, tls};
-use crate::admin_requests::context::NodeBackend;
-use crate::admin_requests::in_progress::drains::Draining;
-use crate::admin_requests::in_progress::drills::Drills;
-use crate::admin_requests::in_progress::forks::Forks;
-use crate::admin_requests::in_progress::rollbacks::PendingRollbacks;
 use crate::pki;
 use crate::reporting::report::Reporter;
 use crate::reporting::software::Software;

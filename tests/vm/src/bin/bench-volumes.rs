@@ -2,8 +2,8 @@
 //! values as JSON to `target/bench/volumes.json`.
 
 use anyhow::{Context, bail, ensure};
-use pgstead_vm::machine::{self, Boot};
 use pgstead_vm::benchmark_results::Measured;
+use pgstead_vm::machine::{self, Boot};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;

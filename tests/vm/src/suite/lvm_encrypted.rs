@@ -1,8 +1,8 @@
 //! Tests encrypted volumes: key rotation, missing keys, dm-crypt mappings that a dead daemon left open, and that no plaintext is on disk.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_fixture::{KEYS, LvmFixture, close_mappings, group};
 use super::lvm_driver::{path, reboot, run};
+use super::lvm_fixture::{KEYS, LvmFixture, close_mappings, group};
 use pgstead_lvm::{Lvm, Run};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};

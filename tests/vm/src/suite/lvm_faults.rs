@@ -2,8 +2,8 @@
 //! say what to do.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_fixture::{LvmFixture, group};
 use super::lvm_driver::{path, reboot, run, stop};
+use super::lvm_fixture::{LvmFixture, group};
 use pgstead_lvm::{Lvm, Run};
 use pgstead_types::Bytes;
 use pgstead_types::storage::PoolState;

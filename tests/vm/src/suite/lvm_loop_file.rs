@@ -1,8 +1,8 @@
 //! Tests a trial pool on a loop device, and two pools on one host.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_fixture::LvmFixture;
 use super::lvm_driver::run;
+use super::lvm_fixture::LvmFixture;
 use pgstead_types::Bytes;
 use pgstead_volumes::{
     FileSystemKind, LoopFileError, LvmConfig, LvmDriver, LvmPoolError, PoolRequest, VolumeDriver, attach_loop_file,

@@ -1,8 +1,8 @@
 //! Tests the creation of pools on disks of different sizes and contents, and volume groups that LVM ignores on this host.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_fixture::{LvmFixture, group};
 use super::lvm_driver::{path, run, stop};
+use super::lvm_fixture::{LvmFixture, group};
 use pgstead_lvm::{Kind, Lvm};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId};

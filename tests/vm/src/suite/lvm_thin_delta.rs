@@ -1,8 +1,8 @@
 //! Compares the changed ranges that `thin_delta` reports with the writes that the test made.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_fixture::LvmFixture;
 use super::lvm_driver::{path, run};
+use super::lvm_fixture::LvmFixture;
 use pgstead_lvm::{Change, ChangedRange, LogicalVolume, Lvm, LvmError, ProgramError, Snapshot, SnapshotUse};
 use pgstead_types::Bytes;
 use pgstead_volumes::FileSystemKind;

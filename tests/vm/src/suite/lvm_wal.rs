@@ -1,8 +1,8 @@
 //! Tests volumes with a separate WAL volume. After any interruption, either both logical volumes are usable or neither is.
 
 use super::contract::{Bench, forked, made, new_volume, taken};
-use super::lvm_fixture::{KEYS, LvmFixture};
 use super::lvm_driver::{path, reboot, run};
+use super::lvm_fixture::{KEYS, LvmFixture};
 use pgstead_lvm::{Lvm, SnapshotUse};
 use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};

@@ -1,8 +1,8 @@
 //! Tests xfs after a crash and after damage, and a hung device. A fault of one volume must not block the other volumes.
 
 use super::contract::{Bench, made, new_volume};
-use super::lvm_fixture::LvmFixture;
 use super::lvm_driver::{path, run, stop};
+use super::lvm_fixture::LvmFixture;
 use pgstead_types::{Tick, VolumeId};
 use pgstead_volumes::{FileSystemKind, VolumeError};
 use std::fs::{self, File, OpenOptions};

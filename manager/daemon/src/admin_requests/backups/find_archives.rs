@@ -1,7 +1,7 @@
 //! Finds a cluster's archives in the repositories. A name means the cluster that has it now. If none has it, the repositories are searched.
 
-use crate::backups::peer_requests::Nodes;
 use crate::backups::detached_threads::blocking;
+use crate::backups::peer_requests::Nodes;
 use anyhow::anyhow;
 use pgstead_api::backend::Rejected;
 use pgstead_backups::{Archive, Catalog, Repository};

@@ -1,21 +1,22 @@
 //! Answers the operator's requests about backups on the controller. `crate::backups` does the work on the members' nodes.
 
+mod api_errors;
 pub mod drills;
+mod find_archives;
 mod last_wal;
 mod list_clusters;
-mod api_errors;
 mod removals;
 mod repositories;
 mod restored_spec;
 mod restores;
 mod show_and_verify;
-mod find_archives;
 
 use super::context::NodeBackend;
-use crate::backups::peer_requests::Call;
-use crate::backups::jobs::{ANSWER_AFTER, JobState};
-use crate::backups::status::archive_view;
 use crate::backups::detached_threads::{blocking, open_in_time};
+use crate::backups::jobs::{ANSWER_AFTER, JobState};
+use crate::backups::peer_requests::Call;
+use crate::backups::status::archive_view;
+use api_errors::refused;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{BackupService, JobAsked, RestoreBody};
@@ -23,7 +24,6 @@ use pgstead_api::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterVi
 use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
 use pgstead_types::record::{Command, SAFEGUARDS};
 use pgstead_types::{BackupId, ClusterId, Lsn, WallTime};
-use api_errors::refused;
 
 #[async_trait]
 impl BackupService for NodeBackend {

@@ -2,10 +2,10 @@
 
 use super::find_archives::{self, Source};
 use crate::backups::Backups;
-use crate::backups::peer_requests::Nodes;
-use crate::backups::jobs::JobState;
-use crate::backups::status::archive_view;
 use crate::backups::detached_threads::blocking;
+use crate::backups::jobs::JobState;
+use crate::backups::peer_requests::Nodes;
+use crate::backups::status::archive_view;
 use anyhow::{Context, anyhow, bail, ensure};
 use pgstead_api::backend::Rejected;
 use pgstead_api::stores::{PlanRemoval, RemoveBackups};

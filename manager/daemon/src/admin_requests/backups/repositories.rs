@@ -2,9 +2,9 @@
 
 use super::api_errors::refused;
 use super::removals;
-use crate::backups::peer_requests::Call;
-use crate::backups::detached_threads::{blocking, in_time};
 use crate::admin_requests::context::NodeBackend;
+use crate::backups::detached_threads::{blocking, in_time};
+use crate::backups::peer_requests::Call;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::stores::{PlanRemoval, RemoveBackups, StoreService, UpdateRepository};

@@ -3,10 +3,10 @@
 use super::api_errors::refused;
 use super::find_archives::{self, Source};
 use super::{list_clusters, restored_spec};
-use crate::backups::detached_threads::blocking;
 use crate::admin_requests::context::NodeBackend;
 use crate::admin_requests::rollback::free_name;
 use crate::admin_requests::settings_change::refuse_apply_delay;
+use crate::backups::detached_threads::blocking;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{RestoreBody, RestorePurpose};
 use pgstead_api::view::{AcceptedView, RestoreView};
@@ -178,7 +178,8 @@ impl NodeBackend {
             && asked.repository.is_none()
             && purpose != RestorePurpose::Drill;
         let mut has_all = false;
-        for (repository, found) in find_archives::find(&self.backups.nodes, source, asked.repository.as_deref()).await? {
+        for (repository, found) in find_archives::find(&self.backups.nodes, source, asked.repository.as_deref()).await?
+        {
             let (target, is_behind) = (target.clone(), found.as_ref().is_ok_and(|source| source.is_behind));
             let (record, name, from_backup) = (self.consensus.record(), repository.clone(), asked.from_backup);
             let planned = async {

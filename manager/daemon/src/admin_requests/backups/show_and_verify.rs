@@ -1,11 +1,11 @@
 //! Shows and verifies backups without their cluster, which may be gone. The controller reads the repository itself.
 
 use super::api_errors::refused;
-use super::restored_spec::newest_spec;
 use super::find_archives::{self, Source};
+use super::restored_spec::newest_spec;
+use crate::backups::detached_threads::{blocking, stoppable};
 use crate::backups::peer_requests::Nodes;
 use crate::backups::status::archive_view;
-use crate::backups::detached_threads::{blocking, stoppable};
 use pgstead_api::backend::Rejected;
 use pgstead_api::view::{ArchiveView, BackupDetailView};
 use pgstead_backups::{Progress, verify_stored};
