@@ -2,8 +2,8 @@
 //! Other crates decide which step to run and when. Every step here is idempotent and safe to interrupt. A step either verifies that its
 //! change is in effect or returns an error.
 
+mod atomic_files;
 pub mod cgroup;
-mod files;
 pub mod guard;
 pub mod instance;
 mod postgres_programs;

@@ -1,9 +1,9 @@
 //! Implements the API's `Backend` trait. Reads are answered from the record or the controller's view. Most changes go to `operator`.
 
-use crate::admin_requests::context::{FORWARD_TIMEOUT, NodeBackend, node_of};
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::in_progress::drains;
 use crate::admin_requests::new_cluster;
+use crate::admin_requests::node_backend::{FORWARD_TIMEOUT, NodeBackend, node_of};
 use crate::backups::status;
 use crate::controller::raft_membership;
 use crate::network::peers::{Lane, PeerAddress, PeerError};

@@ -5,7 +5,7 @@ use super::disk::blocking_io::on_disk;
 use super::disk::control_data::ControlData;
 use super::handle::processes::kill_leftover_programs;
 use super::{Instance, InstanceConfig, InstanceError};
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use pgstead_nofollow as fs;
 use pgstead_types::Incarnation;
 use pgstead_types::report::{DataIdentity, DataSeen};
@@ -43,7 +43,7 @@ impl Instance {
             Err(error) if error.kind() == ErrorKind::NotFound => return absent_or_lost(&self.config()),
             Err(error) => return foreign(format!("{} cannot be read: {error}", config.data_dir.display())),
         }
-        let identity: DataIdentity = match files::read_json(&config.identity_file()) {
+        let identity: DataIdentity = match atomic_files::read_json(&config.identity_file()) {
             Ok(Some(identity)) => identity,
             Ok(None) => return foreign(format!("{} is not there", config.identity_file().display())),
             Err(error) => {
@@ -91,7 +91,7 @@ impl Instance {
             DataSeen::Present(identity) => Ok(identity),
             DataSeen::Absent => Err(InstanceError::NoData { data_dir: config.data_dir.clone() }),
             DataSeen::Partial => {
-                let what = files::read_json(&config.marker()).ok().flatten().unwrap_or("making".to_string());
+                let what = atomic_files::read_json(&config.marker()).ok().flatten().unwrap_or("making".to_string());
                 Err(InstanceError::PartialData { data_dir: config.data_dir.clone(), what })
             }
             DataSeen::Lost { incarnation } => Err(InstanceError::LostData { incarnation }),
@@ -109,19 +109,19 @@ impl Instance {
         kill_leftover_programs(&self.config()).await?;
         on_disk("discard", &config.data_dir.clone(), move || {
             // First remove the file that lets an interrupted restore resume, so that no restore resumes in a half-removed data directory.
-            if files::remove(&config.restore_note())? {
-                files::sync_parent(&config.data_dir)?;
+            if atomic_files::remove(&config.restore_note())? {
+                atomic_files::sync_parent(&config.data_dir)?;
             }
             match fs::remove_dir_all(&config.data_dir) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
             config.remove_unused_wal()?;
-            files::remove(&config.identity_file())?;
-            files::sync_parent(&config.data_dir)?;
+            atomic_files::remove(&config.identity_file())?;
+            atomic_files::sync_parent(&config.data_dir)?;
             // Remove the marker last, so that an interrupted removal leaves the directory marked as unfinished.
-            files::remove(&config.marker())?;
-            files::sync_parent(&config.data_dir)
+            atomic_files::remove(&config.marker())?;
+            atomic_files::sync_parent(&config.data_dir)
         })
         .await?;
         Ok(true)
@@ -145,7 +145,7 @@ impl Instance {
 
 /// Decides whether an empty data directory means data loss, using `completed.json` outside the volume.
 fn absent_or_lost(config: &InstanceConfig) -> DataSeen {
-    match files::read_json::<Incarnation>(&config.completed_note()) {
+    match atomic_files::read_json::<Incarnation>(&config.completed_note()) {
         Ok(None) => DataSeen::Absent,
         Ok(Some(incarnation)) if incarnation == config.incarnation => DataSeen::Lost { incarnation },
         // The empty data directory is no data loss: the last complete data was an earlier incarnation's, and a new incarnation starts
@@ -161,8 +161,10 @@ fn absent_or_lost(config: &InstanceConfig) -> DataSeen {
 pub(crate) async fn mark_partial(config: &InstanceConfig, what: &'static str) -> Result<(), InstanceError> {
     let config = config.clone();
     let marker = config.marker();
-    on_disk("write", &marker.clone(), move || files::replace_json(&marker, &what, config.owner(), Survives::PowerLoss))
-        .await
+    on_disk("write", &marker.clone(), move || {
+        atomic_files::replace_json(&marker, &what, config.owner(), Survives::PowerLoss)
+    })
+    .await
 }
 
 /// Marks the data directory as complete: writes the identity file, and then removes the unfinished-data marker.
@@ -178,12 +180,12 @@ pub(crate) async fn mark_complete(config: &InstanceConfig) -> Result<DataIdentit
     on_disk("complete", &config.data_dir.clone(), move || {
         // Replace the `postgresql.conf` that came with the data. pgstead does not use it, but a manual start of Postgres would.
         let stub = b"# pgstead keeps the configuration in the member's run folder.\nlisten_addresses = ''\n";
-        files::replace(&config.data_dir.join("postgresql.conf"), stub, config.owner(), Survives::PowerLoss)?;
-        files::replace_json(&config.identity_file(), &written, config.owner(), Survives::PowerLoss)?;
+        atomic_files::replace(&config.data_dir.join("postgresql.conf"), stub, config.owner(), Survives::PowerLoss)?;
+        atomic_files::replace_json(&config.identity_file(), &written, config.owner(), Survives::PowerLoss)?;
         let incarnation = written.incarnation;
-        files::replace_json(&config.completed_note(), &incarnation, config.owner(), Survives::PowerLoss)?;
-        files::remove(&config.marker())?;
-        files::sync_parent(&config.data_dir)
+        atomic_files::replace_json(&config.completed_note(), &incarnation, config.owner(), Survives::PowerLoss)?;
+        atomic_files::remove(&config.marker())?;
+        atomic_files::sync_parent(&config.data_dir)
     })
     .await?;
     Ok(identity)
@@ -192,5 +194,6 @@ pub(crate) async fn mark_complete(config: &InstanceConfig) -> Result<DataIdentit
 /// Creates the data directory, owned by Postgres' OS user, for `initdb`, `pg_basebackup` or a restore to fill.
 pub(crate) async fn create_data_directory(config: &InstanceConfig) -> Result<(), InstanceError> {
     let config = config.clone();
-    on_disk("make", &config.data_dir.clone(), move || files::ensure_directory(&config.data_dir, config.owner())).await
+    on_disk("make", &config.data_dir.clone(), move || atomic_files::ensure_directory(&config.data_dir, config.owner()))
+        .await
 }

@@ -3,8 +3,8 @@
 use super::data_and_wal_parts::FoundVolume;
 use super::filesystem::FileSystemKind;
 use super::part_id::PartId;
+use super::spawn_work::blocking;
 use super::tags::{Layout, WalLocation};
-use super::tasks::blocking;
 use super::{ADMISSION_LIMIT, Inner, Pool, create_dir, data_and_wal_parts, filesystem, tags, unusable};
 use crate::directory_access;
 use crate::driver::{Creation, VolumeError};

@@ -3,8 +3,8 @@
 
 use super::data_and_wal_parts::VolumePart;
 use super::part_id::PartId;
+use super::spawn_work::blocking;
 use super::tags::Layout;
-use super::tasks::blocking;
 use super::{Inner, LvmPoolError, filesystem, luks, tags, unusable};
 use crate::driver::VolumeError;
 use crate::keys::{Key, KeyDirectory};

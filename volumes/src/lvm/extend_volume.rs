@@ -2,7 +2,7 @@
 //! that an extension was interrupted, and the driver then finishes the extension.
 
 use super::data_and_wal_parts::VolumePart;
-use super::tasks::blocking;
+use super::spawn_work::blocking;
 use super::{Inner, filesystem};
 use crate::driver::{Extension, VolumeError};
 use crate::volume::{Part, Refusal};

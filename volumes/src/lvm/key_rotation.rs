@@ -2,8 +2,8 @@
 //! The tag with the key's number changes after the LUKS header, so an interrupted rotation is repeated.
 
 use super::part_id::PartId;
+use super::spawn_work::uncancellable;
 use super::tags::Layout;
-use super::tasks::uncancellable;
 use super::{Inner, LvmDriver, luks, part_id, tags, unusable};
 use crate::driver::{KeyStatus, VolumeError};
 use crate::keys::Key;

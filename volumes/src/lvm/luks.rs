@@ -1,7 +1,7 @@
 //! Runs `cryptsetup` to format, open and resize LUKS2 volumes and to change their keys. Keys are passed as paths of key files.
 
 use super::part_id::PartId;
-use super::tasks::blocking;
+use super::spawn_work::blocking;
 use crate::driver::VolumeError;
 use crate::keys::Key;
 use pgstead_lvm::{LvmError, Run, program};

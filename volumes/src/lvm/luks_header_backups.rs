@@ -6,7 +6,7 @@
 //! ```
 
 use super::part_id::PartId;
-use super::tasks::blocking;
+use super::spawn_work::blocking;
 use super::{Inner, luks};
 use crate::driver::VolumeError;
 use pgstead_lvm::LvName;

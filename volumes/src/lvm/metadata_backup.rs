@@ -4,7 +4,7 @@
 mod directory;
 
 use super::Inner;
-use super::tasks::blocking;
+use super::spawn_work::blocking;
 use crate::driver::{BackedUp, VolumeError};
 use directory::BackupDirectory;
 use pgstead_types::Bytes;

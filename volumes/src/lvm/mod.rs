@@ -30,8 +30,8 @@ mod metadata_backup;
 mod mounting;
 mod part_id;
 mod snapshots;
+mod spawn_work;
 mod tags;
-mod tasks;
 mod xfs_recovery;
 
 pub use config::{LvmConfig, LvmPoolError};
@@ -55,6 +55,7 @@ use part_id::PartId;
 use pgstead_lvm::{Health, Kind, LogicalVolume, LvName, LvPath, Lvm, Percent};
 use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, SnapshotId, VolumeId};
+use spawn_work::uncancellable;
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -62,7 +63,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
 use std::time::Duration;
 use tags::Unreadable;
-use tasks::uncancellable;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 

@@ -5,7 +5,7 @@ use super::data_and_wal_parts::VolumePart;
 use super::encryption::Attached;
 use super::filesystem::{Check, FileSystemKind};
 use super::part_id::PartId;
-use super::tasks::blocking;
+use super::spawn_work::blocking;
 use super::{Inner, create_dir, filesystem, luks, unusable};
 use crate::driver::VolumeError;
 use crate::volume::Part;

@@ -2,7 +2,7 @@
 //! LVM cannot snapshot two volumes atomically, so a separate WAL volume is snapshotted after the data volume. The snapshot is then named
 //! `newsnap-<id>` until the caller confirms that its data and WAL match.
 
-use super::tasks::blocking;
+use super::spawn_work::blocking;
 use super::{Inner, Pool, filesystem, part_id, tags, unusable};
 use crate::driver::VolumeError;
 use crate::snapshot::{Forking, NewSnapshot, SNAPSHOTS_MAX, SNAPSHOTS_OF_POOL_MAX, Snapshot, Snapshotted};

@@ -4,7 +4,7 @@
 use super::filesystem::{Check, FileSystemKind};
 use super::mounting::mount;
 use super::part_id::PartId;
-use super::tasks::blocking;
+use super::spawn_work::blocking;
 use super::{Inner, filesystem};
 use crate::driver::VolumeError;
 use pgstead_lvm::Run;

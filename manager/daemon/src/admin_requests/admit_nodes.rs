@@ -1,6 +1,6 @@
 //! Admits new nodes: creates single-use join tokens, and signs a certificate for the host that presents a valid token.
 
-use super::context::{NodeBackend, internal};
+use super::node_backend::{NodeBackend, internal};
 use crate::network::address_check;
 use crate::network::join_token::{ca_sha256, token_parts, token_text};
 use crate::pki;

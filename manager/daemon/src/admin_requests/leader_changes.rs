@@ -1,6 +1,6 @@
 //! Switchovers and forced failovers that an operator requests. Each is checked against the controller's view, and started by one proposal.
 
-use super::context::NodeBackend;
+use super::node_backend::NodeBackend;
 use crate::network::peers::{Lane, PeerAddress};
 use pgstead_api::backend::{Accepted, FailoverChecked, Rejected, SwitchoverAsked, SwitchoverChecked};
 use pgstead_core::{Overrule, SwitchoverCheck, check_forced, check_switchover, slots_just_made};

@@ -2,12 +2,12 @@
 
 pub mod admit_nodes;
 pub mod backups;
-pub mod context;
 pub mod forking;
 pub mod in_progress;
 pub mod leader_changes;
 pub mod move_members;
 pub mod new_cluster;
+pub mod node_backend;
 pub mod objects;
 pub mod place_members;
 pub mod rollback;

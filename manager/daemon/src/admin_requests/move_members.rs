@@ -1,8 +1,8 @@
 //! Moves members to other nodes, on an operator's request or because their node is draining or lost. The record holds each move and each
 //! drain. The current controller starts the moves that a drain needs.
 
-use super::context::NodeBackend;
 use super::in_progress::drains::Key;
+use super::node_backend::NodeBackend;
 use crate::controller::View;
 use pgstead_api::backend::{Accepted, Rejected, SwitchoverAsked};
 use pgstead_core::{

@@ -1,7 +1,7 @@
 //! The operator's requests about databases, roles, extensions and passwords. The leader's Postgres executes them, and the record keeps the
 //! passwords.
 
-use super::context::{NodeBackend, internal, node_of};
+use super::node_backend::{NodeBackend, internal, node_of};
 use crate::pki;
 use pgstead_api::backend::{PasswordAsked, Rejected};
 use pgstead_types::objects::{

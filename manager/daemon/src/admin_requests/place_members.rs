@@ -1,7 +1,7 @@
 //! Runs placement for operator requests, with the record and the controller's view of the nodes. Waits for missing reports first.
 
-use super::context::{NODES_AGAIN, NodeBackend};
 use super::move_members::new_members;
+use super::node_backend::{NODES_AGAIN, NodeBackend};
 use pgstead_api::backend::{PlacementAsked, PlacementExplained, PresentJudged, Rejected};
 use pgstead_core::{Facts, Observed, Placed, PlacementError, PlacementRequest, is_spread_for, place};
 use pgstead_types::placement::{Against, Judged};

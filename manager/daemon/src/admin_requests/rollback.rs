@@ -1,9 +1,9 @@
 //! Rolls a cluster back to a snapshot: a fork of the snapshot is created and then replaces the cluster.
 //! The record says which cluster the fork replaces, and the current controller carries out the replacement.
 
-use super::context::NodeBackend;
 use super::forking::Becomes;
 use super::in_progress::rollbacks::Waits;
+use super::node_backend::NodeBackend;
 use pgstead_api::backend::{Accepted, ForkAsked, ForkOf, Rejected, RollBackAsked};
 use pgstead_core::{CLIENT_HOLD_MAX, RollbackStep, decide_rollback};
 use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Record};

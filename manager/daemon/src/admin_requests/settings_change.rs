@@ -1,6 +1,6 @@
 //! Checks a change of a cluster's Postgres settings on the leader's node, and finds the settings that need a restart.
 
-use super::context::NodeBackend;
+use super::node_backend::NodeBackend;
 use crate::member::settings_check::{SettingsAnswer, SettingsQuestion};
 use pgstead_api::backend::Rejected;
 use pgstead_types::record::ClusterRecord;

@@ -1,7 +1,7 @@
 //! Builds a member's report from the current state of its volume, data directory, Postgres and notes. Earlier reports are not used.
 
 use super::is_steady;
-use super::steps::abandoned_data;
+use super::steps::keep_abandoned_data;
 use super::upkeep::setting_overrides;
 use crate::member_state::durable_notes::Notes;
 use pgstead_replication::Instance;
@@ -30,7 +30,7 @@ impl Observer {
         volume_present: bool,
     ) -> MemberReport {
         let mut data = self.data(instance, cluster, notes, volume_present).await;
-        let kept = abandoned_data::incarnations(&instance.config().data_dir).unwrap_or_else(|error| {
+        let kept = keep_abandoned_data::incarnations(&instance.config().data_dir).unwrap_or_else(|error| {
             if cluster.departed.contains_key(&self.member) {
                 data = DataSeen::Foreign { why: format!("the data kept next to it cannot be read: {error}") };
             }

@@ -6,7 +6,7 @@ use super::context::NodeContext;
 use super::observe::Observer;
 use super::steps::execute::Executor;
 use super::steps::retry_backoff::{RETRY_LONGEST, RetryBackoff};
-use super::steps::{abandoned_data, address_change, execute, start_postgres};
+use super::steps::{address_change, execute, keep_abandoned_data, start_postgres};
 use super::upkeep::{replication_slots, roles_and_databases, volume_growth};
 use super::{context, instance_config};
 use crate::error_chain::chain;
@@ -212,8 +212,10 @@ impl MemberTask {
     /// Observes the member once and executes at most one step. Returns whether it executed one.
     async fn step(&mut self, cluster: &ClusterRecord) -> bool {
         let leaves = cluster.lifecycle.is_deleting() || cluster.departed.contains_key(&self.member);
-        let volume_inspected =
-            self.volume.as_ref().is_some_and(|volume| abandoned_data::is_on_volume(&volume.path, &self.data_dir()));
+        let volume_inspected = self
+            .volume
+            .as_ref()
+            .is_some_and(|volume| keep_abandoned_data::is_on_volume(&volume.path, &self.data_dir()));
         let left = match &self.volume {
             None if leaves => self.left(cluster).await,
             None => Some(Left::Nothing),
@@ -281,7 +283,7 @@ impl MemberTask {
         seen.findings.extend(findings);
         if let Some(member) = cluster.held(self.member) {
             let own = leaves && seen.incarnation().is_some_and(|incarnation| cluster.is_abandoned(incarnation));
-            let kept = abandoned_data::finding(&self.data_dir(), &member.name, own);
+            let kept = keep_abandoned_data::finding(&self.data_dir(), &member.name, own);
             let doubtful = false_wal_sender::finding(&self.notes, cluster, &member.name);
             let said = kept.into_iter().chain(doubtful);
             seen.findings.extend(said.map(|said| said.on_cluster(self.cluster).on_member(self.member)));

@@ -1,11 +1,11 @@
 //! Connects the daemon's services with each other, and starts their tasks. `node::run` decides the order.
 
 use super::prepare_host::LocalHost;
-use crate::admin_requests::context::NodeBackend;
 use crate::admin_requests::in_progress::drains::Draining;
 use crate::admin_requests::in_progress::drills::Drills;
 use crate::admin_requests::in_progress::forks::Forks;
 use crate::admin_requests::in_progress::rollbacks::PendingRollbacks;
+use crate::admin_requests::node_backend::NodeBackend;
 use crate::backups::peer_requests::Nodes;
 use crate::backups::{self, Backups};
 use crate::controller::raft_leader_death::ExitedDaemons;

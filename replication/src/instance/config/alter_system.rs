@@ -2,7 +2,7 @@
 //! file wins over `postgresql.conf`. The daemon reports what was found; the controller decides what follows.
 
 use super::sync_standby_names;
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::handle::applied_config::{Applied, SyncNames};
@@ -58,7 +58,7 @@ impl Instance {
         let config = self.config();
         let (path, owner) = (config.data_dir.join(AUTO_CONF), config.owner());
         let found = on_disk("empty", &path.clone(), move || {
-            let bytes = match files::read_plain(&path) {
+            let bytes = match atomic_files::read_plain(&path) {
                 Ok(bytes) if bytes.is_empty() => return Ok(None),
                 Ok(bytes) => bytes,
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -66,7 +66,7 @@ impl Instance {
                 // setting may have been overridden.
                 Err(_) => Vec::new(),
             };
-            files::replace(&path, b"", owner, Survives::Processes)?;
+            atomic_files::replace(&path, b"", owner, Survives::Processes)?;
             Ok(Some(names_in(&String::from_utf8_lossy(&bytes))))
         })
         .await?;

@@ -4,7 +4,7 @@ use super::alter_system::{AUTO_CONF, Server};
 use super::certificate_check::check_shown_certificate;
 use super::pg_hba;
 use super::postgresql_conf::{conf_path, render_conf};
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::{NoConnection, Sql};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::promotion_file::was_promoted;
@@ -28,8 +28,9 @@ impl Instance {
         let applied = applied.clone();
         on_disk("write the configuration in", &config.run_dir.clone(), move || {
             let owner = config.owner();
-            let write =
-                |name: &str, bytes: &[u8]| files::ensure(&config.run_file(name), bytes, owner, Survives::Processes);
+            let write = |name: &str, bytes: &[u8]| {
+                atomic_files::ensure(&config.run_file(name), bytes, owner, Survives::Processes)
+            };
             config.ensure_tls_directory()?;
             write("tls/ca.crt", config.tls.ca_pem.as_bytes())?;
             write("tls/server.crt", config.tls.cert_pem.as_bytes())?;
@@ -39,7 +40,7 @@ impl Instance {
             // Write `postgresql.conf` last, so that a backend with its generation also has the new `pg_hba.conf` and `pg_ident.conf`.
             write("postgresql.conf", render_conf(&config, &applied).as_bytes())?;
             // Empty `postgresql.auto.conf`, because settings from `ALTER SYSTEM` would override `postgresql.conf`.
-            files::ensure(&config.data_dir.join(AUTO_CONF), b"", owner, Survives::Processes)
+            atomic_files::ensure(&config.data_dir.join(AUTO_CONF), b"", owner, Survives::Processes)
         })
         .await
     }

@@ -2,7 +2,7 @@
 //! parses the settings, loads the preloaded libraries, and computes the size of shared memory.
 
 use super::postgresql_conf::quoted;
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::InstanceError;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::instance_config::ServerTls;
@@ -58,7 +58,7 @@ impl SettingsTrial {
         let directory = scratch.join("settings-check");
         let checked = self.check_in(settings, &directory, control, tls).await;
         let remove = directory.clone();
-        on_disk("remove", &directory, move || files::remove_directory(&remove)).await?;
+        on_disk("remove", &directory, move || atomic_files::remove_directory(&remove)).await?;
         checked
     }
 
@@ -72,8 +72,8 @@ impl SettingsTrial {
         let owner = self.programs.user();
         let made = directory.to_path_buf();
         on_disk("make", directory, move || {
-            files::remove_directory(&made)?;
-            files::ensure_directory(&made, owner)
+            atomic_files::remove_directory(&made)?;
+            atomic_files::ensure_directory(&made, owner)
         })
         .await?;
         let data_dir = directory.join("data");
@@ -94,10 +94,11 @@ impl SettingsTrial {
         let text = render(settings);
         let (data, major) = (data_dir.clone(), self.major);
         on_disk("write", directory, move || {
-            let write = |name: &str, bytes: &[u8]| files::ensure(&data.join(name), bytes, owner, Survives::Processes);
+            let write =
+                |name: &str, bytes: &[u8]| atomic_files::ensure(&data.join(name), bytes, owner, Survives::Processes);
             if let Some(control) = control {
                 for directory in ["", "global", "pg_wal"] {
-                    files::ensure_directory(&data.join(directory), owner)?;
+                    atomic_files::ensure_directory(&data.join(directory), owner)?;
                 }
                 write("global/pg_control", &control)?;
                 write("PG_VERSION", format!("{major}\n").as_bytes())?;

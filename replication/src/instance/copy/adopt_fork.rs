@@ -1,6 +1,6 @@
 //! Starts a fork: turns a copy of another cluster's data directory into this member's data, and isolates it from the source cluster.
 
-use crate::files;
+use crate::atomic_files;
 use crate::instance::clients::{objects, scram_verifiers};
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::connection::role_names;
@@ -66,7 +66,7 @@ impl Instance {
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;
         let present = on_disk("make a fork's own", &config.data_dir.clone(), move || {
-            let identity: Option<DataIdentity> = files::read_json(&config.beside_data("identity"))?;
+            let identity: Option<DataIdentity> = atomic_files::read_json(&config.beside_data("identity"))?;
             let present = match identity.map(|identity| identity.incarnation) {
                 Some(present) if present.member == of => present,
                 other => {
@@ -98,7 +98,7 @@ impl Instance {
         if !fs::exists(config.marker()) {
             let identity = config.beside_data("identity");
             let found: Option<DataIdentity> =
-                files::read_json(&identity).map_err(InstanceError::file("read", &identity))?;
+                atomic_files::read_json(&identity).map_err(InstanceError::file("read", &identity))?;
             return match found.map(|found| found.incarnation.member) {
                 Some(found) if found == of => mark_partial(&self.config(), SEED).await.map(|()| Seeded::Marked),
                 // The data directory does not come from the expected seed snapshot. Accept it if it already belongs to this member, and
@@ -107,7 +107,7 @@ impl Instance {
             };
         }
         let marked: Option<String> =
-            files::read_json(&config.marker()).map_err(InstanceError::file("read", &config.marker()))?;
+            atomic_files::read_json(&config.marker()).map_err(InstanceError::file("read", &config.marker()))?;
         if marked.as_deref() != Some(SEED) {
             // Another operation, such as an interrupted base backup, marked the data directory as unfinished, so discard it.
             return self.discard_partial().await.map(|_| Seeded::Discarded { why: None });
@@ -220,5 +220,5 @@ fn remove_source_files(config: &InstanceConfig) -> io::Result<()> {
         }
     }
     config.remove_unused_wal()?;
-    files::sync_parent(&config.data_dir)
+    atomic_files::sync_parent(&config.data_dir)
 }

@@ -1,7 +1,7 @@
 //! Copies a member's data directory while Postgres runs, as a low-level base backup. This is for storage without atomic snapshots. The copy
 //! includes a backup label and the WAL that its recovery needs.
 
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_checksum;
@@ -69,7 +69,12 @@ impl Instance {
                 }
                 copy.run(&from, &to)?;
                 // Copy the control file last. On a standby, it holds the LSN up to which the copy must replay.
-                files::replace(&to.join("global/pg_control"), &read_control(&from)?, owner, Survives::PowerLoss)?;
+                atomic_files::replace(
+                    &to.join("global/pg_control"),
+                    &read_control(&from)?,
+                    owner,
+                    Survives::PowerLoss,
+                )?;
                 Ok(None)
             },
             progress,
@@ -112,17 +117,17 @@ impl Instance {
                     });
                     // Skip an older WAL segment whose reflink failed. No slot retains it, so Postgres may have removed it during the copy.
                     if !matches!(shared, Ok(true)) {
-                        files::remove(&to)?;
+                        atomic_files::remove(&to)?;
                     }
                 }
                 number.map(|number| missing.remove(&number));
             }
-            files::replace(&target.join("backup_label"), ended.label.as_bytes(), owner, Survives::PowerLoss)?;
+            atomic_files::replace(&target.join("backup_label"), ended.label.as_bytes(), owner, Survives::PowerLoss)?;
             let mut beside = target.clone().into_os_string();
             beside.push(".identity");
             copy_file(&whose, Path::new(&beside))?;
-            files::sync_parent(&target.join("pg_wal/archive_status"))?;
-            files::sync_parent(&target)?;
+            atomic_files::sync_parent(&target.join("pg_wal/archive_status"))?;
+            atomic_files::sync_parent(&target)?;
             Ok(missing)
         })
         .await
@@ -150,7 +155,7 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Reads `global/pg_control`, and retries if a concurrent write by Postgres has torn the read.
 pub(crate) fn read_control(data_dir: &Path) -> io::Result<Vec<u8>> {
-    until_whole(|| files::read_plain(&data_dir.join("global/pg_control")))
+    until_whole(|| atomic_files::read_plain(&data_dir.join("global/pg_control")))
 }
 
 fn until_whole(mut read: impl FnMut() -> io::Result<Vec<u8>>) -> io::Result<Vec<u8>> {

@@ -1,6 +1,6 @@
 //! Makes a safety copy beside a data directory, before a rewind changes the directory in place.
 
-use crate::files::{self, remove_directory};
+use crate::atomic_files::{self, remove_directory};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::directory_copy::{
     CloneProgress, DirectoryCopy, Exclude, NoRoom, shares_blocks, with_progress,
@@ -46,7 +46,7 @@ impl Instance {
         let (from, to) = (config.data_dir.clone(), self.kept_data());
         // Keep the identity file of the safety copy outside its directory, so that the copy holds only the data directory's own files.
         let label = config.beside_data("previous-identity");
-        if fs::exists(&to) && files::read_json(&label).ok().flatten().as_ref() == Some(&identity) {
+        if fs::exists(&to) && atomic_files::read_json(&label).ok().flatten().as_ref() == Some(&identity) {
             return Ok(SafetyCopy::AlreadyThere);
         }
         let unfinished = config.beside_data("previous-unfinished");
@@ -55,7 +55,7 @@ impl Instance {
             for old in [&unfinished, &to] {
                 remove_directory(old)?;
             }
-            files::remove(&label)?;
+            atomic_files::remove(&label)?;
             fs::create_dir(&unfinished)?;
             let shares = shares_blocks(&from.join("global/pg_control"), &unfinished)?;
             let mut copy = DirectoryCopy { stopped, percent, shares, ..DirectoryCopy::of(&from, Exclude::Nothing)? };
@@ -79,8 +79,8 @@ impl Instance {
                 return Err(error);
             }
             fs::rename(&unfinished, &to)?;
-            files::replace_json(&label, &identity, config.owner(), files::Survives::PowerLoss)?;
-            files::sync_parent(&to)?;
+            atomic_files::replace_json(&label, &identity, config.owner(), atomic_files::Survives::PowerLoss)?;
+            atomic_files::sync_parent(&to)?;
             Ok(SafetyCopy::Made { bytes: copy.bytes, shared: copy.shares })
         };
         with_progress(copying, progress).await.map_err(error)
@@ -95,7 +95,7 @@ impl Instance {
                 remove_directory(&directory)?;
             }
             config.remove_unused_wal()?;
-            files::remove(&config.beside_data("previous-identity")).map(drop)
+            atomic_files::remove(&config.beside_data("previous-identity")).map(drop)
         })
         .await
     }

@@ -2,7 +2,7 @@
 //! cleanly, changes the identifier in the control file, and runs `pg_resetwal`.
 
 use super::rewind::ReplayUntil;
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_checksum;
 use crate::instance::disk::control_data::ControlData;
@@ -35,7 +35,7 @@ impl Instance {
         if !has_it {
             let (path, owner) = (config.data_dir.join("global/pg_control"), config.owner());
             on_disk("assign a new system identifier to", &path.clone(), move || {
-                files::replace(&path, &renumbered(fs::read(&path)?, own)?, owner, Survives::PowerLoss)
+                atomic_files::replace(&path, &renumbered(fs::read(&path)?, own)?, owner, Survives::PowerLoss)
             })
             .await?;
         }

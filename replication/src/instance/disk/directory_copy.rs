@@ -1,7 +1,7 @@
 //! Copies directory trees, with reflinks if the file system supports them. A copy reports its progress, and stops when its future is
 //! dropped.
 
-use crate::files;
+use crate::atomic_files;
 use crate::instance::InstanceError;
 use pgstead_nofollow::{self as fs, File, Metadata, statvfs};
 use pgstead_types::Bytes;
@@ -90,7 +90,7 @@ impl Exclude {
 pub fn shares_blocks(file: &Path, to: &Path) -> io::Result<bool> {
     let probe = to.join("probe");
     let shared = share(file, &probe)?;
-    files::remove(&probe)?;
+    atomic_files::remove(&probe)?;
     Ok(shared)
 }
 

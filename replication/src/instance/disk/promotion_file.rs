@@ -1,6 +1,6 @@
 //! `promotion.json` in the run directory. It tells a restarted daemon in which epoch the running postmaster was promoted.
 
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::{InstanceConfig, InstanceError};
 use crate::proc::ProcessId;
 use pgstead_types::{Epoch, Lsn, Timeline};
@@ -48,7 +48,7 @@ pub(crate) fn save_promotion(config: &InstanceConfig, promotion: &Promotion) -> 
     let Promotion { epoch, timeline, postmaster, outcome } = *promotion;
     let path = promotion_path(config);
     // The file needs no fsync, because the postmaster that it describes does not survive a power loss either.
-    files::replace_json(
+    atomic_files::replace_json(
         &path,
         &StoredPromotion { epoch, timeline, postmaster, outcome },
         config.owner(),
@@ -59,11 +59,11 @@ pub(crate) fn save_promotion(config: &InstanceConfig, promotion: &Promotion) -> 
 
 /// True if pgstead has seen the running Postgres finish a promotion. False again after every start of Postgres.
 pub(crate) fn was_promoted(config: &InstanceConfig) -> bool {
-    let note = files::read_json::<StoredPromotion>(&promotion_path(config));
+    let note = atomic_files::read_json::<StoredPromotion>(&promotion_path(config));
     note.is_ok_and(|note| note.is_some_and(|note| note.outcome.is_some()))
 }
 
 pub(crate) fn forget_promotion(config: &InstanceConfig) -> Result<(), InstanceError> {
     let path = promotion_path(config);
-    files::remove(&path).map(drop).map_err(InstanceError::file("remove", &path))
+    atomic_files::remove(&path).map(drop).map_err(InstanceError::file("remove", &path))
 }

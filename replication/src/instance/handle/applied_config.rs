@@ -3,7 +3,7 @@
 //! It holds the wanted configuration, saved before the configuration files are written, and the one last verified to be in effect. If they
 //! differ, a change was interrupted, and the less safe of the two is reported.
 
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::InstanceConfig;
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::{ClientAccess, Unfinished, Upstream};
@@ -134,7 +134,7 @@ impl SettingsAndTls {
 impl Applied {
     pub fn load(config: &InstanceConfig) -> Self {
         // If `applied.json` is unreadable, assume the least safe configuration for a running Postgres, until a later change is verified.
-        let loaded = files::read_json(&config.run_file("applied.json")).ok().flatten();
+        let loaded = atomic_files::read_json(&config.run_file("applied.json")).ok().flatten();
         loaded.unwrap_or(Self {
             generation: 0,
             wanted: DynamicConfig::at_start(ClientAccess::Open),
@@ -171,7 +171,7 @@ impl Applied {
         }
     }
     pub fn save(&self, config: &InstanceConfig) -> io::Result<()> {
-        files::replace_json(&config.run_file("applied.json"), self, config.owner(), Survives::Processes)
+        atomic_files::replace_json(&config.run_file("applied.json"), self, config.owner(), Survives::Processes)
     }
 
     /// True if Postgres itself synchronizes logical failover slots to standbys, which it does from version 17.

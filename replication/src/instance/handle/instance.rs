@@ -43,7 +43,8 @@ impl Instance {
             return Err(InstanceError::RunDirTooLong { run_dir: config.run_dir, length });
         }
         let owner = config.owner();
-        crate::files::ensure_directory(&config.run_dir, owner).map_err(InstanceError::file("make", &config.run_dir))?;
+        crate::atomic_files::ensure_directory(&config.run_dir, owner)
+            .map_err(InstanceError::file("make", &config.run_dir))?;
         match config.ensure_tls_directory() {
             // Continue despite a refused symlink: a running Postgres still needs its lease and its reports. `refused_links` reports it.
             Err(error) if pgstead_nofollow::is_refusal(&error) => {}

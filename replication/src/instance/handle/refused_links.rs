@@ -8,7 +8,7 @@ impl InstanceConfig {
     /// Creates the directory for TLS files. It is called before every write of certificates, so an operator only has to remove a bad
     /// symlink.
     pub(crate) fn ensure_tls_directory(&self) -> io::Result<()> {
-        crate::files::ensure_directory(&self.run_file("tls"), self.owner())
+        crate::atomic_files::ensure_directory(&self.run_file("tls"), self.owner())
     }
 }
 

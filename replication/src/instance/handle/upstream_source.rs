@@ -2,7 +2,7 @@
 //! `pg_rewind`, and the client certificate of each epoch.
 
 use super::applied_config::Follow;
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::connection::session_options::{self, LoginRole};
 use crate::instance::connection::{local_sql, role_names};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
@@ -127,7 +127,7 @@ pub(crate) fn write_upstream_certificates(
 ) -> Result<(), InstanceError> {
     let [cert, key] = certificate_names(source.of.epoch).map(|name| config.run_file(&name));
     let write = |path: &PathBuf, text: &str| {
-        files::replace(path, text.as_bytes(), config.owner(), Survives::Processes)
+        atomic_files::replace(path, text.as_bytes(), config.owner(), Survives::Processes)
             .map_err(InstanceError::file("write", path))
     };
     let ca = config.run_file("tls/ca.crt");
@@ -148,7 +148,7 @@ pub(crate) fn remove_upstream_certificates(config: &InstanceConfig, keep: Option
         let path = entry.map_err(InstanceError::file("read", &directory))?.path();
         let ours = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("epoch"));
         if ours && !kept.contains(&path) {
-            files::remove(&path).map_err(InstanceError::file("remove", &path))?;
+            atomic_files::remove(&path).map_err(InstanceError::file("remove", &path))?;
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Creates the data directory of a new cluster with `initdb`. Roles and the application's database are created in single-user mode, so that
 //! no client can connect before they exist.
 
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::clients::{internal_roles, scram_verifiers};
 use crate::instance::config::postgresql_conf::{self, DEFAULTS_FILE};
 use crate::instance::connection::role_names;
@@ -122,7 +122,7 @@ async fn keep_defaults(config: &InstanceConfig) -> Result<(), InstanceError> {
     on_disk("keep the defaults of", &from.clone(), move || {
         let text = fs::read_to_string(from)?;
         let kept: String = text.lines().filter(|line| line.starts_with(KEPT)).map(|line| format!("{line}\n")).collect();
-        files::replace(&to, kept.as_bytes(), config.owner(), Survives::PowerLoss)
+        atomic_files::replace(&to, kept.as_bytes(), config.owner(), Survives::PowerLoss)
     })
     .await
 }

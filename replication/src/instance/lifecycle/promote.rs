@@ -1,6 +1,6 @@
 //! Promotes a standby to primary, on exactly the timeline that the record has assigned.
 
-use crate::files;
+use crate::atomic_files;
 use crate::instance::clients::terminate::{Senders, end_senders};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::promotion_file::{Promoted, Promotion, StoredPromotion, promotion_path, save_promotion};
@@ -80,7 +80,7 @@ impl Instance {
             for (numbers, parent) in [(before, Timeline(1)), (beyond, own)] {
                 let paths: Vec<_> =
                     numbers.iter().map(|number| pg_wal.join(timelines::history_name(*number))).collect();
-                files::create_identical(&paths, timelines::burned_history(parent).as_bytes(), config.owner())?;
+                atomic_files::create_identical(&paths, timelines::burned_history(parent).as_bytes(), config.owner())?;
             }
             Ok(())
         })
@@ -152,7 +152,7 @@ pub(crate) fn promotion_of(
     flushed: Lsn,
 ) -> Result<Option<Promotion>, InstanceError> {
     let path = promotion_path(config);
-    let note: Option<StoredPromotion> = files::read_json(&path).map_err(InstanceError::file("read", &path))?;
+    let note: Option<StoredPromotion> = atomic_files::read_json(&path).map_err(InstanceError::file("read", &path))?;
     let Some(note) = note.filter(|note| note.postmaster == postmaster && note.timeline == timeline) else {
         return Ok(None);
     };

@@ -1,6 +1,6 @@
 //! Runs a stopped Postgres once as a primary in single-user mode, to finish its recovery and update its control file.
 
-use crate::files;
+use crate::atomic_files;
 use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::handle::applied_config::DynamicConfig;
@@ -44,7 +44,7 @@ pub(crate) async fn remove_signals(config: &InstanceConfig) -> Result<(), Instan
     let data_dir = config.data_dir.clone();
     on_disk("prepare the recovery of", &data_dir.clone(), move || {
         let signals = ["standby.signal", "recovery.signal", "postmaster.pid"];
-        signals.iter().try_for_each(|name| files::remove(&data_dir.join(name)).map(drop))
+        signals.iter().try_for_each(|name| atomic_files::remove(&data_dir.join(name)).map(drop))
     })
     .await
 }

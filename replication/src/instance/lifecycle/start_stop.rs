@@ -1,7 +1,7 @@
 //! Starts, stops and fences Postgres. Every start is as a standby without an upstream, so a primary exists only after a promotion in a
 //! recorded epoch (`docs/decisions/0004-every-start-is-a-standby-start.md`).
 
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::guard::{GuardError, GuardPaths, StopMode};
 use crate::instance::config::alter_system;
 use crate::instance::config::postgresql_conf::conf_path;
@@ -68,14 +68,14 @@ impl Instance {
         let settings = config.clone();
         let burned = on_disk("prepare a start in", &config.data_dir, move || {
             let data = |name: &str| settings.data_dir.join(name);
-            files::replace(&data("standby.signal"), b"", settings.owner(), Survives::PowerLoss)?;
+            atomic_files::replace(&data("standby.signal"), b"", settings.owner(), Survives::PowerLoss)?;
             // No Postgres process is left, so the pid in a stale `postmaster.pid` can only belong to another program.
             for left_over in ["postmaster.pid", "recovery.signal", "promote"] {
-                files::remove(&data(left_over))?;
+                atomic_files::remove(&data(left_over))?;
             }
             let socket = format!(".s.PGSQL.{}", settings.port);
             for left_over in [format!("{socket}.lock"), socket] {
-                files::remove(&settings.run_file(&left_over))?;
+                atomic_files::remove(&settings.run_file(&left_over))?;
             }
             timelines::remove_leading_burned(&settings.pg_wal())
         })

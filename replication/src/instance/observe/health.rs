@@ -1,7 +1,7 @@
 //! Health checks beyond the probe: the oldest WAL, the progress of recovery, checksum failures, and whether the storage is writable. Each
 //! check is cheap, and the caller decides how often it runs.
 
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::wal::timelines;
@@ -60,8 +60,8 @@ impl Instance {
         {
             let (owner, at) = (config.owner(), probe.clone());
             let written = on_disk("write to the storage of", &at, move || {
-                files::replace(&probe, &[0; 4096], owner, Survives::PowerLoss)?;
-                let free = files::free_for_postgres(probe.parent().unwrap_or(Path::new("/")))?;
+                atomic_files::replace(&probe, &[0; 4096], owner, Survives::PowerLoss)?;
+                let free = atomic_files::free_for_postgres(probe.parent().unwrap_or(Path::new("/")))?;
                 if free < FREE_MIN { Err(io::Error::other(format!("only {free} are free"))) } else { Ok(free) }
             });
             free = written.await?;

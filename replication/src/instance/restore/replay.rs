@@ -1,7 +1,7 @@
 //! A restored backup becomes a member's data. Postgres replays and checks it in single-user mode: no client connects, and no
 //! subscription or scheduled job of the source runs.
 
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::config::settings_check::extract_error_text;
 use crate::instance::connection::session_options;
@@ -47,7 +47,7 @@ impl Instance {
         link_wal_directory(&self.config()).await?;
         let config = self.config();
         on_disk("write", &config.restore_note(), move || {
-            files::replace_json(&config.restore_note(), &config.incarnation, config.owner(), Survives::PowerLoss)
+            atomic_files::replace_json(&config.restore_note(), &config.incarnation, config.owner(), Survives::PowerLoss)
         })
         .await
     }
@@ -63,8 +63,8 @@ impl Instance {
         self.must_be_down().await?;
         // Remove `postmaster.pid`, because after a reboot its pid may belong to another program.
         let lock = config.data_dir.join("postmaster.pid");
-        files::remove(&lock).map_err(InstanceError::file("remove", &lock))?;
-        Ok(files::read_json(&config.restore_note()).is_ok_and(|noted| noted == Some(config.incarnation)))
+        atomic_files::remove(&lock).map_err(InstanceError::file("remove", &lock))?;
+        Ok(atomic_files::read_json(&config.restore_note()).is_ok_and(|noted| noted == Some(config.incarnation)))
     }
 
     /// True if all files are restored and replay has not finished. Postgres removes `recovery.signal` before it begins a new timeline.
@@ -115,8 +115,8 @@ impl Instance {
     pub async fn complete_restore(&self) -> Result<(), InstanceError> {
         let config = self.config();
         on_disk("complete", &config.data_dir.clone(), move || {
-            files::remove(&config.restore_note())?;
-            files::remove(&config.data_dir.join("recovery.signal"))
+            atomic_files::remove(&config.restore_note())?;
+            atomic_files::remove(&config.data_dir.join("recovery.signal"))
         })
         .await?;
         mark_complete(&self.config()).await.map(drop)

@@ -1,7 +1,7 @@
 //! Starts a real postmaster once during a restore drill. Single-user mode sets up no TLS, sockets or access rules, so it would not reveal
 //! settings that keep a restored cluster from starting.
 
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::config::settings_check::extract_error_text;
 use crate::instance::disk::blocking_io::on_disk;
@@ -25,7 +25,8 @@ impl Instance {
     pub async fn try_start_restored(&self) -> Result<(), InstanceError> {
         let config = self.config();
         let (signal, owner) = (config.data_dir.join("standby.signal"), config.owner());
-        on_disk("write", &signal.clone(), move || files::replace(&signal, b"", owner, Survives::PowerLoss)).await?;
+        on_disk("write", &signal.clone(), move || atomic_files::replace(&signal, b"", owner, Survives::PowerLoss))
+            .await?;
         let conf = format!("config_file={}", conf_path(&self.config()).display());
         // Start the trial Postgres without a Unix socket, so that the member's probe cannot mistake it for the member's regular Postgres.
         let args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf, "-c", "unix_socket_directories="];

@@ -4,7 +4,7 @@
 //! copy still leaves a valid prefix.
 
 use super::timelines;
-use crate::files::{self, Survives, open_plain};
+use crate::atomic_files::{self, Survives, open_plain};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::handle::processes::postgres_processes;
 use crate::instance::{Instance, InstanceError};
@@ -75,7 +75,7 @@ impl Instance {
         let pg_wal = self.config().pg_wal();
         let needed = segments.iter().map(|segment| segment.bytes).sum::<u64>().saturating_add(ROOM_LEFT);
         on_disk("store the fetched WAL in", &pg_wal.clone(), move || {
-            let free = files::free_for_postgres(&pg_wal)?;
+            let free = atomic_files::free_for_postgres(&pg_wal)?;
             let why = || format!("{free} are free and {} are needed; free some space on this disk", Bytes(needed));
             if free.0 < needed { Err(io::Error::other(why())) } else { Ok(()) }
         })
@@ -109,7 +109,7 @@ impl Instance {
             if held > 0 && !begins_with(&path, &bytes[..held])? {
                 return Ok(false);
             }
-            files::replace(&path, &bytes, owner, Survives::PowerLoss).map(|()| true)
+            atomic_files::replace(&path, &bytes, owner, Survives::PowerLoss).map(|()| true)
         })
         .await?;
         if same {

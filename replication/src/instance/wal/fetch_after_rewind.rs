@@ -6,7 +6,7 @@
 //! has recycled it, or was itself copied later, the member must be rebuilt.
 
 use super::timelines;
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::STATEMENT_TIME_MAX;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::{InstanceConfig, InstanceError};
@@ -138,7 +138,8 @@ pub(crate) async fn fetch_needed_wal(config: &InstanceConfig, source: &Client, f
         let path = config.pg_wal().join(&name);
         let bytes = segment(source, &name, needed.segment_bytes).await?;
         let owner = config.owner();
-        on_disk("write", &path.clone(), move || files::replace(&path, &bytes, owner, Survives::PowerLoss)).await?;
+        on_disk("write", &path.clone(), move || atomic_files::replace(&path, &bytes, owner, Survives::PowerLoss))
+            .await?;
     }
     Ok(())
 }

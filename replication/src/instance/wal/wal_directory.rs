@@ -5,7 +5,7 @@
 //! leaves a data directory.
 
 use super::timelines::number_of_segment;
-use crate::files;
+use crate::atomic_files;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_data::ControlData;
 use crate::instance::disk::directory_copy::{DirectoryCopy, Exclude};
@@ -95,7 +95,7 @@ impl InstanceConfig {
         let target = relative(&self.data_dir, &wal)
             .ok_or_else(|| io::Error::other("its data and WAL have no common parent directory"))?;
         let new = self.data_dir.join("pg_wal.new");
-        files::remove(&new)?;
+        atomic_files::remove(&new)?;
         fs::symlink(target, &new)?;
         fs::rename(&new, &link)?;
         for directory in [&self.data_dir, wal_dir] {
@@ -197,7 +197,7 @@ pub(crate) async fn link_wal_directory(config: &InstanceConfig) -> Result<(), In
     let config = config.clone();
     on_disk("link the WAL of", &config.data_dir.clone(), move || {
         let Some(wal) = config.new_wal_directory()? else { return Ok(()) };
-        files::ensure_directory(&wal, config.owner())?;
+        atomic_files::ensure_directory(&wal, config.owner())?;
         fs::symlink(wal, config.pg_wal())?;
         config.make_link_relative()
     })

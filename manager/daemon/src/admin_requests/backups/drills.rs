@@ -1,6 +1,6 @@
 //! On the controller: starts the restore drills that are due, one at a time, and records the results of drills and failed restores.
 
-use crate::admin_requests::context::NodeBackend;
+use crate::admin_requests::node_backend::NodeBackend;
 use crate::backups::status::reported;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{BackupService, RestoreBody, RestorePurpose};

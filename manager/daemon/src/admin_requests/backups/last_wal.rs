@@ -1,6 +1,6 @@
 //! Sends a cluster's last WAL before it is deleted, and finds the repositories that may not restore all its commits.
 
-use crate::admin_requests::context::NodeBackend;
+use crate::admin_requests::node_backend::NodeBackend;
 use crate::backups::status::reported;
 use pgstead_types::backups::{ArchiveSeen, BackupNote, Moment};
 use pgstead_types::{ClusterId, Tick, WallTime};

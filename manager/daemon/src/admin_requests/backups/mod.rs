@@ -11,7 +11,7 @@ mod restored_spec;
 mod restores;
 mod show_and_verify;
 
-use super::context::NodeBackend;
+use super::node_backend::NodeBackend;
 use crate::backups::detached_threads::{blocking, open_in_time};
 use crate::backups::jobs::{ANSWER_AFTER, JobState};
 use crate::backups::peer_requests::Call;

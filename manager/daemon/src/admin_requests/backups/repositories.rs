@@ -2,7 +2,7 @@
 
 use super::api_errors::refused;
 use super::removals;
-use crate::admin_requests::context::NodeBackend;
+use crate::admin_requests::node_backend::NodeBackend;
 use crate::backups::detached_threads::{blocking, in_time};
 use crate::backups::peer_requests::Call;
 use async_trait::async_trait;

@@ -3,7 +3,7 @@
 use super::api_errors::refused;
 use super::find_archives::{self, Source};
 use super::{list_clusters, restored_spec};
-use crate::admin_requests::context::NodeBackend;
+use crate::admin_requests::node_backend::NodeBackend;
 use crate::admin_requests::rollback::free_name;
 use crate::admin_requests::settings_change::refuse_apply_delay;
 use crate::backups::detached_threads::blocking;

@@ -3,8 +3,8 @@
 
 mod seeds;
 
-use super::context::{NODES_AGAIN, NodeBackend, internal, node_of};
 use super::in_progress::forks::{Begun, FORK_TIME_MAX};
+use super::node_backend::{NODES_AGAIN, NodeBackend, internal, node_of};
 use crate::storage::SnapshotRequest;
 use futures::FutureExt;
 use pgstead_api::backend::{Accepted, Backend, ForkAsked, ForkOf, Rejected};

@@ -1,8 +1,8 @@
 //! Takes seeds: snapshots of the source's standbys, from which a fork's standbys on the same nodes start without a network copy.
 //! That needs storage with instant snapshots. A standby without a seed is copied from the fork's leader as usual.
 
-use crate::admin_requests::context::{NODES_AGAIN, NodeBackend};
 use crate::admin_requests::in_progress::forks::FORK_TIME_MAX;
+use crate::admin_requests::node_backend::{NODES_AGAIN, NodeBackend};
 use crate::storage::SnapshotRequest;
 use futures::future::join_all;
 use pgstead_api::backend::Rejected;

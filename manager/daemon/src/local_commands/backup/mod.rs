@@ -2,4 +2,4 @@
 
 mod archive;
 pub mod expire;
-pub mod fetch;
+pub mod fetch_to_directory;

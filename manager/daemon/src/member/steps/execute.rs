@@ -1,7 +1,7 @@
 //! Executes one of the agent's actions on a member's Postgres or volume. Every action is idempotent. If the daemon dies during an action,
 //! the next observation finds it incomplete, and it is repeated.
 
-use super::abandoned_data;
+use super::keep_abandoned_data;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::{self, SetupError};
 use crate::member::killpoint::{self, When};
@@ -418,14 +418,14 @@ impl Executor<'_> {
     async fn check_nothing_kept(&self, volume: VolumeId) -> Result<(), ExecuteError> {
         let Some(volume) = self.context.storage.open(volume).await? else { return Ok(()) };
         let data_dir = self.instance.config().data_dir.clone();
-        let kept = abandoned_data::incarnations(&data_dir)
+        let kept = keep_abandoned_data::incarnations(&data_dir)
             .map_err(|source| ExecuteError::Unreadable { path: volume.path.clone(), source })?;
         let own = match self.instance.data_seen(self.cluster.system_identifier.as_deref()).await {
             DataSeen::Present(identity) => self.cluster.is_abandoned(identity.incarnation),
             DataSeen::Foreign { .. } => true,
             DataSeen::Absent | DataSeen::Partial | DataSeen::Lost { .. } => false,
         };
-        match abandoned_data::is_on_volume(&volume.path, &data_dir) && kept.is_empty() && !own {
+        match keep_abandoned_data::is_on_volume(&volume.path, &data_dir) && kept.is_empty() && !own {
             true => Ok(()),
             false => Err(ExecuteError::AnotherVolume),
         }
@@ -441,7 +441,7 @@ impl Executor<'_> {
         let old = self.notes.get().complete.filter(|incarnation| *incarnation != self.instance.config().incarnation);
         if let Some(old) = old.filter(|old| self.cluster.is_abandoned(*old) && pgstead_nofollow::exists(&data_dir)) {
             tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
-            abandoned_data::keep(&data_dir, old).map_err(set_aside)?;
+            keep_abandoned_data::keep(&data_dir, old).map_err(set_aside)?;
         } else if old.is_some() && pgstead_nofollow::exists(&data_dir) {
             let _ = pgstead_nofollow::remove_dir_all(&previous);
             pgstead_nofollow::rename(&data_dir, &previous).map_err(set_aside)?;

@@ -1,8 +1,8 @@
 //! Executes the steps that the agent chooses for a member, such as starting, rewinding or promoting its Postgres.
 
-pub mod abandoned_data;
 pub mod address_change;
 pub mod execute;
 pub mod fetch_wal;
+pub mod keep_abandoned_data;
 pub mod retry_backoff;
 pub mod start_postgres;

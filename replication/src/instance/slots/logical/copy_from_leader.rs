@@ -5,7 +5,7 @@ use super::advance::SETTLED;
 use super::copy_tracking::{slots_on_disk, tracked_copies_under};
 use super::readiness::TrackedCopies;
 use super::state_file::{STATE_BYTES_MAX, SlotState};
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::config::postgresql_conf;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_data::ControlData;
@@ -95,20 +95,20 @@ fn write(config: &InstanceConfig, offer: &LeaderSlot) -> io::Result<()> {
     let (data, owner) = (&config.data_dir, config.owner());
     if let Some(snapshot) = &offer.snapshot {
         let path = data.join("pg_logical/snapshots").join(snapshot_name(offer.slot.restart));
-        files::ensure(&path, snapshot, owner, Survives::PowerLoss)?;
+        atomic_files::ensure(&path, snapshot, owner, Survives::PowerLoss)?;
     }
     let directory = data.join("pg_replslot").join(&offer.slot.name);
     if is_directory(&directory) {
-        return files::replace(&directory.join("state"), &offer.state, owner, Survives::PowerLoss);
+        return atomic_files::replace(&directory.join("state"), &offer.state, owner, Survives::PowerLoss);
     }
     let fresh = directory.with_extension("tmp");
     if is_directory(&fresh) {
         fs::remove_dir_all(&fresh)?;
     }
-    files::ensure_directory(&fresh, owner)?;
-    files::replace(&fresh.join("state"), &offer.state, owner, Survives::PowerLoss)?;
+    atomic_files::ensure_directory(&fresh, owner)?;
+    atomic_files::replace(&fresh.join("state"), &offer.state, owner, Survives::PowerLoss)?;
     fs::rename(&fresh, &directory)?;
-    files::sync_parent(&directory)
+    atomic_files::sync_parent(&directory)
 }
 
 /// True for a real directory, and false for a symlink to one.

@@ -4,7 +4,7 @@
 use super::advance::slots_in;
 use super::readiness::{TrackedCopies, logical_slots};
 use super::state_file::{self, SlotState};
-use crate::files::{self, Survives};
+use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::BRIEF_QUERY_TIME_MAX;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::slot_copies_file::{may_have_copies, slot_copies_path};
@@ -32,7 +32,7 @@ pub(crate) fn slots_on_disk(config: &InstanceConfig) -> io::Result<BTreeMap<Stri
             continue;
         }
         let state = match entry.file_type()?.is_dir() {
-            true => files::read_plain(&entry.path().join("state")).ok(),
+            true => atomic_files::read_plain(&entry.path().join("state")).ok(),
             false => None,
         };
         let state = state.and_then(|state| SlotState::parse(&state)).filter(|state| state.name == name);
@@ -106,7 +106,10 @@ impl Instance {
             tokio::time::timeout(SETTLE_TIME_MAX, self.drop_incomplete(&note)).await.map_err(too_slow)??;
         }
         let path = slot_copies_path(&self.config());
-        on_disk("remove", &path.clone(), move || files::remove(&path).and_then(|_| files::sync_parent(&path))).await
+        on_disk("remove", &path.clone(), move || {
+            atomic_files::remove(&path).and_then(|_| atomic_files::sync_parent(&path))
+        })
+        .await
     }
 
     /// Drops the copies of logical slots that could make a consumer miss changes, and repeats until none is left.
@@ -194,7 +197,7 @@ impl Instance {
 /// Reads the tracking file. `None` means that the member's logical slots are originals. If the file is unreadable or from another
 /// incarnation, every logical slot counts as not ready.
 pub(crate) fn read_tracked_copies(config: &InstanceConfig) -> Result<Option<TrackedCopies>, InstanceError> {
-    match files::read_json::<TrackedCopies>(&slot_copies_path(config)) {
+    match atomic_files::read_json::<TrackedCopies>(&slot_copies_path(config)) {
         Ok(None) => Ok(None),
         Ok(Some(note)) if note.life == config.incarnation => Ok(Some(note)),
         _ => found(config).map(Some).map_err(InstanceError::file("inspect the slots in", &config.data_dir)),
@@ -213,6 +216,6 @@ pub(crate) fn tracked_copies_under(config: &InstanceConfig, of: Upstream) -> Res
 
 async fn write_tracked_copies(config: &InstanceConfig, note: TrackedCopies) -> Result<(), InstanceError> {
     let (path, owner) = (slot_copies_path(config), config.owner());
-    let write = move |path: PathBuf| files::replace_json(&path, &note, owner, Survives::PowerLoss);
+    let write = move |path: PathBuf| atomic_files::replace_json(&path, &note, owner, Survives::PowerLoss);
     on_disk("write", &path.clone(), move || write(path)).await
 }
