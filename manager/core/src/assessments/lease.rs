@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// The state of the leases of old leaders that committed without a standby, as an election needs it.
 pub(crate) struct Leases {
-    /// The epochs of asynchronous configurations that need no promise, because their leader can no longer commit.
+    /// The epochs whose asynchronous leader can no longer commit. An election need not wait for promises from the members of those epochs.
     pub over: BTreeSet<Epoch>,
     /// The end of the lease of a leader that may still commit. This includes a synchronous set that has shrunk to empty: only its
     /// leader's promise can elect a successor there, but a forced failover must wait for the lease.

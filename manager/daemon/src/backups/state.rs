@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// A `Keeper` with its running tasks and jobs. Dropping this value cancels them.
+/// The background work that backs up one cluster to one repository, with its shared state. Dropping this value cancels them.
 pub struct Running {
     pub keeper: Arc<Keeper>,
     pub jobs: Jobs<ArchiveView>,

@@ -43,7 +43,7 @@ pub struct Checks {
     asked: Option<(u8, u8, Durability)>,
     /// The rows whose loss the operator has accepted by forcing a failover.
     pub forgiven: BTreeSet<u64>,
-    /// The epochs whose leader's sync set was overridden, while the record does not know of it yet.
+    /// The epochs in which `ALTER SYSTEM` has emptied the leader's sync set, while the record does not know of it yet.
     pub windows: BTreeMap<Epoch, Window>,
     revision: u64,
     events: u64,
