@@ -105,7 +105,7 @@ enum BackupCommand {
     #[command(flatten)]
     Operator(pgstead_cli::BackupCommands),
     /// Write a backup and its WAL into a directory that plain Postgres can start from. It needs no deployment
-    Fetch(backup::fetch::FetchArgs),
+    Fetch(backup::fetch_to_directory::FetchArgs),
     /// Apply retention to an append-only repository, with an access key that can delete. It needs no deployment
     Expire(backup::expire::ExpireArgs),
 }
@@ -161,7 +161,7 @@ fn main() -> ExitCode {
         Top::Operator(command) => return pgstead_cli::run(&command, &cli.global),
         Top::Node(NodeCommand::Operator(command)) => return pgstead_cli::run_node(&command, &cli.global),
         Top::Backup(BackupCommand::Operator(command)) => return pgstead_cli::run_backup(&command, &cli.global),
-        Top::Backup(BackupCommand::Fetch(args)) => match backup::fetch::run(&args, cli.global.output) {
+        Top::Backup(BackupCommand::Fetch(args)) => match backup::fetch_to_directory::run(&args, cli.global.output) {
             Err(error) if cli.global.output == pgstead_cli::Output::Json => {
                 return pgstead_cli::Failure::failed(format!("{error:#}")).report(cli.global.output);
             }
