@@ -4,6 +4,7 @@ pub mod admit_nodes;
 pub mod backups;
 pub mod forking;
 pub mod in_progress;
+mod lacking_software;
 pub mod leader_changes;
 pub mod move_members;
 pub mod new_cluster;

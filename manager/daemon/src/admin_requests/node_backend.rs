@@ -188,7 +188,7 @@ impl NodeBackend {
             return Err(Rejected::Refused(Refusal::Exists { what: "cluster".into(), name: spec.name.clone() }));
         }
         let placed = place(&record, &self.facts()?, &spec, placement);
-        if let Some(why) = super::place_members::describe_lacking_software(&record, &placed) {
+        if let Some(why) = super::lacking_software::describe_lacking_software(&record, &placed) {
             return Err(Rejected::Conflict { why });
         }
         let (nodes, postgres_major) = placed.nodes().map_err(|error| Rejected::Conflict { why: error.to_string() })?;

@@ -3,50 +3,18 @@
 use super::move_members::new_members;
 use super::node_backend::{NODES_AGAIN, NodeBackend};
 use pgstead_api::backend::{PlacementAsked, PlacementExplained, PresentJudged, Rejected};
-use pgstead_core::{Facts, Observed, Placed, PlacementError, PlacementRequest, is_spread_for, place};
-use pgstead_types::placement::{Against, Judged};
+use pgstead_core::{Facts, Observed, Placed, PlacementRequest, is_spread_for, place};
+use pgstead_types::placement::Judged;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{ClusterId, NodeId, SnapshotId, Tick};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a request waits for reports from more nodes, if too few are reachable for the placement.
 const NODES_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the controller's view is polled for a report that a node has already sent.
 const REPORT_AGAIN: Duration = Duration::from_millis(5);
-/// The most nodes that a refusal names for one piece of missing software.
-const NAMED_MAX: usize = 8;
-
-/// Explains the refusal of a new cluster if nodes lack its version of Postgres, a locale, a library or an extension. The general refusal
-/// suggests `placement explain`, which does not know the new spec's software and would show these nodes as chosen.
-pub(super) fn describe_lacking_software(record: &Record, placed: &Placed) -> Option<String> {
-    let Some(PlacementError::TooFewNodes { asked, found, others }) = &placed.refused else { return None };
-    let mut lacking = BTreeMap::<String, Vec<&str>>::new();
-    for judged in &placed.judgement.nodes {
-        let what = match &judged.against {
-            Some(Against::LacksSoftware { what }) => what.clone(),
-            Some(Against::NoPostgres { major: Some(major) }) => format!("Postgres {major}"),
-            _ => continue,
-        };
-        lacking.entry(what).or_default().extend(record.nodes.get(&judged.node).map(|node| node.name.as_str()));
-    }
-    let mut parts = Vec::new();
-    for (what, mut names) in lacking {
-        names.sort_unstable();
-        let more = if names.len() > NAMED_MAX { " and more" } else { "" };
-        names.truncate(NAMED_MAX);
-        parts.push(format!("{what} on {}{more}", names.join(", ")));
-    }
-    (!parts.is_empty()).then(|| {
-        format!(
-            "too few nodes can take a member: {found} of the {asked} needed{others}; install {}. pgstead detects a new \
-             version of Postgres when the daemon restarts, and other software within 30 s",
-            parts.join("; ")
-        )
-    })
-}
 
 impl NodeBackend {
     /// Returns the controller's facts about the nodes. Fails on any other node, where empty facts would make every node seem unreachable.
