@@ -1,6 +1,6 @@
 //! Calculates how much WAL a replication slot may retain on a member's volume (`max_slot_wal_keep_size`).
 //!
-//! The leader's free space matters more than any slot. A slot that exceeds the budget loses its WAL, whoever owns it, and the slot
+//! The leader's free space matters more than any slot. A slot that exceeds the budget loses its WAL, even a standby's slot. The slot
 //! that is furthest behind goes first. A member that lacks this WAL is rebuilt. The consumer of a logical slot must start over.
 
 use pgstead_types::Bytes;

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// A learner may vote once it is this close to the end of the log: at our rates, seconds of entries.
 const LAG_MAX: u64 = 100;
 
-/// The Raft group's nodes, according to the latest membership entry in the log.
+/// The Raft group's nodes, according to the latest membership entry in the Raft log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Membership {
     /// While a change is under way, the old and the new ones.

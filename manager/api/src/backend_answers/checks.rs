@@ -37,7 +37,7 @@ pub struct SwitchoverChecked {
 pub struct FailoverChecked {
     pub epoch: Epoch,
     pub loss: ForcedLoss,
-    /// Every member, whether it is here, and how far its log was last seen to reach.
+    /// Every member, whether it is reachable, and its last reported WAL position.
     pub members: Vec<(MemberId, bool, Option<Position>)>,
     /// Why it is refused; empty if it may be done.
     pub refused: Vec<Finding>,

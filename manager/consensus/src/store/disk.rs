@@ -75,7 +75,7 @@ pub(crate) enum Write {
     Append(Vec<StoredEntry>),
     /// Everything from this index on goes.
     TruncateFrom(u64),
-    /// Deletes the log entries up to and including this position.
+    /// Deletes the Raft log entries up to and including this position.
     Purge(LogPosition),
     Snapshot(StoredSnapshot),
     /// The store is of this recovery from now on.

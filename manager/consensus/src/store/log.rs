@@ -111,7 +111,7 @@ impl<R: AsyncRuntime> RaftLogStorage<TypeConfig<R>> for LogStore<R> {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         lock(&self.live).committed = committed;
         match committed {
-            // The commit position only lets a restart replay without waiting for the leader. It never gets ahead of the log on disk,
+            // The commit position only lets a restart replay without waiting for the leader. It never gets ahead of the Raft log on disk,
             // because the entries were submitted first.
             Some(at) => self.write_behind(Write::Committed(at.into())),
             None => Ok(()),

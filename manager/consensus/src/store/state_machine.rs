@@ -152,7 +152,7 @@ async fn save<R: AsyncRuntime>(writer: &Writer, all: &Mutex<Snapshots>, snapshot
     {
         let mut all = lock(all);
         // Never replace a newer snapshot that arrived meanwhile, and do not rewrite the same one at a start.
-        // A submitted snapshot is written before any later write, such as a purge of the log.
+        // A submitted snapshot is written before any later write, such as a purge of the Raft log.
         if all.submitted >= snapshot.meta.last_log_id {
             return Ok(());
         }
