@@ -5,6 +5,7 @@
 
 pub mod backend;
 pub mod backups;
+pub mod caller;
 pub mod client;
 
 mod app;

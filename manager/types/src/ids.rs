@@ -97,6 +97,10 @@ id!(
     TokenId, "token"
 );
 id!(
+    /// A token for the admin API. The id stays the same when the token is rotated.
+    AccessTokenId, "access token"
+);
+id!(
     /// A repository for backups and WAL. The id stays the same when its URL changes.
     RepositoryId, "repository"
 );

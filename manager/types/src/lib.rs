@@ -1,6 +1,7 @@
 //! The types that all crates share: ids, WAL positions, specs, the replicated record, and the reports of nodes.
 //! This crate does no I/O: it opens no file or socket, and only `time` reads a clock.
 
+pub mod access;
 pub mod backups;
 pub mod finding;
 pub mod ids;
@@ -20,11 +21,12 @@ pub mod survival;
 pub mod text;
 pub mod time;
 pub mod timing;
+pub mod trust;
 
 pub use finding::{Finding, Severity};
 pub use ids::{
-    BackupId, ClusterId, DeploymentId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, RepositoryId,
-    SnapshotId, TokenId, VolumeId,
+    AccessTokenId, BackupId, ClusterId, DeploymentId, Incarnation, MemberId, NodeId, OperationId, RecoveryId,
+    RepositoryId, SnapshotId, TokenId, VolumeId,
 };
 pub use position::{Bytes, Epoch, Lsn, Position, Timeline};
 pub use report::member_trouble::Trouble;

@@ -3,6 +3,8 @@
 use crate::ids::ClusterId;
 use crate::position::Epoch;
 use crate::secret::Secret;
+use crate::spec::clients::ClientRules;
+use crate::trust::cluster::{OwnCertificate, TrustStage};
 use serde::{Deserialize, Serialize};
 
 /// The routes of all clusters for one node's gateway.
@@ -13,6 +15,30 @@ pub struct Routes {
     /// The record's revision from which the routes were built. The gateway ignores older revisions.
     pub revision: u64,
     pub clusters: Vec<ClusterRoute>,
+    /// The trust serial of the record from which the routes were built. The gateway repeats it in its reply.
+    #[serde(default)]
+    pub trust_serial: u64,
+    /// Signs the gateway's client certificates. `None` until the node's key is recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signer: Option<GatewaySigner>,
+}
+
+/// The gateway's signing key, with its certificate from the node's key. The certificate allows only names below `O=gateway`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct GatewaySigner {
+    pub certificate_pem: String,
+    pub key_pem: Secret,
+}
+
+/// How a gateway admits the clients of one cluster, and how it proves itself to them and to the members.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteAccess {
+    pub stage: TrustStage,
+    pub clients: ClientRules,
+    /// The server names for which the gateway presents `own_certificate`.
+    pub names: Vec<String>,
+    pub own_certificate: Option<OwnCertificate>,
 }
 
 /// One cluster as seen by clients of this node.
@@ -37,6 +63,8 @@ pub struct ClusterRoute {
     pub key_pem: Secret,
     /// The cluster's own CA, by which the gateway checks members.
     pub ca_pem: String,
+    #[serde(default)]
+    pub access: RouteAccess,
 }
 
 /// The address of a member's Postgres.

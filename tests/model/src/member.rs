@@ -201,6 +201,7 @@ impl Member {
             kept: Default::default(),
             troubles: Vec::new(),
             findings: Vec::new(),
+            trust_serial: 0,
         }
     }
 

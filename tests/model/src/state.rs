@@ -408,6 +408,7 @@ impl State {
                     software: None,
                     record_form: 0,
                     findings: Vec::new(),
+                    trust: Default::default(),
                 };
                 let node =
                     NodeSeen { connection: Connection::Open, reported_at: now, report, ended_sessions: Vec::new() };

@@ -135,6 +135,7 @@ impl World {
             kept: machine.disk.kept.clone(),
             troubles: machine.troubles(),
             findings: Vec::new(),
+            trust_serial: 0,
         }
     }
 
@@ -320,6 +321,7 @@ impl World {
             version: None,
             software: None,
             record_form: pgstead_types::record::FORM,
+            trust: Default::default(),
         };
         let news = daemon.last_sent.as_ref() != Some(&report);
         if news && leader.is_some() {

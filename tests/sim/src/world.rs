@@ -530,6 +530,7 @@ fn founding(places: &[Place], members: usize, spec: ClusterSpec) -> Vec<Command>
         owner_password: Secret::default(),
         consumer_password: None,
         roles: Default::default(),
+        trust: Default::default(),
     };
     let cluster = NewCluster {
         id: CLUSTER,

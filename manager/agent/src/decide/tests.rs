@@ -64,6 +64,7 @@ pub(crate) fn record() -> ClusterRecord {
             owner_password: Secret::default(),
             consumer_password: None,
             roles: Default::default(),
+            trust: Default::default(),
         },
         system_identifier: Some("7".into()),
         members: [(A, member(A, 1)), (B, member(B, 2)), (C, member(C, 3))].into(),
@@ -162,6 +163,7 @@ pub(crate) fn seen(member: MemberId, promised: u64, postgres: PostgresSeen) -> M
         kept: Default::default(),
         troubles: Vec::new(),
         findings: vec![],
+        trust_serial: 0,
     }
 }
 pub(crate) fn standby(upstream: Option<(MemberId, u64)>, position: Option<Position>) -> PostgresSeen {

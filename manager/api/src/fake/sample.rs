@@ -104,6 +104,7 @@ pub(super) fn new_cluster(id: ClusterId, operation: OperationId, spec: ClusterSp
             owner_password: Secret::new(PASSWORD),
             consumer_password: None,
             roles: Default::default(),
+            trust: Default::default(),
         },
         members: members.collect(),
         spec,
@@ -153,6 +154,7 @@ pub fn observations(record: &Record) -> Observations {
         kept: Default::default(),
         troubles: Vec::new(),
         findings: vec![],
+        trust_serial: 0,
     };
     let sender = |n: u128, behind: u64| SenderSeen {
         name: first_incarnation(n).to_string(),

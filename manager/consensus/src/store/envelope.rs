@@ -47,8 +47,11 @@ const WITH_SURVIVAL: u32 = 8;
 
 /// And of one with state that [`Record::has_safeguards`] finds.
 const WITH_SAFEGUARDS: u32 = 9;
+
+/// The version of a snapshot with access tokens, the audit or node keys.
+const WITH_ACCESS: u32 = 10;
 /// The newest that this build reads.
-const SNAPSHOT_NEWEST: u32 = WITH_SAFEGUARDS;
+const SNAPSHOT_NEWEST: u32 = WITH_ACCESS;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -263,6 +266,7 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
+                    () if record.knows_access() => WITH_ACCESS,
                     () if record.has_safeguards() => WITH_SAFEGUARDS,
                     () if !record.survives().is_host() => WITH_SURVIVAL,
                     () if record.has_backups() => WITH_BACKUPS,

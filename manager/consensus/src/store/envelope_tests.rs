@@ -62,6 +62,7 @@ fn one_of_each() -> Vec<Command> {
             owner_password: Secret::new("password"),
             consumer_password: None,
             roles: Default::default(),
+            trust: Default::default(),
         },
         members: vec![MemberRecord {
             id: MemberId::from_u128(300),

@@ -61,6 +61,7 @@ pub(crate) fn world() -> World {
         owner_password: Secret::default(),
         consumer_password: None,
         roles: Default::default(),
+        trust: Default::default(),
     };
     let record = ClusterRecord {
         id: ClusterId::from_u128(1),
@@ -148,6 +149,7 @@ impl World {
             kept: Default::default(),
             troubles: Vec::new(),
             findings: Vec::new(),
+            trust_serial: 0,
         };
         let report = NodeReport {
             backups: Default::default(),
@@ -162,6 +164,7 @@ impl World {
             software: None,
             record_form: 0,
             findings: vec![],
+            trust: Default::default(),
         };
         let now = self.observed.now;
         self.observed.receive_report(report, now);

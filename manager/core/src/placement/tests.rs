@@ -109,6 +109,7 @@ impl Nodes {
                 owner_password: Secret::new("password"),
                 consumer_password: None,
                 roles: Default::default(),
+                trust: Default::default(),
             },
             members: (0..).zip(on).map(member).collect(),
             spec,

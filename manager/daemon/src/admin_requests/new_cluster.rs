@@ -35,6 +35,7 @@ pub(crate) fn make_secrets(record: &Record, spec: &ClusterSpec) -> Result<Cluste
     let hosts = server_hosts(record);
     let server = pki::make_server(&ca, name, &hosts)?;
     Ok(ClusterSecrets {
+        trust: Default::default(),
         ca_cert_pem: ca.cert_pem,
         ca_key_pem: ca.key_pem,
         server_cert_pem: server.cert_pem,

@@ -16,6 +16,8 @@ pub fn routes(record: &Record, here: &NodeRecord, listen: Option<IpAddr>) -> Rou
         version: VERSION,
         revision: record.revision,
         clusters: clusters.map(|cluster| route(record, cluster, here, listen)).collect(),
+        trust_serial: 0,
+        signer: None,
     }
 }
 
@@ -57,6 +59,7 @@ fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, listen: Op
         certificate_pem: cluster.secrets.server_cert_pem.clone(),
         key_pem: cluster.secrets.server_key_pem.clone(),
         ca_pem: cluster.secrets.ca_cert_pem.clone(),
+        access: Default::default(),
     }
 }
 

@@ -81,6 +81,7 @@ impl Observer {
             kept,
             troubles: Vec::new(),
             findings: Vec::new(),
+            trust_serial: 0,
         };
         let stays_down = cluster.deleted().is_some() && matches!(report.postgres, PostgresSeen::Down { .. });
         self.unsettled = !stays_down && !is_steady(&report);

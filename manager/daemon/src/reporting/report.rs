@@ -146,6 +146,7 @@ impl Reporter {
             software: software.as_ref().map(|(_, seen)| Arc::clone(seen)),
             backups,
             record_form: pgstead_types::record::FORM,
+            trust: Default::default(),
         };
         let sent = Tick::now();
         let asks = asks_for_lease(&record, &report) && self.leases.is_due(sent, crate::lease::times(&record));

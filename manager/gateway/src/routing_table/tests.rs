@@ -24,8 +24,9 @@ fn routes(revision: u64, epoch: u64, leader: Option<u128>, replicas: &[u128]) ->
         certificate_pem: PEMS.0.clone(),
         key_pem: Secret::new(PEMS.1.clone()),
         ca_pem: PEMS.0.clone(),
+        access: Default::default(),
     };
-    Routes { version: 1, revision, clusters: vec![route] }
+    Routes { version: 1, revision, clusters: vec![route], trust_serial: 0, signer: None }
 }
 
 fn table(routes: &Routes) -> RouteTable {

@@ -44,7 +44,7 @@ async fn routes_that_cannot_be_taken_leave_the_last_ones_in_force() {
     let postgres = Postgres::start(&world.certificates).await;
     world.lead(Some(postgres.endpoint())).await;
     let daemon = world.daemon.as_ref().unwrap();
-    let newer = pgstead_types::routes::Routes { version: 99, revision: 1000, clusters: Vec::new() };
+    let newer = pgstead_types::routes::Routes { version: 99, revision: 1000, ..Default::default() };
     daemon.send(newer);
     eventually("the refusal is said", async || {
         daemon.last_heard()["errors"][0]["why"].as_str().is_some_and(|why| why.contains("upgrade the gateway"))

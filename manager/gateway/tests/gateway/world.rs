@@ -153,8 +153,9 @@ impl World {
             certificate_pem: certificates.certificate_pem.clone(),
             key_pem: Secret::new(certificates.key_pem.clone()),
             ca_pem: certificates.ca_pem.clone(),
+            access: Default::default(),
         };
-        let routes = Routes { version: 1, revision: 0, clusters: vec![route] };
+        let routes = Routes { version: 1, revision: 0, clusters: vec![route], trust_serial: 0, signer: None };
         let daemon = Some(Daemon::listen(&options.routes_socket));
         let gateway = Some(Gateway::start(options.clone()).await.unwrap());
         let mut world = Self { gateway, daemon, certificates, routes, dir, options };

@@ -8,6 +8,8 @@ use super::state::pending_requests::{Deleted, ScheduledSwitchover, TakesPlace};
 use super::state::repository::{RepositoryRecord, Restored};
 use super::state::secrets::ClusterSecrets;
 use super::{Deployment, JoinToken, MemberRecord, NodeRecord, NodeService};
+use crate::access::audit::{AuditChange, Requester, RetryKey};
+use crate::access::tokens::AccessChange;
 use crate::backups::{BackupNote, RestoreEnd};
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, SnapshotId, TokenId};
 use crate::position::{Epoch, Lsn, Position, Timeline};
@@ -15,6 +17,7 @@ use crate::secret::Secret;
 use crate::settings::RestartWhen;
 use crate::spec::ClusterSpec;
 use crate::time::WallTime;
+use crate::trust::change::TrustChange;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,6 +138,28 @@ pub enum Command {
         at: WallTime,
         operation: OperationId,
         failure: Option<String>,
+    },
+    /// Changes the access tokens. This kind and the following ones need the format version [`super::ACCESS`].
+    Access {
+        at: WallTime,
+        change: AccessChange,
+    },
+    /// Adds to the audit.
+    Audit {
+        at: WallTime,
+        change: AuditChange,
+    },
+    /// Changes keys, CAs or certificates.
+    Trust {
+        at: WallTime,
+        change: TrustChange,
+    },
+    /// Another command, with the sender of the request that caused it.
+    Requested {
+        by: Requester,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        retry: Option<RetryKey>,
+        command: Box<Command>,
     },
 }
 

@@ -29,10 +29,13 @@ pub use transitions::operator_requests::ASKED_BY_MAX;
 pub use transitions::passwords::PasswordHeld;
 pub use transitions::soft_delete::{KEEP_DEFAULT, KEEP_MAX};
 
+use crate::access::tokens::Tokens;
 use crate::ids::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, TokenId};
 use crate::secret::Secret;
 use crate::survival::{Place, Survive};
 use crate::time::WallTime;
+use crate::trust::authority::{Authorities, Authority};
+use crate::trust::deployment::DeploymentTrust;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -43,7 +46,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
 /// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = SAFEGUARDS;
+pub const FORM: u32 = ACCESS;
+/// The format version for access tokens, the audit, node keys, rotation of CAs, and rules for clients.
+pub const ACCESS: u32 = 5;
 /// The format version for entries and fields that pgstead 0.2.0 does not know. [`Record::has_safeguards`] finds them in a record.
 pub const SAFEGUARDS: u32 = 4;
 /// The format version for specs that survive the loss of a zone or a region.
@@ -84,6 +89,17 @@ pub struct Record {
     /// Sequence number of the next event; never reused.
     #[serde(default)]
     pub next_event: u64,
+    /// The format version of the newest kind of entry that was applied, from [`ACCESS`] on; 0 before that.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub form: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tokens: Tokens,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub trust: DeploymentTrust,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The identity, certificate authority and fixed settings of the whole installation.
@@ -175,6 +191,16 @@ impl NodeRecord {
 }
 
 impl Record {
+    /// Whether the record has applied an entry of the format version [`ACCESS`]. A node of an older build cannot follow it any more.
+    pub fn knows_access(&self) -> bool {
+        self.form >= ACCESS
+    }
+    /// The CAs that prove the API to its clients. `None` before the deployment is founded.
+    pub fn authorities(&self) -> Option<Authorities<'_>> {
+        let deployment = self.deployment.as_ref()?;
+        let current = Authority { cert_pem: &deployment.ca_cert_pem, key_pem: &deployment.ca_key_pem };
+        Some(Authorities { current, rotation: self.trust.rotation.as_ref() })
+    }
     pub fn place_of(&self, node: NodeId) -> Option<Place> {
         self.nodes.get(&node).map(NodeRecord::place)
     }

@@ -54,6 +54,7 @@ fn world() -> Record {
         owner_password: Secret::default(),
         consumer_password: None,
         roles: Default::default(),
+        trust: Default::default(),
     };
     let new = NewCluster {
         id: APP,

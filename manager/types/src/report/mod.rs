@@ -15,6 +15,7 @@ use crate::settings::{OverridesSeen, SettingsSeen};
 use crate::slots::SlotsSeen;
 use crate::spec::objects::ObjectsSeen;
 use crate::step::Step;
+use crate::trust::seen::TrustSeen;
 use member_trouble::Trouble;
 use serde::{Deserialize, Serialize};
 use software::SoftwareSeen;
@@ -54,6 +55,8 @@ pub struct NodeReport {
     pub record_form: u32,
     #[serde(default, skip_serializing_if = "BackupsSeen::is_empty")]
     pub backups: BackupsSeen,
+    #[serde(default)]
+    pub trust: TrustSeen,
 }
 
 /// One member as its own node sees it.
@@ -122,6 +125,9 @@ pub struct MemberReport {
     /// The numbers of abandoned incarnations whose data is kept on the volume for an operator.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub kept: BTreeSet<u32>,
+    /// The trust serial for which the member's Postgres has loaded its certificates and roots. Older daemons report 0.
+    #[serde(default)]
+    pub trust_serial: u64,
     /// The member's lasting health problems.
     #[serde(default)]
     pub troubles: Vec<Trouble>,

@@ -2,6 +2,7 @@
 
 mod bounds;
 mod choices;
+pub mod clients;
 mod creation;
 mod error;
 mod limits;
@@ -10,6 +11,7 @@ mod names;
 pub mod objects;
 mod owned_settings;
 mod spread;
+pub mod tls;
 
 use crate::backups::{BackupSchedule, DrillSchedule, REPOSITORIES_MAX, RecoveryWindow};
 use crate::position::Bytes;
@@ -24,10 +26,12 @@ use crate::spec_values::size::VolumeSize;
 use crate::spec_values::snapshot_schedule::SnapshotSchedule;
 use crate::spec_values::volume_growth::VolumeGrowth;
 use crate::survival::Survive;
+use clients::ClientRules;
 use objects::{Databases, Roles, check_objects};
 use owned_settings::{FEEDBACK, check_setting};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use tls::TlsSpec;
 
 pub use choices::{Cascade, Durability, OnLeaderCrash};
 pub use error::SpecError;
@@ -37,6 +41,9 @@ pub use names::check_name;
 /// The role that consumers of logical slots log in as. No user can make one of that name: the prefix
 /// `pgstead_` is reserved.
 pub const CONSUMER_ROLE: &str = "pgstead_consumer";
+
+/// The role as which gateways read SCRAM verifiers. It logs in by certificate, to the database `postgres` only.
+pub const GATEWAY_ROLE: &str = "pgstead_gateway";
 
 /// Postgres' default for `max_wal_size`.
 const MAX_WAL_SIZE: Bytes = Bytes(1 << 30);
@@ -155,6 +162,12 @@ pub struct ClusterSpec {
     /// Databases that pgstead creates, with their extensions. Other databases are not touched.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub databases: Databases,
+    /// The names under which clients reach the cluster, besides the names of the hosts.
+    #[serde(default, skip_serializing_if = "TlsSpec::is_default")]
+    pub tls: TlsSpec,
+    /// Which clients are admitted, and how each role logs in.
+    #[serde(default, skip_serializing_if = "ClientRules::is_default")]
+    pub clients: ClientRules,
 }
 
 fn is_not(asked: &bool) -> bool {
@@ -173,6 +186,8 @@ impl ClusterSpec {
         Self {
             name: name.to_string(),
             members: three(),
+            tls: TlsSpec::default(),
+            clients: ClientRules::default(),
             sync_replicas: None,
             durability: Durability::Strict,
             survive: Survive::Host,

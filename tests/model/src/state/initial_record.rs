@@ -60,6 +60,7 @@ pub(super) fn initial_record(bounds: &Bounds) -> Record {
         owner_password: Secret::default(),
         consumer_password: None,
         roles: Default::default(),
+        trust: Default::default(),
     };
     let member = |n: usize| MemberRecord {
         id: member_id(n),

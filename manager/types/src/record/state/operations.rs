@@ -1,5 +1,6 @@
 //! Operations that people can wait for, and events that they can read later.
 
+use crate::access::audit::Requester;
 use crate::ids::{ClusterId, NodeId, OperationId};
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
@@ -50,4 +51,7 @@ pub struct EventRecord {
     pub cluster: Option<ClusterId>,
     #[serde(default)]
     pub node: Option<NodeId>,
+    /// The sender of the request that caused the event. `None` if pgstead acted automatically.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<Requester>,
 }

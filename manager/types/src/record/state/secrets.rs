@@ -1,6 +1,8 @@
 //! A cluster's keys, certificates and passwords.
 
 use crate::secret::Secret;
+use crate::trust::authority::{Authorities, Authority};
+use crate::trust::cluster::ClusterTrust;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +24,16 @@ pub struct ClusterSecrets {
     /// The passwords of other roles, and the password changes that are pending.
     #[serde(default, skip_serializing_if = "RolePasswords::are_none")]
     pub roles: RolePasswords,
+    #[serde(default, skip_serializing_if = "ClusterTrust::is_default")]
+    pub trust: ClusterTrust,
+}
+
+impl ClusterSecrets {
+    /// The CAs that prove the cluster's members and gateways.
+    pub fn authorities(&self) -> Authorities<'_> {
+        let current = Authority { cert_pem: &self.ca_cert_pem, key_pem: &self.ca_key_pem };
+        Authorities { current, rotation: self.trust.rotation.as_ref() }
+    }
 }
 
 /// The recorded passwords of roles other than the owner and `pgstead_consumer`.

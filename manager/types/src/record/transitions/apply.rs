@@ -10,8 +10,8 @@ use crate::record::command::{ClusterChange, Command};
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::Lifecycle;
 use crate::record::{
-    EVENTS_MAX, EventRecord, NodeRecord, NodeService, OPERATIONS_MAX, OperationKind, OperationRecord, OperationState,
-    Record, Standing,
+    ACCESS, EVENTS_MAX, EventRecord, NodeRecord, NodeService, OPERATIONS_MAX, OperationKind, OperationRecord,
+    OperationState, Record, Standing,
 };
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
@@ -136,6 +136,17 @@ impl Record {
                     return Ok(Applied { revision: self.revision });
                 }
             }
+            Command::Access { at, change } => self.change_access(*at, change)?,
+            Command::Audit { at, change } => self.change_audit(*at, change)?,
+            Command::Trust { at, change } => self.change_trust(*at, change)?,
+            Command::Requested { by, retry, command } => {
+                let applied = self.apply_requested(by, retry.as_ref(), command)?;
+                self.form = ACCESS;
+                return Ok(applied);
+            }
+        }
+        if matches!(command, Command::Access { .. } | Command::Audit { .. } | Command::Trust { .. }) {
+            self.form = ACCESS;
         }
         self.revision += 1;
         Ok(Applied { revision: self.revision })
@@ -268,6 +279,6 @@ impl Record {
         }
         let sequence = self.next_event;
         self.next_event += 1;
-        self.events.push_back(EventRecord { sequence, at, kind: kind.to_string(), message, cluster, node });
+        self.events.push_back(EventRecord { sequence, at, kind: kind.to_string(), message, cluster, node, by: None });
     }
 }

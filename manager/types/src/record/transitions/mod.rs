@@ -1,7 +1,9 @@
 //! How each command changes the record. `apply` is the entry point, and the other files each handle one subject.
 
+mod access_tokens;
 pub(super) mod apply;
 mod apply_change;
+mod audit;
 mod backups;
 mod cascade;
 mod create;
@@ -18,5 +20,6 @@ mod setting_overrides;
 mod settings;
 pub(super) mod soft_delete;
 mod sync_set;
+mod trust;
 mod update_spec;
 mod wal_fetch;

@@ -1,0 +1,4 @@
+//! Who may use the admin API, and who did: tokens with their roles, and the audit.
+
+pub mod audit;
+pub mod tokens;

@@ -1,0 +1,50 @@
+//! The certificates of one cluster: who signs them, the rotation of its CA, and the user's own certificate.
+
+use super::authority::Rotation;
+use crate::secret::Secret;
+use crate::time::WallTime;
+use serde::{Deserialize, Serialize};
+
+/// A cluster's way from one shared certificate to certificates that each host signs. Clusters of pgstead 0.2.0 start at `Shared`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TrustStage {
+    /// Members and gateways present one certificate from the record, and members trust the cluster's CA for logins.
+    #[default]
+    Shared,
+    /// Members also trust the node keys, and gateways can read verifiers.
+    BothTrusted,
+    /// Each host signs its own server certificates, and the node keys sign all client certificates.
+    OwnLeaves,
+    /// Members trust only the node keys for logins. The shared certificate is erased.
+    NodeKeys,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ClusterTrust {
+    pub stage: TrustStage,
+    /// The trust serial with which the stage began.
+    pub stage_serial: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<Rotation>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<OwnCertificate>,
+}
+
+impl ClusterTrust {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A certificate that the user supplied. Only gateways present it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OwnCertificate {
+    /// The server's certificate, followed by its intermediates.
+    pub chain_pem: String,
+    pub key_pem: Secret,
+    /// If true, clients that send no server name get this certificate too.
+    pub without_sni: bool,
+    pub not_before: WallTime,
+    pub not_after: WallTime,
+}

@@ -1,0 +1,35 @@
+//! The deployment's trust: the key of each node, and the rotation of the deployment's CA.
+
+use super::authority::Rotation;
+use crate::ids::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct DeploymentTrust {
+    /// Grows with every change of keys, CAs or certificates. Nodes report the serial that they have loaded.
+    pub serial: u64,
+    #[serde(default)]
+    pub node_keys: BTreeMap<NodeId, NodeKey>,
+    /// If true, nodes accept each other by their keys only, and no longer by the deployment's CA.
+    #[serde(default)]
+    pub keys_enforced: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<Rotation>,
+}
+
+/// The public half of a node's key.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NodeKey {
+    /// A self-signed CA certificate of the key. Members have it in their `ssl_ca_file`.
+    pub root_pem: String,
+    /// The trust serial with which the key was recorded.
+    pub serial: u64,
+}
+
+impl DeploymentTrust {
+    /// The roots of all nodes in PEM, in the order of their ids.
+    pub fn node_roots(&self) -> String {
+        self.node_keys.values().map(|key| format!("{}\n", key.root_pem.trim_end())).collect()
+    }
+}
