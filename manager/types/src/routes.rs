@@ -4,8 +4,14 @@ use crate::ids::ClusterId;
 use crate::position::Epoch;
 use crate::secret::Secret;
 use crate::spec::clients::ClientRules;
+use crate::time::WallTime;
 use crate::trust::cluster::{OwnCertificate, TrustStage};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// The most addresses that a gateway lists as distrusting, per cluster. A new one replaces the oldest.
+pub const DISTRUSTING_MAX: usize = 32;
 
 /// The routes of all clusters for one node's gateway.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -76,5 +82,26 @@ pub struct Endpoint {
     pub port: u16,
     /// The address to connect to instead of `host` for a member on the gateway's own node, because a NAT may not route back to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub local_address: Option<std::net::IpAddr>,
+    pub local_address: Option<IpAddr>,
+}
+
+/// The gateway's state of trust. These fields are part of its reply line to the daemon, beside `applied` and `errors`.
+/// A gateway of pgstead 0.2.0 sends none of them, which reads as the default.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GatewayReport {
+    /// The newest format version of the record whose features the gateway has.
+    pub form: u32,
+    /// The trust serial of the newest routes that are in force with all of their certificates and keys.
+    pub trust_serial: u64,
+    /// The clients that refused the gateway's certificate since it started, by cluster.
+    pub distrusting: BTreeMap<ClusterId, Vec<Distrusting>>,
+}
+
+/// An address that ended a TLS handshake with an alert about the gateway's certificate, such as `unknown_ca`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Distrusting {
+    pub address: IpAddr,
+    /// The time of the last such alert.
+    pub last_at: WallTime,
 }
