@@ -20,6 +20,7 @@ mod forms;
 mod forward;
 mod guard;
 pub mod openapi;
+pub mod origin;
 mod page;
 pub mod percent;
 pub mod problem;

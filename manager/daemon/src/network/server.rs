@@ -123,6 +123,8 @@ async fn connection(
     let _permit = if peer.is_none() { permit.ok() } else { None };
     let id = NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed);
     let connection = Arc::new(Connection { id, peer, reports: AtomicBool::new(false), raft: AtomicBool::new(false) });
+    let address = tls.get_ref().0.peer_addr().ok().map(|at| at.ip().to_canonical());
+    let router = router.layer(axum::Extension(pgstead_api::origin::Origin { address, node: peer }));
     let service = TowerToHyperService::new(router.layer(axum::Extension(connection.clone())));
     let mut builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
