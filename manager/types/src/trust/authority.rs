@@ -25,6 +25,18 @@ pub enum RotationPhase {
     Switched,
 }
 
+/// A step from one phase of a rotation to the next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RotationStep {
+    /// The new CA signs from now on.
+    Switch,
+    /// The old CA signs again.
+    Back,
+    /// The old CA leaves the bundles, and its key is deleted.
+    Retire,
+}
+
 /// A CA's certificate and key.
 #[derive(Clone, Copy, Debug)]
 pub struct Authority<'a> {
@@ -40,6 +52,15 @@ pub struct Authorities<'a> {
 }
 
 impl<'a> Authorities<'a> {
+    /// The only CA at rest, and the old CA during a rotation.
+    pub fn oldest(&self) -> Authority<'a> {
+        self.current
+    }
+
+    pub fn rotation(&self) -> Option<&'a Rotation> {
+        self.rotation
+    }
+
     /// The CA that signs server certificates now.
     pub fn signer(&self) -> Authority<'a> {
         match self.rotation {

@@ -1,11 +1,27 @@
 //! The changes of keys, CAs and certificates that the Raft log can hold.
 
-use crate::ids::NodeId;
+use super::authority::RotationStep;
+use super::cluster::OwnCertificate;
+use crate::ids::{ClusterId, NodeId};
+use crate::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "change")]
 pub enum TrustChange {
+    /// Begins a rotation: bundles gain the new CA. `cluster` is `None` for the deployment's CA, here and in `StepCa`.
+    AnnounceCa {
+        cluster: Option<ClusterId>,
+        cert_pem: String,
+        key_pem: Secret,
+        /// The serial of an announcement whose CA this one replaces. `None` if no rotation has begun.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        replaces: Option<u64>,
+    },
+    /// Ends the phase of a rotation that began with `serial`. A step that was checked against another phase is refused.
+    StepCa { cluster: Option<ClusterId>, step: RotationStep, serial: u64 },
+    /// Sets or removes the user's own certificate of a cluster.
+    SetOwnCertificate { cluster: ClusterId, certificate: Option<OwnCertificate> },
     /// Records the key of a node that has none in the record.
     RecordKey { node: NodeId, root_pem: String },
 }

@@ -181,6 +181,7 @@ impl Record {
         std::mem::swap(&mut old.ports.read_only, &mut new.ports.read_only);
         new.spec.snapshots = std::mem::replace(&mut old.spec.snapshots, SnapshotSchedule::Off);
         new.take_passwords_of(&old)?;
+        self.hand_over_trust(&mut old, &mut new);
         new.aside = None;
         old.revision += 1;
         new.revision += 1;

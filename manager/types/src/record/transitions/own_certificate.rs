@@ -1,0 +1,34 @@
+//! Records the certificate that a user supplies for a cluster. The daemon has checked the certificate before.
+
+use crate::ids::ClusterId;
+use crate::record::refusal::not_found;
+use crate::record::{Record, Refusal};
+use crate::time::WallTime;
+use crate::trust::cluster::OwnCertificate;
+
+impl Record {
+    pub(super) fn set_own_certificate(
+        &mut self,
+        at: WallTime,
+        cluster: ClusterId,
+        certificate: Option<&OwnCertificate>,
+    ) -> Result<(), Refusal> {
+        let held = self.clusters.get_mut(&cluster).ok_or_else(|| not_found("cluster", cluster))?;
+        let name = &held.spec.name;
+        let (kind, message) = match certificate {
+            Some(certificate) => {
+                held.check_active()?;
+                held.check_signs_own_leaves("it cannot present another certificate")?;
+                (
+                    "certificate_set",
+                    format!("cluster {name} has a new certificate, valid until {}", certificate.not_after),
+                )
+            }
+            None => ("certificate_removed", format!("the own certificate of cluster {name} was removed")),
+        };
+        held.secrets.trust.certificate = certificate.cloned();
+        held.revision += 1;
+        self.note(at, kind, message, Some(cluster), None);
+        Ok(())
+    }
+}
