@@ -346,6 +346,7 @@ impl ClusterSpec {
         }
         self.repositories.iter().try_for_each(|name| check_name("repository name", name))?;
         check_objects(&self.roles, &self.databases)?;
+        self.clients.check()?;
         if self.slot_wal_budget != WalBudget::Auto && self.setting("max_slot_wal_keep_size").is_some() {
             return Err(SpecError::TwoWalBudgets { budget: self.slot_wal_budget });
         }
