@@ -23,7 +23,9 @@ fn check_name(kind: Kind, name: &str) -> Result<(), String> {
     check_form(kind, name).map_err(|error| error.to_string())?;
     if name.starts_with('/') {
         let kind = kind.as_str();
-        return Err(format!("{kind} {name:?} begins with a slash, which Postgres reads as a pattern; expected a plain name"));
+        return Err(format!(
+            "{kind} {name:?} begins with a slash, which Postgres reads as a pattern; expected a plain name"
+        ));
     }
     if kind == Kind::Role && (name == "postgres" || (name.starts_with("pgstead_") && name != CONSUMER)) {
         return Err(format!("role {name:?} belongs to pgstead, and no rule applies to it; remove it"));
@@ -121,11 +123,15 @@ impl ClientRules {
     pub fn warnings(&self) -> Vec<String> {
         let Some(rules) = &self.allow else { return Vec::new() };
         if rules.is_empty() {
-            return vec!["clients.allow is empty, so no client can connect; remove the key to admit all clients".into()];
+            return vec![
+                "clients.allow is empty, so no client can connect; remove the key to admit all clients".into(),
+            ];
         }
         let empty = rules.iter().enumerate().filter_map(|(index, rule)| {
             let (number, key) = (index + 1, rule.empty_key()?);
-            Some(format!("rule {number} of clients.allow matches no client, because `{key}` is empty; omit the key to match all"))
+            Some(format!(
+                "rule {number} of clients.allow matches no client, because `{key}` is empty; omit the key to match all"
+            ))
         });
         let admits = |rule: &Allow, role: &str| rule.roles.as_ref().is_none_or(|roles| roles.contains(role));
         let unused = self.methods.keys().filter(|role| !rules.iter().any(|rule| admits(rule, role)));

@@ -80,7 +80,9 @@ impl ClientRules {
             return needs_tls();
         }
         let (role, database, address) = (printable(client.role), printable(database), client.address.to_canonical());
-        Verdict::Refused { why: format!("no rule in [clients] admits role {role} to database {database} from {address}") }
+        Verdict::Refused {
+            why: format!("no rule in [clients] admits role {role} to database {database} from {address}"),
+        }
     }
 
     /// Decides about a client that connects to a member's own port. Members accept neither plain text nor users' certificates.

@@ -59,9 +59,11 @@ impl Ldap {
     /// The errors do not repeat the URL, which may contain a password.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.server().is_none() {
-            return Err("url is not valid; expected ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS, without a \
+            return Err(
+                "url is not valid; expected ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS, without a \
                         user or a path"
-                .into());
+                    .into(),
+            );
         }
         if self.dn_parts().is_none() {
             return Err(format!(

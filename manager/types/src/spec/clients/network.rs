@@ -84,7 +84,8 @@ impl FromStr for Network {
         };
         let start = masked(first, prefix);
         if start != first {
-            let why = format!("it has bits after the prefix; write {start}/{prefix} for the range, or {first} for one host");
+            let why =
+                format!("it has bits after the prefix; write {start}/{prefix} for the range, or {first} for one host");
             return Err(bad(why));
         }
         Ok(Self { first, prefix })

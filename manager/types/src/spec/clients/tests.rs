@@ -145,7 +145,8 @@ fn pem_is_read_as_editors_save_it() {
 #[test]
 fn rules_that_admit_no_client_give_warnings() {
     assert!(rules(json!({ "allow": [] })).warnings()[0].contains("no client can connect"));
-    let warnings = rules(json!({ "allow": [{ "roles": ["app"] }, { "roles": [] }], "methods": { "erp": "md5" } })).warnings();
+    let warnings =
+        rules(json!({ "allow": [{ "roles": ["app"] }, { "roles": [] }], "methods": { "erp": "md5" } })).warnings();
     assert!(warnings[0].starts_with("rule 2") && warnings[1].contains("\"erp\""), "{warnings:?}");
     assert!(rules(json!({ "allow": [{}] })).warnings().is_empty());
 }
