@@ -26,6 +26,10 @@ impl Layout {
     pub fn identity(&self) -> PathBuf {
         self.secrets().join("node.json")
     }
+    /// The node's copy of the key list, and its endorsements.
+    pub fn key_list(&self) -> PathBuf {
+        self.secrets().join("keys.json")
+    }
     /// The deployment's initial state. `pgstead init` writes this file, and the daemon's first start moves it into the record.
     pub fn founding(&self) -> PathBuf {
         self.secrets().join("founding.json")

@@ -2,7 +2,8 @@
 
 use super::command;
 use super::config::NodeConfig;
-use crate::pki::Pair;
+use crate::pki::node_key::NodeSigner;
+use crate::pki::{Pair, PkiError};
 use pgstead_api::backend::Peer;
 use pgstead_types::record::{Deployment, NodeRecord, NodeService};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId, Secret, WallTime};
@@ -27,6 +28,10 @@ pub struct NodeIdentity {
 impl NodeIdentity {
     pub fn pair(&self) -> Pair {
         Pair { cert_pem: self.cert_pem.clone(), key_pem: self.key_pem.clone() }
+    }
+
+    pub fn signer(&self) -> Result<NodeSigner, PkiError> {
+        NodeSigner::new(self.node, &self.key_pem)
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod address_check;
 pub mod join_token;
+pub mod key_list;
 pub mod own_address;
 pub mod peers;
 pub mod raft_transport;

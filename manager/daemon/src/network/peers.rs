@@ -3,7 +3,9 @@
 //! This module also remembers two facts that the record may lack: that a peer has declared this node removed, and the new address that a
 //! peer has announced. Recording that address may need the vote of that very peer.
 
+use super::key_list::KeyList;
 use super::round_trips::RoundTrips;
+use crate::pki::validity::SigningClock;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http2::SendRequest;
@@ -81,6 +83,8 @@ struct Moved {
 #[derive(Clone)]
 pub struct Peers {
     tls: Arc<ClientConfig>,
+    keys: KeyList,
+    clock: SigningClock,
     slots: Arc<Mutex<BTreeMap<(NodeId, Lane), Slot>>>,
     moved: Arc<Mutex<BTreeMap<NodeId, Moved>>>,
     /// For each node that did not answer the last Raft message: the error.
@@ -92,14 +96,32 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub fn new(tls: Arc<ClientConfig>) -> Self {
-        let (slots, moved, raft_errors, round_trips) = Default::default();
-        Self { tls, slots, moved, raft_errors, removed: watch::Sender::new(false), round_trips, local: None }
+    pub fn new(tls: Arc<ClientConfig>, keys: KeyList) -> Self {
+        let (clock, slots, moved, raft_errors, round_trips) = Default::default();
+        Self {
+            tls,
+            keys,
+            clock,
+            slots,
+            moved,
+            raft_errors,
+            removed: watch::Sender::new(false),
+            round_trips,
+            local: None,
+        }
     }
 
     /// Makes this node's calls to itself use `listen`. Behind NAT, a host may not be able to reach its own public address.
     pub fn listening_on(self, me: NodeId, listen: Option<IpAddr>) -> Self {
         Self { local: listen.map(|address| (me, address)), ..self }
+    }
+
+    pub fn keys(&self) -> &KeyList {
+        &self.keys
+    }
+
+    pub fn clock(&self) -> &SigningClock {
+        &self.clock
     }
 
     pub fn round_trips(&self) -> &RoundTrips {
@@ -298,8 +320,9 @@ mod tests {
     fn calls_go_to_an_announced_address_until_it_is_recorded() {
         tls::install_provider();
         let ca = pki::make_ca("test").unwrap();
-        let peers =
-            Peers::new(tls::client(&ca.cert_pem, &pki::make_node(&ca, NodeId::from_u128(1), ["a"]).unwrap()).unwrap());
+        let pair = pki::make_node(&ca, NodeId::from_u128(1), ["a"]).unwrap();
+        let keys = KeyList::new(&ca.cert_pem, Default::default()).unwrap();
+        let peers = Peers::new(tls::client(&ca.cert_pem, &pair).unwrap(), keys);
         let at = |host: &str| PeerAddress { node: NodeId::from_u128(2), host: host.into(), port: 7480 };
         peers.note_moved(at("new"), [at("old"), at("new")]);
         assert_eq!(peers.present(&at("old")), at("new"));

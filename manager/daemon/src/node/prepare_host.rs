@@ -4,6 +4,7 @@ use crate::host::config::{NodeConfig, user_named};
 use crate::host::files::{DirectoryLock, Layout};
 use crate::host::identity::NodeIdentity;
 use crate::host::{command, files};
+use crate::network::key_list::KeyList;
 use crate::network::peers::Peers;
 use crate::network::tls;
 use anyhow::{Context, bail};
@@ -61,7 +62,8 @@ impl LocalHost {
     /// Creates the pool of connections to other nodes, which present this node's certificate.
     pub fn peers(&self) -> anyhow::Result<Peers> {
         let tls = tls::client(&self.identity.ca_pem, &self.identity.pair())?;
-        Ok(Peers::new(tls).listening_on(self.identity.node, self.config.local_address()))
+        let keys = KeyList::new(&self.identity.ca_pem, Default::default())?;
+        Ok(Peers::new(tls, keys).listening_on(self.identity.node, self.config.local_address()))
     }
 }
 

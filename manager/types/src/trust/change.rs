@@ -22,6 +22,8 @@ pub enum TrustChange {
     StepCa { cluster: Option<ClusterId>, step: RotationStep, serial: u64 },
     /// Sets or removes the user's own certificate of a cluster.
     SetOwnCertificate { cluster: ClusterId, certificate: Option<OwnCertificate> },
+    /// Changes nothing else than the record's format version. The controller proposes it when every node knows that version.
+    Begin,
     /// Records the key of a node that has none in the record.
     RecordKey { node: NodeId, root_pem: String },
 }

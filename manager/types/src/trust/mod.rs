@@ -5,4 +5,5 @@ pub mod authority;
 pub mod change;
 pub mod cluster;
 pub mod deployment;
+pub mod key_list;
 pub mod seen;

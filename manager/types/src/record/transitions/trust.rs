@@ -19,6 +19,7 @@ impl Record {
             TrustChange::SetOwnCertificate { cluster, certificate } => {
                 self.set_own_certificate(at, *cluster, certificate.as_ref())?;
             }
+            TrustChange::Begin => return Ok(()),
             TrustChange::RecordKey { node, root_pem } => {
                 self.trust.node_keys.insert(*node, NodeKey { root_pem: root_pem.clone(), serial });
                 self.note(at, "node_key_recorded", format!("the key of node {node} was recorded"), None, Some(*node));

@@ -1,47 +1,28 @@
 //! Creates and inspects certificates. The deployment's CA covers connections between nodes and the API. Each cluster has its own CA for
 //! Postgres and its clients.
 
+mod error;
+pub mod node_key;
+mod parts;
+pub mod presented;
+pub mod validity;
+
+pub use error::PkiError;
+pub use parts::Pair;
+pub use presented::node_of;
+
+use parts::{host_name, issuer, named, random_bytes};
 use pgstead_types::{DeploymentId, Epoch, Incarnation, NodeId, Secret};
+use presented::NODE_URI;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType,
+    ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SanType,
 };
-use rustix::rand::{GetRandomFlags, getrandom};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-
-/// The prefix of the URI in a node's certificate. The node's id follows it.
-const NODE_URI: &str = "pgstead:node:";
-
-#[derive(Debug, thiserror::Error)]
-pub enum PkiError {
-    #[error("cannot create a key or certificate")]
-    Make(#[from] rcgen::Error),
-    #[error("the certificate does not belong to a node of this deployment: {0}")]
-    NotANode(String),
-}
-
-/// A certificate and its key, in PEM.
-#[derive(Clone, Debug)]
-pub struct Pair {
-    pub cert_pem: String,
-    pub key_pem: Secret,
-}
-
-fn named(common_name: &str) -> Result<CertificateParams, PkiError> {
-    let mut params = CertificateParams::new(Vec::new())?;
-    let mut name = DistinguishedName::new();
-    name.push(DnType::CommonName, common_name);
-    params.distinguished_name = name;
-    // Certificates practically never expire. A node or member loses its access through the record instead.
-    params.not_before = rcgen::date_time_ymd(2024, 1, 1);
-    params.not_after = rcgen::date_time_ymd(2124, 1, 1);
-    params.use_authority_key_identifier_extension = true;
-    Ok(params)
-}
 
 /// Creates a key and a self-signed CA certificate.
 pub fn make_ca(common_name: &str) -> Result<Pair, PkiError> {
@@ -51,18 +32,6 @@ pub fn make_ca(common_name: &str) -> Result<Pair, PkiError> {
     let key = KeyPair::generate()?;
     let cert = params.self_signed(&key)?;
     Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
-}
-
-fn issuer(ca_cert_pem: &str, ca_key_pem: &Secret) -> Result<Issuer<'static, KeyPair>, PkiError> {
-    let key = KeyPair::from_pem(ca_key_pem.expose())?;
-    Ok(Issuer::from_ca_cert_pem(ca_cert_pem, key)?)
-}
-
-fn host_name(host: &str) -> Result<SanType, PkiError> {
-    Ok(match host.parse::<IpAddr>() {
-        Ok(address) => SanType::IpAddress(address),
-        Err(_) => SanType::DnsName(host.try_into()?),
-    })
 }
 
 fn node_params<'a>(
@@ -142,20 +111,6 @@ pub fn make_replica(ca: &Pair, incarnation: Incarnation, epoch: Epoch) -> Result
     Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
 }
 
-/// The id of the node that a certificate was issued to. The caller must have verified the certificate against the deployment's CA.
-pub fn node_of(cert_der: &[u8]) -> Result<NodeId, PkiError> {
-    use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
-    let bad = |why: &str| PkiError::NotANode(why.to_string());
-    let (_, cert) = X509Certificate::from_der(cert_der).map_err(|error| bad(&error.to_string()))?;
-    let names = cert.subject_alternative_name().map_err(|error| bad(&error.to_string()))?;
-    let names = names.ok_or_else(|| bad("it names no host"))?;
-    let uri = names.value.general_names.iter().find_map(|name| match name {
-        GeneralName::URI(uri) => uri.strip_prefix(NODE_URI),
-        _ => None,
-    });
-    uri.ok_or_else(|| bad("it names no node"))?.parse().map_err(|error| bad(&format!("{error}")))
-}
-
 /// Whether a node's certificate is valid for a host name or address. The operator's commands check that, whereas nodes check each other's
 /// ids.
 pub fn names_host(cert_pem: &str, host: &str) -> Result<bool, PkiError> {
@@ -186,10 +141,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// 256 random bits from the kernel in hexadecimal, for admin tokens, join secrets and passwords.
 pub fn random_secret() -> Secret {
-    let mut bytes = [0u8; 32];
-    let filled = getrandom(&mut bytes[..], GetRandomFlags::empty()).expect("the system's random source answers");
-    assert_eq!(filled, bytes.len(), "requests of up to 256 bytes are filled whole");
-    Secret::new(hex(&bytes))
+    Secret::new(hex(&random_bytes()))
 }
 
 /// The deployment CA's common name.
