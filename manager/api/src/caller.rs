@@ -1,9 +1,13 @@
 //! The sender of a request, as the check of its token found it. The checks of roles and the audit both read it.
 
-use pgstead_types::AccessTokenId;
-use pgstead_types::access::tokens::{Role, Scope};
+use crate::problem::{Code, Problem};
+use axum::extract::FromRequestParts;
+use http::request::Parts;
+use pgstead_types::access::tokens::{AccessToken, Role, Scope};
+use pgstead_types::record::Record;
+use pgstead_types::{AccessTokenId, ClusterId};
 
-/// A request with a valid token has this extension.
+/// A request with a valid token has this extension. A route gets it as an argument.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Caller {
     pub token: AccessTokenId,
@@ -12,7 +16,56 @@ pub struct Caller {
     pub scope: Scope,
 }
 
-/// An answer has this extension if it refuses a known token: the token has expired, its role is too low, or the target is outside its scope.
+impl Caller {
+    pub fn of(token: &AccessToken) -> Self {
+        Self { token: token.id, name: token.name.clone(), role: token.role, scope: token.scope.clone() }
+    }
+
+    /// Whether the cluster is in the token's scope. Lists, operations, events and findings leave out all other clusters.
+    pub fn sees(&self, cluster: ClusterId) -> bool {
+        self.scope.contains(cluster)
+    }
+
+    /// Whether the scope is the deployment. Only such a token sees events and findings that belong to no cluster.
+    pub fn sees_all(&self) -> bool {
+        self.scope == Scope::Deployment
+    }
+
+    /// The caller with the scope that it has in `record`. A fork or a rollback may have extended it since the request began.
+    pub fn at(&self, record: &Record) -> Self {
+        record.tokens.by_id.get(&self.token).map_or_else(|| self.clone(), Self::of)
+    }
+
+    /// Refuses a caller below admin if the request has a `privileged` part, such as `the setting "dynamic_library_path"`.
+    pub fn check_admin_for(&self, privileged: Option<String>) -> Result<(), Problem> {
+        match privileged.filter(|_| self.role < Role::Admin) {
+            None => Ok(()),
+            Some(what) => Err(Problem::new(
+                Code::Forbidden,
+                format!(
+                    "{what} needs the role admin, because it may reach beyond the cluster; token {} has the role {}. \
+                     Nothing was done. Leave it out, or ask an admin to set it",
+                    self.name, self.role
+                ),
+            )),
+        }
+    }
+
+    pub fn refused(&self, why: String) -> RefusedToken {
+        RefusedToken { token: self.token, name: self.name.clone(), why }
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Caller {
+    type Rejection = Problem;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let caller = parts.extensions.get::<Self>().cloned();
+        caller.ok_or_else(|| Problem::new(Code::Internal, "this route was reached without the check of its token"))
+    }
+}
+
+/// An answer has this extension if it refuses a known token: the token has expired or was revoked, its role is too low, or the target is
+/// outside its scope.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RefusedToken {
     pub token: AccessTokenId,

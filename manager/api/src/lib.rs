@@ -23,6 +23,7 @@ pub mod openapi;
 pub mod origin;
 mod page;
 pub mod percent;
+pub mod permissions;
 pub mod problem;
 mod route_table;
 mod router;

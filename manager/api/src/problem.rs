@@ -41,6 +41,8 @@ codes! {
     /// The request's text or parameters cannot be read.
     Malformed = "malformed", BAD_REQUEST, "The request cannot be read";
     Unauthorized = "unauthorized", UNAUTHORIZED, "No valid token";
+    /// The token is valid, but its role or scope does not allow the request.
+    Forbidden = "forbidden", FORBIDDEN, "The token may not do this";
     BadJoinToken = "bad_join_token", FORBIDDEN, "The join token is not valid";
     NotFound = "not_found", NOT_FOUND, "The resource does not exist";
     NoSuchRoute = "no_such_route", NOT_FOUND, "There is no such path";

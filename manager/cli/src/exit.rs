@@ -77,9 +77,12 @@ impl From<ClientError> for Failure {
             ClientError::Lost { .. } | ClientError::BadAnswer { .. } => Exit::Failed,
             ClientError::Problem(problem) => match problem.code {
                 Code::NotFound => Exit::NotFound,
-                Code::Conflict | Code::Exists | Code::RevisionChanged | Code::Unauthorized | Code::BadJoinToken => {
-                    Exit::Refused
-                }
+                Code::Conflict
+                | Code::Exists
+                | Code::RevisionChanged
+                | Code::Unauthorized
+                | Code::Forbidden
+                | Code::BadJoinToken => Exit::Refused,
                 Code::Malformed | Code::Invalid | Code::TooLarge | Code::NotJson => Exit::Usage,
                 Code::NoController | Code::ControllerUnreachable => Exit::Unreachable,
                 Code::NoSuchRoute | Code::MethodNotAllowed | Code::Internal | Code::OutcomeUnknown | Code::Other => {

@@ -110,7 +110,7 @@ pub struct Deployment {
     pub ca_cert_pem: String,
     /// The CA's private key. Every voter holds it, because every voter can admit nodes.
     pub ca_key_pem: Secret,
-    /// SHA-256 of the admin token, hexadecimal.
+    /// SHA-256 of the token `admin`, hexadecimal. The first change of access tokens moves it to [`Record::tokens`], and leaves it empty.
     pub admin_token_sha256: String,
     /// The first port of the range from which clusters get their ports.
     pub port_first: u16,

@@ -141,6 +141,7 @@ impl Record {
             Command::Trust { at, change } => self.change_trust(*at, change)?,
             Command::Requested { by, retry, command } => {
                 let applied = self.apply_requested(by, retry.as_ref(), command)?;
+                self.extend_scope_to_copy(by.token, command);
                 self.form = ACCESS;
                 return Ok(applied);
             }

@@ -80,6 +80,7 @@ impl Record {
         if let Some(made) = self.clusters.get_mut(&new.id) {
             made.takes_place = Some(takes_place.clone());
         }
+        self.extend_scopes(takes_place.of, new.id);
         self.start_operation(at, takes_place.operation, OperationKind::RollBackCluster, takes_place.of, &name);
         let message = format!("cluster {name} goes back to what it was at {when}, as {}", new.spec.name);
         self.note(at, "rollback_requested", message, Some(takes_place.of), None);
@@ -189,6 +190,7 @@ impl Record {
         for held in [old, new] {
             self.clusters.insert(held.id, held);
         }
+        self.extend_scopes(place.of, cluster);
         self.end_operation(at, place.operation, None);
         self.note(at, "place_taken", message, Some(cluster), None);
         Ok(())

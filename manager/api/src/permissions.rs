@@ -1,0 +1,102 @@
+//! The role and the scope that each route needs. A route without a line here is refused for every token, and fails a test.
+
+use pgstead_types::access::tokens::Role::{self, Admin, Operator, Owner, Viewer};
+
+/// How a token's scope applies to a route.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reach {
+    /// The token's scope must be the deployment.
+    Deployment,
+    /// The `{cluster}` in the path must be in the scope.
+    Cluster,
+    /// Like `Cluster`, but the route also finds a cluster that only a repository remembers. That needs an admin.
+    Archive,
+    /// Any scope. The route leaves out everything for which `Caller::sees` is false.
+    Filtered,
+}
+use Reach::{Archive, Cluster, Deployment, Filtered};
+
+/// The method, the path as the API's description has it, the lowest role, and the reach.
+#[rustfmt::skip]
+pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
+    // Tokens.
+    ("POST", "/v1/tokens", Admin, Deployment),
+    // Nodes.
+    ("GET", "/v1/nodes", Viewer, Filtered),
+    ("GET", "/v1/nodes/{node}", Viewer, Filtered),
+    ("DELETE", "/v1/nodes/{node}", Admin, Deployment),
+    ("PUT", "/v1/nodes/{node}/service", Operator, Deployment),
+    ("GET", "/v1/placement", Viewer, Deployment),
+    // Clusters.
+    ("GET", "/v1/clusters", Viewer, Filtered),
+    ("POST", "/v1/clusters", Owner, Deployment),
+    ("GET", "/v1/clusters/{cluster}", Viewer, Cluster),
+    ("PATCH", "/v1/clusters/{cluster}", Owner, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}", Owner, Cluster),
+    ("POST", "/v1/clusters/{cluster}/check-update", Owner, Cluster),
+    ("GET", "/v1/clusters/{cluster}/connection", Owner, Cluster),
+    ("POST", "/v1/clusters/{cluster}/forks", Owner, Cluster),
+    ("POST", "/v1/clusters/{cluster}/rollback", Owner, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/rollback", Owner, Cluster),
+    ("POST", "/v1/clusters/{cluster}/trash", Owner, Cluster),
+    ("POST", "/v1/clusters/{cluster}/undelete", Owner, Cluster),
+    // Members and leaders.
+    ("GET", "/v1/members", Viewer, Filtered),
+    ("GET", "/v1/clusters/{cluster}/members", Viewer, Cluster),
+    ("GET", "/v1/clusters/{cluster}/placement", Viewer, Cluster),
+    ("POST", "/v1/clusters/{cluster}/move", Operator, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/move", Operator, Cluster),
+    ("POST", "/v1/clusters/{cluster}/restart", Operator, Cluster),
+    ("POST", "/v1/clusters/{cluster}/restart/planned", Operator, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/restart/planned", Operator, Cluster),
+    ("POST", "/v1/clusters/{cluster}/switchover", Operator, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/switchover", Operator, Cluster),
+    ("GET", "/v1/clusters/{cluster}/switchover/check", Viewer, Cluster),
+    ("POST", "/v1/clusters/{cluster}/failover", Owner, Cluster),
+    ("GET", "/v1/clusters/{cluster}/failover/check", Viewer, Cluster),
+    // Roles, databases and extensions.
+    ("GET", "/v1/clusters/{cluster}/roles", Viewer, Cluster),
+    ("POST", "/v1/clusters/{cluster}/roles", Owner, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/roles/{role}", Owner, Cluster),
+    ("POST", "/v1/clusters/{cluster}/roles/{role}/password", Owner, Cluster),
+    ("GET", "/v1/clusters/{cluster}/databases", Viewer, Cluster),
+    ("POST", "/v1/clusters/{cluster}/databases", Owner, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/databases/{database}", Owner, Cluster),
+    ("GET", "/v1/clusters/{cluster}/extensions", Viewer, Cluster),
+    ("POST", "/v1/clusters/{cluster}/extensions", Owner, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/extensions/{extension}", Owner, Cluster),
+    ("POST", "/v1/clusters/{cluster}/extensions/{extension}/update", Owner, Cluster),
+    // Volumes and snapshots.
+    ("GET", "/v1/volumes", Viewer, Filtered),
+    ("DELETE", "/v1/volumes/{volume}", Admin, Deployment),
+    ("GET", "/v1/snapshots", Viewer, Filtered),
+    ("DELETE", "/v1/snapshots/{snapshot}", Owner, Filtered),
+    ("POST", "/v1/clusters/{cluster}/snapshots", Operator, Cluster),
+    // Repositories and backups.
+    ("GET", "/v1/repositories", Viewer, Filtered),
+    ("POST", "/v1/repositories", Admin, Deployment),
+    ("GET", "/v1/repositories/{repository}", Viewer, Deployment),
+    ("PATCH", "/v1/repositories/{repository}", Admin, Deployment),
+    ("DELETE", "/v1/repositories/{repository}", Admin, Deployment),
+    ("POST", "/v1/repositories/{repository}/check", Admin, Deployment),
+    ("POST", "/v1/repositories/{repository}/repair", Admin, Deployment),
+    ("POST", "/v1/repository-previews", Admin, Deployment),
+    ("GET", "/v1/clusters/{cluster}/backups", Viewer, Archive),
+    ("POST", "/v1/clusters/{cluster}/backups", Operator, Cluster),
+    ("GET", "/v1/clusters/{cluster}/backups/{backup}", Viewer, Archive),
+    ("POST", "/v1/clusters/{cluster}/backups/verify", Operator, Archive),
+    ("POST", "/v1/clusters/{cluster}/backups/check-removal", Owner, Archive),
+    ("POST", "/v1/clusters/{cluster}/backups/remove", Owner, Archive),
+    ("POST", "/v1/clusters/{cluster}/restore", Owner, Archive),
+    ("POST", "/v1/clusters/{cluster}/restore-points", Operator, Cluster),
+    // Operations and events.
+    ("GET", "/v1/operations", Viewer, Filtered),
+    ("GET", "/v1/operations/{operation}", Viewer, Filtered),
+    ("GET", "/v1/events", Viewer, Filtered),
+];
+
+/// The lowest role and the reach of a route. HEAD counts as GET.
+pub fn of_route(method: &http::Method, path: &str) -> Option<(Role, Reach)> {
+    let method = if method == http::Method::HEAD { "GET" } else { method.as_str() };
+    ROUTES.iter().find(|line| (line.0, line.1) == (method, path)).map(|line| (line.2, line.3))
+}
