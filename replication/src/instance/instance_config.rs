@@ -39,13 +39,27 @@ pub struct InstanceConfig {
     pub guard: GuardLaunch,
 }
 
-/// The member's server certificate with its key, and the CA that the member trusts.
+/// The member's server certificate with its key, and the CAs that the member trusts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerTls {
-    /// The certificate of the cluster's own certificate authority, in PEM format.
+    /// The cluster's CAs in PEM format: one, or two during a rotation. They prove the member's upstream.
     pub ca_pem: String,
     pub cert_pem: String,
     pub key_pem: Secret,
+    /// The roots for client certificates, which go into `ssl_ca_file`. `None` in a cluster that does not trust node keys yet: it uses
+    /// `ca_pem` for them, and gateways cannot log in.
+    pub client_roots_pem: Option<String>,
+}
+
+impl ServerTls {
+    /// Whether gateways may log in to read password verifiers.
+    pub(crate) fn admits_gateways(&self) -> bool {
+        self.client_roots_pem.is_some()
+    }
+    /// The value of `ssl_ca_file`, relative to the run directory.
+    pub(crate) fn client_roots_file(&self) -> &'static str {
+        if self.client_roots_pem.is_some() { "tls/roots.crt" } else { "tls/ca.crt" }
+    }
 }
 
 /// `<run_dir>/.s.PGSQL.<port>.lock` must fit the 107 bytes of a Unix socket's address.

@@ -150,6 +150,7 @@ impl Cluster {
                 ca_pem: self.issuer.pem(),
                 cert_pem: self.server_cert.clone(),
                 key_pem: Secret::new(&self.server_key),
+                client_roots_pem: Some(self.issuer.pem()),
             },
             settings: settings.map(|(name, value)| (name.to_string(), value.to_string())).into(),
             forked: false,

@@ -55,6 +55,7 @@ pub fn instance_config(
             ca_pem: cluster.secrets.ca_cert_pem.clone(),
             cert_pem: cluster.secrets.server_cert_pem.clone(),
             key_pem: cluster.secrets.server_key_pem.clone(),
+            client_roots_pem: None,
         },
         settings: cluster.spec.effective_settings(),
         forked: cluster.has_source(),

@@ -110,7 +110,7 @@ impl SettingsCheck {
 fn throwaway_certificate() -> Result<ServerTls, pki::PkiError> {
     let ca = pki::make_ca("pgstead settings check")?;
     let server = pki::make_server(&ca, "settings-check", &["localhost".to_string()].into())?;
-    Ok(ServerTls { ca_pem: ca.cert_pem, cert_pem: server.cert_pem, key_pem: server.key_pem })
+    Ok(ServerTls { ca_pem: ca.cert_pem, cert_pem: server.cert_pem, key_pem: server.key_pem, client_roots_pem: None })
 }
 
 pub fn memory_of_host() -> Option<Bytes> {

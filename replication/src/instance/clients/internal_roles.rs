@@ -4,6 +4,7 @@
 
 use crate::instance::config::reserved_connections;
 use crate::instance::connection::role_names;
+use crate::instance::connection::session_options::role_settings;
 use crate::instance::{Instance, InstanceError};
 
 impl Instance {
@@ -16,7 +17,7 @@ impl Instance {
         for statement in self.query_briefly(doing, &repair_query).await?.into_iter().flatten() {
             self.query_briefly(doing, &statement).await?;
         }
-        Ok(())
+        self.ensure_gateway_role().await
     }
 }
 
@@ -28,18 +29,9 @@ pub const READS: [&str; 4] = [
     "pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)",
 ];
 
-/// The settings of pgstead's internal roles, each with the first major version that needs it. `session_preload_libraries` is not empty,
-/// because `pg_dumpall` prints an empty list as invalid SQL, which also fails `pg_upgrade`. Every installation has `plpgsql` in `$libdir`.
-const SETTINGS: &[(u16, &str, &str)] = &[
-    (15, "dynamic_library_path", "$libdir"),
-    (15, "session_preload_libraries", "plpgsql"),
-    (17, "event_triggers", "off"),
-];
-
 /// A query that returns the statements that are still needed to repair pgstead's roles.
 fn repair_query(major: u16) -> String {
-    let known = SETTINGS.iter().filter(|(since, ..)| major >= *since);
-    let settings: Vec<String> = known.map(|(_, name, value)| format!("('{name}', '{value}')")).collect();
+    let settings: Vec<String> = role_settings(major).map(|(name, value)| format!("('{name}', '{value}')")).collect();
     let (settings, reads) = (settings.join(", "), READS.map(|function| format!("('{function}')")).join(", "));
     let (replication, rewind, own) = (role_names::REPLICATION_ROLE, role_names::REWIND_ROLE, role_names::OWN_SUPERUSER);
     format!(

@@ -1,6 +1,7 @@
 //! The clients of one Postgres: admitting and disconnecting them, and their roles, passwords, databases and memory limits.
 
 pub mod consumer_role;
+pub mod gateway_role;
 pub mod internal_roles;
 pub mod login_check;
 pub mod objects;
@@ -8,3 +9,4 @@ pub mod open_and_hold;
 pub mod scram_verifiers;
 pub mod session_memory;
 pub mod terminate;
+pub mod untrusted_sessions;

@@ -2,7 +2,7 @@
 
 use crate::instance::InstanceConfig;
 use crate::instance::connection::role_names::{
-    CONSUMER_ROLE, OWN_SUPERUSER, REPLICATION_ROLE, REWIND_ROLE, SUPERUSER, common_name,
+    CONSUMER_ROLE, GATEWAY_ROLE, OWN_SUPERUSER, REPLICATION_ROLE, REWIND_ROLE, SUPERUSER, common_name,
 };
 use crate::instance::handle::applied_config::{Admitted, Applied};
 use pgstead_types::report::ClientAccess;
@@ -14,6 +14,8 @@ pub struct Rules {
     slots_read: bool,
     /// If true, consumers of logical slots may log in.
     consumers: bool,
+    /// If true, gateways may log in to read password verifiers, also while clients are held back.
+    gateways: bool,
 }
 
 impl Rules {
@@ -22,20 +24,27 @@ impl Rules {
             access: applied.wanted.access,
             slots_read: applied.keeps_logical_slots(config.major),
             consumers: applied.logical && config.logical_replication && !applied.consumers_wait,
+            gateways: config.tls.admits_gateways(),
         }
     }
 }
 
 pub fn render_hba(rules: &Rules) -> String {
     let reads = if rules.slots_read { "replication,postgres" } else { "replication" };
+    // Certificates are matched by their whole subject. A gateway can sign any common name, but only below `O=gateway`.
+    let gateways = match rules.gateways {
+        true => format!("hostssl  postgres     {GATEWAY_ROLE}      all  cert map=pgstead_gateways clientname=DN\n"),
+        false => String::new(),
+    };
     let mut text = format!(
         "# Written by pgstead; changes are overwritten.\n\
          # One line per role and way in; the first that fits decides.\n\
          local    all          {SUPERUSER},{OWN_SUPERUSER}  peer map=pgstead_local\n\
-         hostssl  {reads}  {REPLICATION_ROLE}  all  cert map=pgstead_members\n\
-         hostssl  postgres     {REWIND_ROLE}       all  cert map=pgstead_members\n\
+         hostssl  {reads}  {REPLICATION_ROLE}  all  cert map=pgstead_members clientname=DN\n\
+         hostssl  postgres     {REWIND_ROLE}       all  cert map=pgstead_members clientname=DN\n\
+         {gateways}\
          # Nobody is the superuser or one of pgstead's own roles over the network.\n\
-         host     all          {SUPERUSER},{OWN_SUPERUSER},{REPLICATION_ROLE},{REWIND_ROLE}  all  reject\n\
+         host     all          {SUPERUSER},{OWN_SUPERUSER},{REPLICATION_ROLE},{REWIND_ROLE},{GATEWAY_ROLE}  all  reject\n\
          # Users never replicate. Consumers of logical slots connect to a database, which this line does not mean.\n\
          host     replication  all                 all  reject\n"
     );
@@ -57,11 +66,13 @@ pub fn render_ident(local_users: &[String], admitted: Option<&Admitted>) -> Stri
             text.push_str(&format!("pgstead_local \"{user}\" {superuser}\n"));
         }
     }
+    // Postgres writes a subject as in RFC 2253, with its last part first.
+    text.push_str(&format!("pgstead_gateways \"CN={GATEWAY_ROLE},O=gateway\" {GATEWAY_ROLE}\n"));
     if let Some(admitted) = admitted {
         for incarnation in &admitted.incarnations {
             let name = common_name(*incarnation, admitted.epoch);
-            text.push_str(&format!("pgstead_members \"{name}\" {REPLICATION_ROLE}\n"));
-            text.push_str(&format!("pgstead_members \"{name}\" {REWIND_ROLE}\n"));
+            text.push_str(&format!("pgstead_members \"CN={name}\" {REPLICATION_ROLE}\n"));
+            text.push_str(&format!("pgstead_members \"CN={name}\" {REWIND_ROLE}\n"));
         }
     }
     text
@@ -74,7 +85,7 @@ mod tests {
 
     #[test]
     fn holding_lets_no_password_in_and_neither_form_trusts() {
-        let rules = |access| Rules { access, slots_read: false, consumers: true };
+        let rules = |access| Rules { access, slots_read: false, consumers: true, gateways: true };
         assert!(!render_hba(&rules(ClientAccess::Holding)).contains("scram"));
         for access in [ClientAccess::Holding, ClientAccess::Open] {
             let text = render_hba(&rules(access));
@@ -84,7 +95,7 @@ mod tests {
 
     #[test]
     fn without_consumers_none_gets_in_and_standbys_have_no_session() {
-        let rules = Rules { access: ClientAccess::Open, slots_read: false, consumers: false };
+        let rules = Rules { access: ClientAccess::Open, slots_read: false, consumers: false, gateways: false };
         let text = render_hba(&rules);
         let refused = text.find(&format!("host     all          {CONSUMER_ROLE}    all  reject")).unwrap();
         assert!(refused < text.find("scram").unwrap(), "{text}");
@@ -100,7 +111,7 @@ mod tests {
         let one = Incarnation { member: MemberId::from_u128(1), number: 2 };
         let admitted = Admitted { epoch: Epoch(7), incarnations: [one].into() };
         let text = render_ident(&users, Some(&admitted));
-        assert!(text.contains(&format!("\"{one}.e7\" pgstead_replication")), "{text}");
+        assert!(text.contains(&format!("\"CN={one}.e7\" pgstead_replication")), "{text}");
         assert!(common_name(one, Epoch(u64::MAX)).len() <= 63, "the server cuts names at 63 bytes");
     }
 }

@@ -41,7 +41,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     set("ident_file", &config.run_file("pg_ident.conf").to_string_lossy());
 
     set("ssl", "on");
-    set("ssl_ca_file", &config.run_file("tls/ca.crt").to_string_lossy());
+    set("ssl_ca_file", &config.run_file(config.tls.client_roots_file()).to_string_lossy());
     set("ssl_cert_file", &config.run_file("tls/server.crt").to_string_lossy());
     set("ssl_key_file", &config.run_file("tls/server.key").to_string_lossy());
     set("password_encryption", "scram-sha-256");

@@ -33,6 +33,9 @@ impl Instance {
             };
             config.ensure_tls_directory()?;
             write("tls/ca.crt", config.tls.ca_pem.as_bytes())?;
+            if let Some(roots) = &config.tls.client_roots_pem {
+                write(config.tls.client_roots_file(), roots.as_bytes())?;
+            }
             write("tls/server.crt", config.tls.cert_pem.as_bytes())?;
             write("tls/server.key", config.tls.key_pem.expose().as_bytes())?;
             write("pg_hba.conf", pg_hba::render_hba(&pg_hba::Rules::of(&config, &applied)).as_bytes())?;

@@ -18,7 +18,7 @@ const SUPERUSER_CONNECTIONS: u64 = 3;
 const SHARE_DIVISOR: u64 = 5;
 
 /// The first major version with `reserved_connections`.
-const RESERVED_CONNECTIONS_SINCE: u16 = 16;
+pub(crate) const RESERVED_CONNECTIONS_SINCE: u16 = 16;
 
 /// Computes `superuser_reserved_connections` and `reserved_connections` from the spec and the standby minimums in `floors`. If the spec has
 /// a value that is not a number, it is left for Postgres to reject.
@@ -90,10 +90,15 @@ impl Instance {
     /// Counts the client connections of a running Postgres, including logins in progress.
     pub async fn client_connections(&self) -> Result<ClientConnections, InstanceError> {
         let doing = "count the clients";
-        let own =
-            [role_names::SUPERUSER, role_names::OWN_SUPERUSER, role_names::REPLICATION_ROLE, role_names::REWIND_ROLE]
-                .map(|role| format!("'{role}'"))
-                .join(", ");
+        let own = [
+            role_names::SUPERUSER,
+            role_names::OWN_SUPERUSER,
+            role_names::REPLICATION_ROLE,
+            role_names::REWIND_ROLE,
+            role_names::GATEWAY_ROLE,
+        ]
+        .map(|role| format!("'{role}'"))
+        .join(", ");
         // From Postgres 16 on, all sessions count against the clients' connection limit, which `reserved_connections` sets. Postgres 15 has
         // a per-database limit instead, for which the sessions of pgstead's own roles are not counted.
         let counts = if self.config().major >= RESERVED_CONNECTIONS_SINCE {
@@ -136,7 +141,12 @@ pub mod tests {
             listen_host: String::new(),
             port: 0,
             incarnation: Incarnation { member: MemberId::from_u128(1), number: 1 },
-            tls: ServerTls { ca_pem: String::new(), cert_pem: String::new(), key_pem: Secret::new("") },
+            tls: ServerTls {
+                ca_pem: String::new(),
+                cert_pem: String::new(),
+                key_pem: Secret::new(""),
+                client_roots_pem: None,
+            },
             settings: BTreeMap::new(),
             forked: false,
             logical_replication: false,

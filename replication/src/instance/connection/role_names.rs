@@ -1,6 +1,6 @@
 //! The names under which pgstead and the members log in to Postgres: roles, certificates and `application_name`.
 
-pub use pgstead_types::spec::CONSUMER_ROLE;
+pub use pgstead_types::spec::{CONSUMER_ROLE, GATEWAY_ROLE};
 
 /// The role that standbys use for streaming, for base backups and for slot synchronization.
 pub const REPLICATION_ROLE: &str = "pgstead_replication";

@@ -51,6 +51,19 @@ const SUPERUSERS: &[(u16, &str, &str)] = &[
 /// The settings that every session of pgstead passes at login on newer Postgres versions, each with the first major version that has it.
 const NEWER: &[(u16, &str, &str)] = &[(17, "transaction_timeout", "0")];
 
+/// The settings of pgstead's internal roles, each with the first major version that needs it. `session_preload_libraries` is not empty,
+/// because `pg_dumpall` prints an empty list as invalid SQL, which also fails `pg_upgrade`. Every installation has `plpgsql` in `$libdir`.
+const OF_ROLES: &[(u16, &str, &str)] = &[
+    (15, "dynamic_library_path", "$libdir"),
+    (15, "session_preload_libraries", "plpgsql"),
+    (17, "event_triggers", "off"),
+];
+
+/// The settings that only a superuser could pass at login. pgstead's other roles have them as their own settings.
+pub fn role_settings(major: u16) -> impl Iterator<Item = (&'static str, &'static str)> {
+    OF_ROLES.iter().filter(move |(since, ..)| major >= *since).map(|(_, name, value)| (*name, *value))
+}
+
 /// The value of the connection parameter `options` for this major version and role.
 pub fn options(major: u16, who: LoginRole) -> String {
     settings(major, who).map(|(name, value)| option(name, value)).collect::<Vec<_>>().join(" ")

@@ -115,6 +115,8 @@ pub struct Applied {
 pub struct SettingsAndTls {
     ca_pem: String,
     cert_pem: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    client_roots_pem: Option<String>,
     settings: BTreeMap<String, String>,
     #[serde(default)]
     logical_replication: bool,
@@ -125,6 +127,7 @@ impl SettingsAndTls {
         Self {
             ca_pem: config.tls.ca_pem.clone(),
             cert_pem: config.tls.cert_pem.clone(),
+            client_roots_pem: config.tls.client_roots_pem.clone(),
             settings: config.settings.clone(),
             logical_replication: config.logical_replication,
         }

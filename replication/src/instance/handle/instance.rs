@@ -8,7 +8,7 @@ use crate::instance::disk::control_data;
 use crate::instance::{InstanceConfig, InstanceError, RUN_DIR_BYTES_MAX};
 use crate::user::RunAs;
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::broadcast;
 
@@ -29,6 +29,8 @@ pub struct Instance {
     pub(crate) lease: AtomicU64,
     /// The name of the last WAL sender that posed as a member. See [`Instance::take_false_sender`].
     pub(crate) false_sender: Mutex<Option<String>>,
+    /// True if the running Postgres was seen to have the gateways' role. See [`Instance::has_gateway_role`].
+    pub(crate) gateway_role_seen: AtomicBool,
     /// Held while the file that tracks copies of logical slots is changed.
     pub(crate) copies: tokio::sync::Mutex<()>,
     /// The earliest time at which each copied logical slot may be advanced again.
@@ -65,6 +67,7 @@ impl Instance {
             local_users: tokio::sync::OnceCell::new(),
             lease: AtomicU64::new(0),
             false_sender: Mutex::new(None),
+            gateway_role_seen: AtomicBool::new(false),
             copies: tokio::sync::Mutex::new(()),
             paces: Mutex::default(),
         };

@@ -113,7 +113,48 @@ impl Follow {
     }
 }
 
+/// The client certificate and key on disk with which a standby streams.
+#[derive(Clone, Debug)]
+pub struct UpstreamCertificate {
+    pub epoch: Epoch,
+    pub cert_pem: String,
+    pub key_pem: Secret,
+}
+
 impl Instance {
+    /// Reads the certificate for the configured upstream. `None` if the member has no upstream, or a promise has removed the files.
+    pub fn upstream_certificate(&self) -> Result<Option<UpstreamCertificate>, InstanceError> {
+        let Some(epoch) = self.wanted().upstream.map(|follow| follow.of.epoch) else { return Ok(None) };
+        let config = self.config();
+        let [cert, key] = certificate_names(epoch).map(|name| {
+            let path = config.run_file(&name);
+            match atomic_files::read_plain(&path) {
+                Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(InstanceError::file("read", &path)(error)),
+            }
+        });
+        Ok(cert?.zip(key?).map(|(cert_pem, key)| UpstreamCertificate { epoch, cert_pem, key_pem: Secret::new(key) }))
+    }
+
+    /// Replaces the certificate of `held` with another one for the same key, so one atomic write suffices. The running stream continues.
+    /// Returns false and writes nothing if the files have changed since: a certificate that a promise has removed must never return.
+    pub async fn replace_upstream_certificate(
+        &self,
+        held: &UpstreamCertificate,
+        cert_pem: &str,
+    ) -> Result<bool, InstanceError> {
+        let _changing = self.changing.lock().await;
+        if !self.upstream_certificate()?.is_some_and(|now| now.epoch == held.epoch && now.key_pem == held.key_pem) {
+            return Ok(false);
+        }
+        let config = self.config();
+        let [cert, _] = certificate_names(held.epoch).map(|name| config.run_file(&name));
+        atomic_files::replace(&cert, cert_pem.as_bytes(), config.owner(), Survives::Processes)
+            .map_err(InstanceError::file("write", &cert))?;
+        Ok(true)
+    }
+
     /// Checks that the leader accepts this member's login for a base backup or a rewind.
     pub async fn check_admission(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
         connect_to_source(&self.config(), source).await.map(drop)

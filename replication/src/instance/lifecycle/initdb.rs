@@ -2,7 +2,7 @@
 //! no client can connect before they exist.
 
 use crate::atomic_files::{self, Survives};
-use crate::instance::clients::{internal_roles, scram_verifiers};
+use crate::instance::clients::{gateway_role, internal_roles, scram_verifiers};
 use crate::instance::config::postgresql_conf::{self, DEFAULTS_FILE};
 use crate::instance::connection::role_names;
 use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
@@ -106,6 +106,7 @@ fn statements(bootstrap: &Bootstrap, verifier: &str) -> String {
         format!("CREATE DATABASE {database} OWNER {owner}"),
     ];
     lines.extend(internal_roles::READS.map(|function| format!("GRANT EXECUTE ON FUNCTION {function} TO {rewind}")));
+    lines.extend(gateway_role::creation());
     lines.push(String::new());
     lines.join("\n")
 }

@@ -18,6 +18,7 @@ use pgstead_types::record::SyncSet;
 use pgstead_types::report::ClientAccess;
 use pgstead_types::{Tick, Timeline};
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a start waits for Postgres before leaving it to the probe. Long recoveries are normal, while bad settings make the postmaster
@@ -64,6 +65,7 @@ impl Instance {
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;
         forget_promotion(&self.config())?;
+        self.gateway_role_seen.store(false, Ordering::Relaxed);
         remove_upstream_certificates(&self.config(), None)?;
         let settings = config.clone();
         let burned = on_disk("prepare a start in", &config.data_dir, move || {
