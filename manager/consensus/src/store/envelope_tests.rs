@@ -293,6 +293,7 @@ fn kind(command: &Command) -> &'static str {
         Command::Found { .. } => "found",
         Command::UpdateNode { .. } => "update_node",
         Command::AdmitNode { .. } => "admit_node",
+        Command::AdmitNodeWithKey { .. } => "admit_node_with_key",
         Command::RemoveNode { .. } => "remove_node",
         Command::AddJoinToken { .. } => "add_join_token",
         Command::CreateCluster { .. } => "create_cluster",

@@ -42,6 +42,13 @@ pub enum Command {
         token: TokenId,
         node: NodeRecord,
     },
+    /// Adds a node with its key, and uses up its join token. It replaces `AdmitNode` from the format version [`super::ACCESS`] on.
+    AdmitNodeWithKey {
+        at: WallTime,
+        token: TokenId,
+        node: NodeRecord,
+        root_pem: String,
+    },
     /// An operator cordons, drains or reopens a node.
     SetNodeService {
         at: WallTime,

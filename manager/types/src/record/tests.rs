@@ -6,6 +6,7 @@ use crate::position::{Epoch, Lsn, Position, Timeline};
 use crate::secret::Secret;
 use crate::spec::ClusterSpec;
 
+mod node_keys;
 mod recovered;
 mod upstreams;
 

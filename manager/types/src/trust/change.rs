@@ -26,4 +26,8 @@ pub enum TrustChange {
     Begin,
     /// Records the key of a node that has none in the record.
     RecordKey { node: NodeId, root_pem: String },
+    /// From now on, nodes accept each other only by their keys. It is refused while a node has no key.
+    EnforceKeys,
+    /// Records a removal again that a node's key list has, and that a quorum recovery has dropped from the record.
+    RepeatRemoval { node: NodeId },
 }

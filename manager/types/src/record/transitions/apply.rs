@@ -53,19 +53,15 @@ impl Record {
                 self.note(*at, "node_updated", format!("node {} updated", node.name), None, Some(node.id));
             }
             Command::AdmitNode { at, token, node } => {
-                self.check_node_name(node)?;
-                let expired = |end: WallTime| *at >= end;
-                let held = self.join_tokens.get_mut(token).ok_or(Refusal::BadToken { why: "unknown".into() })?;
-                match held.used_by {
-                    // A node that has already joined with this token repeats its request because the answer was lost. Report success again.
-                    Some(by) if by == node.id => return Ok(Applied { revision: self.revision }),
-                    Some(_) => return Err(Refusal::BadToken { why: "used already".into() }),
-                    None if expired(held.expires_at) => return Err(Refusal::BadToken { why: "expired".into() }),
-                    None => held.used_by = Some(node.id),
+                if !self.admit_node(*at, *token, node, None)? {
+                    return Ok(Applied { revision: self.revision });
                 }
-                self.nodes.insert(node.id, node.clone());
-                let message = format!("node {} joined at {}:{}", node.name, node.host, node.port);
-                self.note(*at, "node_joined", message, None, Some(node.id));
+            }
+            Command::AdmitNodeWithKey { at, token, node, root_pem } => {
+                if !self.admit_node(*at, *token, node, Some(root_pem))? {
+                    return Ok(Applied { revision: self.revision });
+                }
+                self.form = ACCESS;
             }
             Command::SetNodeService { at, node, service } => {
                 let held = self.nodes.get_mut(node).ok_or_else(|| not_found("node", node))?;
@@ -94,7 +90,7 @@ impl Record {
                 let message = format!("node {} removed", known.name);
                 self.forget_left_on(*at, *node);
                 self.nodes.remove(node);
-                self.removed_nodes.insert(*node);
+                self.revoke_node(*node);
                 self.note(*at, "node_removed", message, None, Some(*node));
             }
             Command::AddJoinToken { at, token } => {
@@ -130,6 +126,7 @@ impl Record {
                     self.skip_event_numbers();
                 }
                 self.recover_quorum(*at, *recovery, *node, by, lost);
+                self.recover_trust(lost);
             }
             Command::EndOperation { at, operation, failure } => {
                 if !self.end_operation(*at, *operation, failure.clone()) {
@@ -153,7 +150,7 @@ impl Record {
         Ok(Applied { revision: self.revision })
     }
 
-    fn check_node_name(&self, node: &NodeRecord) -> Result<(), Refusal> {
+    pub(super) fn check_node_name(&self, node: &NodeRecord) -> Result<(), Refusal> {
         match self.node_named(&node.name) {
             Some(other) if other.id != node.id => Err(Refusal::Exists { what: "node".into(), name: node.name.clone() }),
             _ => Ok(()),

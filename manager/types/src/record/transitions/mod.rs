@@ -11,6 +11,7 @@ mod create;
 mod epoch;
 pub(super) mod members;
 mod moves;
+mod node_keys;
 pub(super) mod operator_requests;
 mod outcome;
 mod own_certificate;

@@ -3,7 +3,6 @@
 use crate::record::{Record, Refusal};
 use crate::time::WallTime;
 use crate::trust::change::TrustChange;
-use crate::trust::deployment::NodeKey;
 
 impl Record {
     /// Applies the change under the next trust serial. A refusal must leave the record unchanged.
@@ -20,9 +19,12 @@ impl Record {
                 self.set_own_certificate(at, *cluster, certificate.as_ref())?;
             }
             TrustChange::Begin => return Ok(()),
-            TrustChange::RecordKey { node, root_pem } => {
-                self.trust.node_keys.insert(*node, NodeKey { root_pem: root_pem.clone(), serial });
-                self.note(at, "node_key_recorded", format!("the key of node {node} was recorded"), None, Some(*node));
+            // The changes of the key list raise the serial themselves, and only if they change something.
+            TrustChange::RecordKey { node, root_pem } => return self.record_key(at, *node, root_pem),
+            TrustChange::EnforceKeys => return self.enforce_keys(at),
+            TrustChange::RepeatRemoval { node } => {
+                self.repeat_removal(at, *node);
+                return Ok(());
             }
         }
         self.trust.serial = serial;
