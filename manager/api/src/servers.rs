@@ -19,7 +19,7 @@ const SERVERS_MAX: usize = 8;
 pub fn servers_of(record: &Record) -> Vec<String> {
     let mut of_zone = BTreeMap::new();
     let mut nodes: Vec<(usize, &NodeRecord)> = Vec::new();
-    for node in record.nodes.values() {
+    for node in record.trusted_nodes() {
         let before: &mut usize = of_zone.entry((&node.region, &node.zone)).or_default();
         if *before < SERVERS_MAX {
             nodes.push((*before, node));

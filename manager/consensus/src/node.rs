@@ -193,6 +193,10 @@ impl<R: AsyncRuntime> Consensus<R> {
     /// Asks the leader, which must be this node, to record a change. The answer is the record's own, the same on all
     /// nodes, or the reason why there is none within `limit`.
     pub async fn propose(&self, command: Command, limit: Duration) -> Result<Result<Applied, Refusal>, ProposeError> {
+        // The record's own refusal would come too late: by then Raft has sent the entry to every member.
+        if let Err(refusal) = self.record().check_may_propose(&command) {
+            return Ok(Err(refusal));
+        }
         let change = Change::Known(Arc::new(command));
         let attempts = async {
             match self.write(change.clone()).await {

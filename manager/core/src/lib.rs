@@ -25,6 +25,7 @@ pub use placement::{
 pub use plan::Plan;
 pub use quorum::{Missing, electable};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
+pub use situations::lock_out::{Outlook, forecast_lock_out, members_behind_lock_out};
 pub use situations::rollback::{CLIENT_HOLD_MAX, RollbackStep, check_accepts_no_clients, decide_rollback};
 pub use situations::switchover_check::{Overrule, SwitchoverCheck, check_switchover, closest_standby};
 pub use timeouts::Policy;

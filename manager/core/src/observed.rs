@@ -2,8 +2,8 @@
 
 use crate::timeouts::Policy;
 use pgstead_types::lease::LeaseTimes;
-use pgstead_types::record::ClusterRecord;
-use pgstead_types::report::{MemberReport, NodeReport, StandbySeen, Upstream};
+use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::report::{MemberReport, NodeReport, PostgresSeen, StandbySeen, Upstream};
 use pgstead_types::survival::Place;
 use pgstead_types::{MemberId, NodeId, Tick, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +29,8 @@ pub struct Observed {
     pub places: BTreeMap<NodeId, Place>,
     /// The end of the last lease that this controller has granted to each node, including the safety margin.
     pub leases: BTreeMap<NodeId, Tick>,
+    /// The nodes that the record has locked out. They count as gone, whatever they have reported.
+    pub locked_out: BTreeSet<NodeId>,
 }
 
 /// A node's last report and the state of its connection.
@@ -72,6 +74,9 @@ impl Observed {
     /// Stores a report that arrived at `at`, and returns false if a newer one is known.
     /// If the report omits storage or software, the previous values from the same session stay.
     pub fn receive_report(&mut self, mut report: NodeReport, at: Tick) -> bool {
+        if self.locked_out.contains(&report.node) {
+            return false;
+        }
         let Some(seen) = self.nodes.get_mut(&report.node) else {
             let node = report.node;
             let seen = NodeSeen { connection: Connection::Open, reported_at: at, report, ended_sessions: Vec::new() };
@@ -96,6 +101,25 @@ impl Observed {
         seen.reported_at = at;
         seen.report = report;
         true
+    }
+
+    /// Forgets all that locked-out nodes have said. Call it before each decision, with the record that the decision is about.
+    ///
+    /// Their promises then count as never given, and no report of a stopped primary ends a lease early. The leases themselves stay, and
+    /// are waited out. Their standbys' WAL senders are hidden too, so that their acknowledgements confirm no epoch and settle no sync set.
+    pub fn forget_locked_out(&mut self, record: &Record) {
+        self.locked_out.extend(record.trust.lock_outs.all.iter().map(|lock_out| lock_out.node));
+        if self.locked_out.is_empty() {
+            return;
+        }
+        self.nodes.retain(|node, _| !self.locked_out.contains(node));
+        let held = self.locked_out.iter().flat_map(|node| record.held_on(*node));
+        let members: BTreeSet<MemberId> = held.map(|(_, member)| member.id).collect();
+        for report in self.nodes.values_mut().flat_map(|seen| &mut seen.report.members) {
+            if let PostgresSeen::Primary(primary) = &mut report.postgres {
+                primary.senders.retain(|sender| sender.incarnation.is_none_or(|of| !members.contains(&of.member)));
+            }
+        }
     }
 
     /// Notes that a node closed the report connection of `session`. Returns true if that was its current, open connection.
@@ -131,7 +155,7 @@ impl Observed {
 
     pub(crate) fn presence(&self, node: NodeId, policy: &Policy) -> Presence {
         let Some(seen) = self.nodes.get(&node) else {
-            if self.ended.contains(&node) {
+            if self.ended.contains(&node) || self.locked_out.contains(&node) {
                 return Presence::Gone;
             }
             let until = self.since + policy.first_report;
@@ -153,7 +177,7 @@ impl Observed {
     pub(crate) fn may_report_soon(&self, node: NodeId, policy: &Policy) -> bool {
         let silent_since = match self.nodes.get(&node) {
             Some(seen) => (seen.connection == Connection::Open).then_some(seen.reported_at),
-            None => (!self.ended.contains(&node)).then_some(self.elected),
+            None => (!self.ended.contains(&node) && !self.locked_out.contains(&node)).then_some(self.elected),
         };
         silent_since.is_some_and(|since| self.now.since(since) < policy.report_patience.max(policy.suspicion))
     }

@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// Every secret prints as this text.
+pub(crate) const HIDDEN: &str = "<secret>";
+
 /// Text that must not reach logs or errors. It is written in full only where the whole value is stored or sent
 /// on purpose (the record, a file of mode 0600, a mutually authenticated connection).
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -20,6 +23,6 @@ impl Secret {
 }
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("<secret>")
+        f.write_str(HIDDEN)
     }
 }

@@ -84,10 +84,12 @@ impl ConnectionView {
     }
 
     pub fn new(record: &Record, cluster: &ClusterRecord, login: &Login<'_>) -> Self {
-        let host_of = |node| record.nodes.get(node).map(|node| node.host.clone());
+        let host_of = |node: &pgstead_types::NodeId| {
+            record.nodes.get(node).filter(|_| !record.is_locked_out(*node)).map(|at| at.host.clone())
+        };
         let members: Vec<String> = cluster.members.values().filter_map(|member| host_of(&member.node)).collect();
         // List the gateways on the members' nodes first, because the cluster needs those nodes anyway.
-        let others = record.nodes.values().map(|node| node.host.clone()).filter(|host| !members.contains(host));
+        let others = record.trusted_nodes().map(|node| node.host.clone()).filter(|host| !members.contains(host));
         let gateways: Vec<String> = members.iter().cloned().chain(others).collect();
         let end = |hosts: &[String], port, more: &str| {
             // A host that the certificate does not name yet would fail verify-full.

@@ -24,6 +24,9 @@ pub struct NodeView {
     pub joined_at: String,
     #[serde(default)]
     pub service: NodeServiceView,
+    /// The node was removed as compromised. It is listed until its members are replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub locked_out: bool,
     /// Whether this node leads the Raft group, as far as the answering node knows.
     pub controller: bool,
     /// Whether it has a vote in the Raft group. A majority of the voters must answer for anything to be recorded.
@@ -52,7 +55,8 @@ impl From<NodeService> for NodeServiceView {
         match service {
             NodeService::Open => Self::Open,
             NodeService::Cordoned => Self::Cordoned,
-            NodeService::Draining => Self::Draining,
+            // The field `locked_out` tells the two apart. A new value here would break older clients.
+            NodeService::Draining | NodeService::LockedOut => Self::Draining,
         }
     }
 }
@@ -165,6 +169,7 @@ impl NodeView {
             pools: node.pools.clone(),
             joined_at: node.joined_at.to_string(),
             service: node.service.into(),
+            locked_out: node.service == NodeService::LockedOut,
             controller: world.controller == Some(node.id),
             votes: world.raft.voters.contains(&node.id),
             members: members

@@ -85,6 +85,7 @@ fn version(node: &NodeView) -> &str {
 /// Whether the node is reachable, and whether it is cordoned or draining.
 fn state(node: &NodeView) -> String {
     match node.service {
+        _ if node.locked_out => "locked out".to_string(),
         NodeServiceView::Open => reach(node),
         NodeServiceView::Cordoned => format!("{}, cordoned", reach(node)),
         NodeServiceView::Draining => format!("{}, draining", reach(node)),

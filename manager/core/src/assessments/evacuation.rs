@@ -24,6 +24,7 @@ pub enum Evacuation {
 pub fn evacuation_reason(node: &NodeRecord, observed: &Observed, policy: &Policy) -> Option<Evacuation> {
     match node.service {
         NodeService::Draining => Some(Evacuation::Drained),
+        NodeService::LockedOut => Some(Evacuation::Lost { silent: Duration::MAX }),
         // The members of a cordoned node are not replaced when it goes silent: the operator knows about the node and expects it back.
         NodeService::Cordoned => None,
         NodeService::Open => silence(node.id, observed, policy).map(|silent| Evacuation::Lost { silent }),
@@ -42,6 +43,8 @@ pub fn may_leave(
         // A lost leader is replaced by an election instead. A cluster's only member cannot be replaced.
         let silent = standby_silence(cluster, member, observed, policy);
         let replaced = cluster.spec.replace_after.0.zip(silent).is_some_and(|(after, silent)| silent >= after);
+        // A locked-out node never returns, so `replace_after` does not apply to it.
+        let replaced = replaced || (silent.is_some() && observed.locked_out.contains(&member.node));
         if !replaced || cluster.spec.members == 1 {
             return false;
         }
@@ -95,6 +98,9 @@ fn standby_silence(
     policy: &Policy,
 ) -> Option<Duration> {
     let leads = cluster.leadership.leader() == Some(member.id);
+    if observed.locked_out.contains(&member.node) {
+        return (!leads).then_some(Duration::MAX);
+    }
     silence(member.node, observed, policy).filter(|_| !leads && !is_streaming(cluster, member, observed))
 }
 

@@ -38,7 +38,7 @@ pub struct CandidateSeen {
 }
 
 /// The end of a member's WAL according to a report.
-fn wal_end(report: &MemberReport) -> Option<Position> {
+pub(super) fn wal_end(report: &MemberReport) -> Option<Position> {
     let seen = match &report.postgres {
         PostgresSeen::Primary(primary) => Some(Position { timeline: primary.timeline, lsn: primary.flushed }),
         PostgresSeen::Standby(standby) => standby.position,
@@ -133,7 +133,7 @@ fn refusals(
 }
 
 /// Whether the reachable members could elect and confirm a leader without force, at the latest when a lease has expired.
-fn could_serve(
+pub(super) fn could_serve(
     cluster: &ClusterRecord,
     observed: &Observed,
     here: &BTreeSet<Incarnation>,

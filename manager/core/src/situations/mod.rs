@@ -8,6 +8,7 @@ pub mod fetch_wal;
 pub mod forced_failover;
 pub mod hanging_commits;
 pub mod isolated_leader;
+pub mod lock_out;
 pub mod move_member;
 pub mod new_epoch;
 pub mod overridden_settings;

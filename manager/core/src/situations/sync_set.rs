@@ -161,6 +161,8 @@ struct View {
     spared: BTreeSet<Incarnation>,
     /// The standbys that would be lost with the leader's zone or region. They do not join the set, and leave it once enough others stream.
     neighbours: BTreeSet<Incarnation>,
+    /// The standbys on locked-out nodes. They leave the set as soon as enough others stream.
+    locked_out: BTreeSet<Incarnation>,
     /// Some standby is cascaded, so the sync set must keep `k + 1` members.
     has_cascaded_standby: bool,
 }
@@ -187,7 +189,9 @@ impl View {
         let spec = cluster.spec.needed();
         let neighbours = observed.neighbours(cluster, leader);
         let is_neighbour = |member: &MemberRecord| neighbours.contains(&member.id);
+        let is_locked_out = |member: &&MemberRecord| observed.locked_out.contains(&member.node);
         let mut view = Self {
+            locked_out: standbys().filter(is_locked_out).map(MemberRecord::current).collect(),
             neighbours: standbys().filter(|member| is_neighbour(member)).map(MemberRecord::current).collect(),
             wanted: if none_leaves { spec.max(now.needed) } else { spec },
             may_degrade: may_degrade(cluster, observed, leader),
@@ -294,7 +298,8 @@ impl View {
         // A standby leaves the sync set if it needs a rebuild, is to be cascaded or has been disconnected for a long time, provided that
         // `k` others stream. Neither commits nor elections then wait for it.
         let long_away = |incarnation: &Incarnation| {
-            memory.away.get(incarnation).is_some_and(|since| now >= *since + policy.shrink_after)
+            self.locked_out.contains(incarnation)
+                || memory.away.get(incarnation).is_some_and(|since| now >= *since + policy.shrink_after)
         };
         let may_go = |members: &BTreeSet<Incarnation>, incarnation: &Incarnation| {
             let rest: BTreeSet<Incarnation> = members.iter().copied().filter(|other| other != incarnation).collect();

@@ -230,6 +230,7 @@ impl Controller {
         self.observed.wall = WallTime::now();
         let record = self.consensus.record();
         self.observed.revision = record.revision;
+        self.observed.forget_locked_out(&record);
         self.observed.places = record.nodes.iter().map(|(id, node)| (*id, node.place())).collect();
         self.policy = self.configured_policy.at_distance(self.round_trips.longest(now));
         self.policy.lease = crate::lease::times(&record);

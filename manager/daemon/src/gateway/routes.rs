@@ -24,7 +24,7 @@ pub fn routes(record: &Record, here: &NodeRecord, listen: Option<IpAddr>) -> Rou
 fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, listen: Option<IpAddr>) -> ClusterRoute {
     let listen_host = listen.map_or_else(|| here.host.clone(), |address| address.to_string());
     let endpoint = |member: &MemberRecord| {
-        let host = record.nodes.get(&member.node)?.host.clone();
+        let host = record.nodes.get(&member.node).filter(|node| !record.is_locked_out(node.id))?.host.clone();
         let local_address = listen.filter(|_| member.node == here.id).map(dialled_locally);
         Some(Endpoint { member: member.id, host, port: cluster.ports.postgres, local_address })
     };

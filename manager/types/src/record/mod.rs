@@ -4,12 +4,14 @@
 //! the record changes.
 
 mod command;
+mod exposure;
 mod newer_fields;
 mod refusal;
 mod state;
 mod transitions;
 
 pub use command::{ClusterChange, Command, NewCluster};
+pub use exposure::{Exposed, ExposedKind};
 pub use refusal::Refusal;
 pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted, Seed};
 pub use state::leadership::{
@@ -158,6 +160,8 @@ pub enum NodeService {
     Cordoned,
     /// The node gets no new members, and its members are moved to other nodes.
     Draining,
+    /// The node is compromised. No other node talks to it, and it leaves the record when its members are replaced. This is final.
+    LockedOut,
 }
 
 impl NodeService {
@@ -169,6 +173,7 @@ impl NodeService {
             Self::Open => "open",
             Self::Cordoned => "cordoned",
             Self::Draining => "draining",
+            Self::LockedOut => "locked out",
         }
     }
 }

@@ -2,9 +2,12 @@
 
 use super::authority::RotationStep;
 use super::cluster::OwnCertificate;
+use super::lock_out::FollowUp;
 use crate::ids::{ClusterId, NodeId};
 use crate::secret::Secret;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "change")]
@@ -20,6 +23,10 @@ pub enum TrustChange {
     },
     /// Ends the phase of a rotation that began with `serial`. A step that was checked against another phase is refused.
     StepCa { cluster: Option<ClusterId>, step: RotationStep, serial: u64 },
+    /// Locks a compromised node out, and denies the addresses that only its host has.
+    LockOut { node: NodeId, denied: BTreeSet<IpAddr> },
+    /// Records that this work after a lock-out is done.
+    CloseFollowUps { done: BTreeSet<FollowUp> },
     /// Sets or removes the user's own certificate of a cluster.
     SetOwnCertificate { cluster: ClusterId, certificate: Option<OwnCertificate> },
     /// Changes nothing else than the record's format version. The controller proposes it when every node knows that version.

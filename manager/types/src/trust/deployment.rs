@@ -1,6 +1,7 @@
 //! The deployment's trust: the key of each node, and the rotation of the deployment's CA.
 
 use super::authority::Rotation;
+use super::lock_out::LockOuts;
 use crate::ids::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,6 +17,8 @@ pub struct DeploymentTrust {
     pub keys_enforced: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Rotation>,
+    #[serde(default, skip_serializing_if = "LockOuts::is_default")]
+    pub lock_outs: LockOuts,
 }
 
 /// The public half of a node's key.

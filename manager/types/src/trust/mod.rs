@@ -6,4 +6,5 @@ pub mod change;
 pub mod cluster;
 pub mod deployment;
 pub mod key_list;
+pub mod lock_out;
 pub mod seen;

@@ -69,6 +69,8 @@ pub enum EpochReason {
     RecordBehind,
     /// A deleted cluster was undeleted. Its members had been stopped cleanly.
     Undeleted,
+    /// An operator locked the leader's node out as compromised.
+    LockedOut,
 }
 
 impl EpochReason {

@@ -42,6 +42,7 @@ impl Record {
                 );
             }
             Command::UpdateNode { at, node } => {
+                self.check_not_locked_out(node.id)?;
                 let Some(known) = self.nodes.get(&node.id) else { return Err(not_found("node", node.id)) };
                 if *known == (NodeRecord { service: known.service, ..node.clone() }) {
                     return Ok(Applied { revision: self.revision });
@@ -64,16 +65,18 @@ impl Record {
                 self.form = ACCESS;
             }
             Command::SetNodeService { at, node, service } => {
+                self.check_not_locked_out(*node)?;
                 let held = self.nodes.get_mut(node).ok_or_else(|| not_found("node", node))?;
                 if held.service == *service {
                     return Ok(Applied { revision: self.revision });
                 }
-                held.service = *service;
                 let message = match service {
                     NodeService::Open => format!("node {} takes members again", held.name),
                     NodeService::Cordoned => format!("node {} takes no new members", held.name),
                     NodeService::Draining => format!("the members of node {} are to move to others", held.name),
+                    NodeService::LockedOut => return Err(conflict("only a lock-out sets this state of a node")),
                 };
+                held.service = *service;
                 self.note(*at, "node_service_changed", message, None, Some(*node));
             }
             Command::RemoveNode { at, node } => {
@@ -88,6 +91,7 @@ impl Record {
                     )));
                 }
                 let message = format!("node {} removed", known.name);
+                self.remember_name(*node);
                 self.forget_left_on(*at, *node);
                 self.nodes.remove(node);
                 self.revoke_node(*node);

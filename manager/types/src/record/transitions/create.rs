@@ -36,6 +36,7 @@ impl Record {
         if let Some(unknown) = nodes.iter().find(|node| !self.nodes.contains_key(node)) {
             return Err(not_found("node", unknown));
         }
+        nodes.iter().try_for_each(|node| self.check_not_locked_out(*node))?;
         let taken = |port: u16| {
             self.clusters.values().any(|cluster| {
                 [cluster.ports.postgres, cluster.ports.read_write, cluster.ports.read_only].contains(&port)
@@ -127,6 +128,9 @@ impl Record {
         };
         self.start_operation(at, new.operation, OperationKind::CreateCluster, new.id, &new.spec.name);
         self.clusters.insert(new.id, record);
+        if let Some(origin) = origin {
+            self.inherit_exposure(new.id, origin);
+        }
         self.note(at, "cluster_created", message, Some(new.id), None);
         Ok(())
     }

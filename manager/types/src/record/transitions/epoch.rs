@@ -202,6 +202,7 @@ fn describe(reason: EpochReason) -> &'static str {
         EpochReason::Restart => "a restart was asked for",
         EpochReason::Forced => "a failover was forced",
         EpochReason::Undeleted => "the cluster was deleted and is given back",
+        EpochReason::LockedOut => "the leader's node was locked out",
         EpochReason::RecordBehind => "the record was recovered and its members may know newer epochs",
     }
 }

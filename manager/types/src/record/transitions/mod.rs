@@ -9,6 +9,7 @@ mod ca_rotation;
 mod cascade;
 mod create;
 mod epoch;
+mod lock_out;
 pub(super) mod members;
 mod moves;
 mod node_keys;

@@ -15,6 +15,8 @@ impl Record {
             TrustChange::StepCa { cluster, step, serial: began } => {
                 self.step_ca(at, serial, *cluster, *step, *began)?
             }
+            TrustChange::LockOut { node, denied } => self.lock_out(at, serial, *node, denied)?,
+            TrustChange::CloseFollowUps { done } => self.close_follow_ups(at, done)?,
             TrustChange::SetOwnCertificate { cluster, certificate } => {
                 self.set_own_certificate(at, *cluster, certificate.as_ref())?;
             }
