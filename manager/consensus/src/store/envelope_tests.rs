@@ -309,6 +309,10 @@ fn kind(command: &Command) -> &'static str {
         Command::NoteBackups { .. } => "note_backups",
         Command::AddRepository { .. } => "add_repository",
         Command::RemoveRepository { .. } => "remove_repository",
+        Command::Access { .. } => "access",
+        Command::Audit { .. } => "audit",
+        Command::Trust { .. } => "trust",
+        Command::Requested { .. } => "requested",
     }
 }
 
