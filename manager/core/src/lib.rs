@@ -24,6 +24,7 @@ pub use placement::{
 };
 pub use plan::Plan;
 pub use quorum::{Missing, electable};
+pub use situations::certificate_stage::{decide_stages, has_stages_left, stage_findings};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
 pub use situations::lock_out::{Outlook, forecast_lock_out, members_behind_lock_out};
 pub use situations::rollback::{CLIENT_HOLD_MAX, RollbackStep, check_accepts_no_clients, decide_rollback};

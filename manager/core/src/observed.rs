@@ -27,6 +27,8 @@ pub struct Observed {
     pub nodes: BTreeMap<NodeId, NodeSeen>,
     /// The recorded region and zone of each node.
     pub places: BTreeMap<NodeId, Place>,
+    /// The trust serial with which each node's key was recorded.
+    pub key_serials: BTreeMap<NodeId, u64>,
     /// The end of the last lease that this controller has granted to each node, including the safety margin.
     pub leases: BTreeMap<NodeId, Tick>,
     /// The nodes that the record has locked out. They count as gone, whatever they have reported.

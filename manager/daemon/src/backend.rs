@@ -92,6 +92,7 @@ impl Backend for NodeBackend {
             observations.findings.extend(finding);
         }
         observations.findings.extend(drains::waiting_members(&record, &view.observed, &self.policy));
+        observations.findings.extend(pgstead_core::stage_findings(&record, &view.observed, &self.policy));
         observations.findings.extend(self.draining.findings(&record));
         observations.findings.extend(self.rollbacks.findings(&record));
         observations.findings.extend(self.drills.findings(&record));

@@ -4,8 +4,8 @@ use crate::ids::ClusterId;
 use crate::position::Epoch;
 use crate::secret::Secret;
 use crate::spec::clients::ClientRules;
-use crate::time::WallTime;
 use crate::trust::cluster::{OwnCertificate, TrustStage};
+pub use crate::trust::seen::Distrusting;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -96,12 +96,4 @@ pub struct GatewayReport {
     pub trust_serial: u64,
     /// The clients that refused the gateway's certificate since it started, by cluster.
     pub distrusting: BTreeMap<ClusterId, Vec<Distrusting>>,
-}
-
-/// An address that ended a TLS handshake with an alert about the gateway's certificate, such as `unknown_ca`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Distrusting {
-    pub address: IpAddr,
-    /// The time of the last such alert.
-    pub last_at: WallTime,
 }

@@ -92,8 +92,10 @@ impl ConnectionView {
         let others = record.trusted_nodes().map(|node| node.host.clone()).filter(|host| !members.contains(host));
         let gateways: Vec<String> = members.iter().cloned().chain(others).collect();
         let end = |hosts: &[String], port, more: &str| {
-            // A host that the certificate does not name yet would fail verify-full.
-            let named = |host: &&String| cluster.secrets.server_hosts.contains(*host);
+            // A host that the shared certificate does not name yet would fail verify-full.
+            let named = |host: &&String| {
+                cluster.secrets.trust.stage.has_own_leaves() || cluster.secrets.server_hosts.contains(*host)
+            };
             let hosts: Vec<String> = hosts.iter().filter(named).take(HOSTS_MAX).cloned().collect();
             Endpoints { url: url(login, &hosts, port, more), hosts, port }
         };

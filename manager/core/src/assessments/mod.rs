@@ -9,6 +9,7 @@ pub mod leader_isolation;
 pub mod leader_lost;
 pub mod lease;
 pub mod missing_software;
+pub mod node_roots;
 pub mod promises;
 pub mod rebuild;
 pub mod recovered_record;

@@ -1,6 +1,7 @@
 //! One file for each situation that a cluster can be in. Each turns the record and the nodes' reports into a plan.
 
 pub mod cascade;
+pub mod certificate_stage;
 pub mod change_leader;
 pub mod deletion;
 pub mod election;

@@ -7,7 +7,7 @@
 use super::isolated_leader;
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{caught_up, flushed_past};
-use crate::assessments::{health, healthy_since, lease};
+use crate::assessments::{health, healthy_since, lease, node_roots};
 use crate::memory::{Memory, SetMemory};
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -206,6 +206,8 @@ impl View {
             has_cascaded_standby: !cluster.upstreams.is_empty(),
             now,
         };
+        // A standby that the next leader might refuse joins the set only if the set has too few standbys without it.
+        let is_short = view.count_streaming(&view.now.members) < usize::from(view.wanted);
         for member in standbys() {
             let incarnation = member.current();
             let broken = why_rebuild(cluster, observed, policy, member).is_some();
@@ -217,6 +219,8 @@ impl View {
             match (view.now.members.contains(&incarnation), broken) {
                 (true, true) if can_be_rebuilt() => _ = view.leaving.insert(incarnation),
                 (false, _) if is_neighbour(member) => {}
+                (false, _)
+                    if !is_short && !node_roots::is_trusted_by_set(cluster, observed, policy, &view.now, member) => {}
                 (false, false) if (!departs || leaving_may_join) && caught_up(primary, incarnation) => {
                     _ = view.joining.insert(incarnation)
                 }

@@ -6,6 +6,7 @@ use pgstead_api::backend::Rejected;
 use pgstead_types::Secret;
 use pgstead_types::record::{ClusterPorts, ClusterSecrets, Record, RolePasswords};
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::trust::cluster::{ClusterTrust, TrustStage};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Finds three consecutive ports that no cluster uses.
@@ -28,14 +29,19 @@ pub(crate) fn free_ports(record: &Record) -> Result<ClusterPorts, Rejected> {
         })
 }
 
-/// A new cluster's CA, its server certificate for every node, and its passwords.
+/// A new cluster's CA and passwords. It gets a shared server certificate only while some node or gateway may need one.
 pub(crate) fn make_secrets(record: &Record, spec: &ClusterSpec) -> Result<ClusterSecrets, pki::PkiError> {
     let name = &spec.name;
-    let ca = pki::make_ca(&format!("pgstead cluster {name}"))?;
-    let hosts = server_hosts(record);
-    let server = pki::make_server(&ca, name, &hosts)?;
+    let ca = pki::make_ca(&format!("{}{name}", pki::cluster::CA_NAME))?;
+    let (stage, hosts, server) = if record.trust.allows_own_leaves() {
+        (TrustStage::NodeKeys, BTreeSet::new(), pki::Pair { cert_pem: String::new(), key_pem: Secret::default() })
+    } else {
+        let hosts = server_hosts(record);
+        let server = pki::make_server(&ca, name, &hosts)?;
+        (TrustStage::Shared, hosts, server)
+    };
     Ok(ClusterSecrets {
-        trust: Default::default(),
+        trust: ClusterTrust { stage, ..ClusterTrust::default() },
         ca_cert_pem: ca.cert_pem,
         ca_key_pem: ca.key_pem,
         server_cert_pem: server.cert_pem,

@@ -1,32 +1,64 @@
-//! Renews each cluster's server certificate when a node joins or changes its address. Every node has a gateway, so the certificate must
-//! name every node. Runs on the controller.
+//! The controller's task for clusters that still have a shared certificate. It raises their stages until each host signs its own. Until
+//! then it renews the shared certificate when a node joins or changes its address, because that certificate must name every node.
 
+use super::handle::ControllerHandle;
 use crate::pki;
 use crate::pki::Pair;
 use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_core::{decide_stages, has_stages_left};
 use pgstead_types::WallTime;
 use pgstead_types::record::{ClusterChange, ClusterRecord, ClusterSecrets, Command, Record};
+use pgstead_types::trust::change::TrustChange;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// The shorter interval while stages are left. Each stage waits for reports, which cause no change of the record.
+const STAGES_EVERY: Duration = Duration::from_secs(1);
 
-pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<bool>) {
+pub async fn run(consensus: Consensus<TokioRuntime>, controller: ControllerHandle, mut stop: watch::Receiver<bool>) {
     let mut changes = consensus.watch_record();
     loop {
         let record = changes.get();
         if consensus.leadership().am_leader {
-            for cluster in record.clusters.values() {
+            for cluster in record.clusters.values().filter(|cluster| !cluster.secrets.trust.stage.has_own_leaves()) {
                 renew(&consensus, &record, cluster).await;
             }
+            raise_stages(&consensus, &controller).await;
         }
+        let wait = if has_stages_left(&record) { STAGES_EVERY } else { CHECK_EVERY };
         tokio::select! {
             () = crate::stop_signal::stopped(&mut stop) => return,
             // Renew at once when a node's address changes: other members cannot connect to it until the certificate has the new name.
             changed = changes.wait_until(|next| server_hosts(next) != server_hosts(&record)) => if changed.is_err() { return },
-            () = tokio::time::sleep(CHECK_EVERY) => {}
+            () = tokio::time::sleep(wait) => {}
+        }
+    }
+}
+
+/// Records that a new deployment has no older gateway, so that its first cluster does not depend on the gateway's first reply.
+/// If this fails, [`run`] records the same after that reply.
+pub async fn note_founded(consensus: &Consensus<TokioRuntime>) {
+    let command = Command::Trust { at: WallTime::now(), change: TrustChange::NoteGatewaysRebind };
+    if let Err(error) = consensus.propose(command, PROPOSE_TIMEOUT).await {
+        tracing::warn!(%error, "cannot record yet that the deployment has no older gateway");
+    }
+}
+
+async fn raise_stages(consensus: &Consensus<TokioRuntime>, controller: &ControllerHandle) {
+    let record = consensus.record();
+    let Some(view) = has_stages_left(&record).then(|| controller.view()).flatten() else { return };
+    for change in decide_stages(&record, &view.observed) {
+        match consensus.propose(Command::Trust { at: WallTime::now(), change }, PROPOSE_TIMEOUT).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(refusal)) => tracing::info!(%refusal, "a stage of certificates was refused; deciding again"),
+            // The other changes would fail too. `network::reachability` logs a lost quorum.
+            Err(error) => {
+                tracing::debug!(%error, "a stage of certificates is not recorded yet");
+                return;
+            }
         }
     }
 }
@@ -43,7 +75,8 @@ async fn renew(consensus: &Consensus<TokioRuntime>, record: &Record, cluster: &C
         return;
     }
     let held = &cluster.secrets;
-    let ca = Pair { cert_pem: held.ca_cert_pem.clone(), key_pem: held.ca_key_pem.clone() };
+    let signer = held.authorities().signer();
+    let ca = Pair { cert_pem: signer.cert_pem.to_string(), key_pem: signer.key_pem.clone() };
     let hosts: BTreeSet<String> = held.server_hosts.union(&missing).cloned().collect();
     let server = match pki::make_server(&ca, &cluster.spec.name, &hosts) {
         Ok(server) => server,

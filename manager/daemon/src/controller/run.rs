@@ -232,6 +232,7 @@ impl Controller {
         self.observed.revision = record.revision;
         self.observed.forget_locked_out(&record);
         self.observed.places = record.nodes.iter().map(|(id, node)| (*id, node.place())).collect();
+        self.observed.key_serials = record.trust.node_keys.iter().map(|(id, key)| (*id, key.serial)).collect();
         self.policy = self.configured_policy.at_distance(self.round_trips.longest(now));
         self.policy.lease = crate::lease::times(&record);
         for cluster in record.clusters.values() {

@@ -1,27 +1,41 @@
 //! Derives the gateway's routing table from the record: each cluster's ports, published leader, readable standbys and certificate.
 
+use super::leaves::Leaves;
 use crate::host::config::dialled_locally;
 use pgstead_api::servers::authority;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, NodeRecord, Record};
-use pgstead_types::routes::{ClusterRoute, Endpoint, Routes};
+use pgstead_types::routes::{ClusterRoute, Endpoint, GatewaySigner, RouteAccess, Routes};
 use std::net::IpAddr;
 
 /// The version of the routing table's format; see `Routes`.
 const VERSION: u32 = 1;
 
 /// The routes for the gateway on the node `here`. `listen` is that node's setting from `node.toml`.
-pub fn routes(record: &Record, here: &NodeRecord, listen: Option<IpAddr>) -> Routes {
+pub(super) fn routes(
+    record: &Record,
+    here: &NodeRecord,
+    listen: Option<IpAddr>,
+    leaves: &Leaves,
+    signer: &GatewaySigner,
+) -> Routes {
     let clusters = record.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
     Routes {
         version: VERSION,
         revision: record.revision,
-        clusters: clusters.map(|cluster| route(record, cluster, here, listen)).collect(),
-        trust_serial: 0,
-        signer: None,
+        clusters: clusters.map(|cluster| route(record, cluster, here, listen, leaves)).collect(),
+        // The gateway repeats the serial as proof that it has loaded the record's certificates.
+        trust_serial: if leaves.are_current() { record.trust.serial } else { 0 },
+        signer: record.trust.node_keys.contains_key(&here.id).then(|| signer.clone()),
     }
 }
 
-fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, listen: Option<IpAddr>) -> ClusterRoute {
+fn route(
+    record: &Record,
+    cluster: &ClusterRecord,
+    here: &NodeRecord,
+    listen: Option<IpAddr>,
+    leaves: &Leaves,
+) -> ClusterRoute {
     let listen_host = listen.map_or_else(|| here.host.clone(), |address| address.to_string());
     let endpoint = |member: &MemberRecord| {
         let host = record.nodes.get(&member.node).filter(|node| !record.is_locked_out(node.id))?.host.clone();
@@ -44,6 +58,9 @@ fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, listen: Op
         })
         .filter_map(endpoint)
         .collect();
+    let secrets = &cluster.secrets;
+    let shared = (&secrets.server_cert_pem, &secrets.server_key_pem);
+    let (certificate_pem, key_pem) = leaves.of(cluster.id).map_or(shared, |leaf| (&leaf.cert_pem, &leaf.key_pem));
     ClusterRoute {
         cluster: cluster.id,
         name: cluster.spec.name.clone(),
@@ -56,10 +73,15 @@ fn route(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, listen: Op
             let (until, name) = (deleted.until, &cluster.spec.name);
             format!("is deleted, and kept until {until}; `pgstead cluster undelete {name}` brings it back")
         }),
-        certificate_pem: cluster.secrets.server_cert_pem.clone(),
-        key_pem: cluster.secrets.server_key_pem.clone(),
-        ca_pem: cluster.secrets.ca_cert_pem.clone(),
-        access: Default::default(),
+        certificate_pem: certificate_pem.clone(),
+        key_pem: key_pem.clone(),
+        ca_pem: secrets.authorities().bundle(),
+        access: RouteAccess {
+            stage: secrets.trust.stage,
+            clients: cluster.spec.clients.clone(),
+            names: cluster.spec.tls.names.clone(),
+            own_certificate: secrets.trust.certificate.clone(),
+        },
     }
 }
 

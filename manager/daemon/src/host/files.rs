@@ -1,6 +1,7 @@
 //! The paths in a node's data directory, and crash-safe writes to them. A file is written whole, synced, and then renamed into place. Only
 //! the owner can read it.
 
+use pgstead_types::MemberId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -37,6 +38,10 @@ impl Layout {
     /// The addresses and credentials with which the operator's commands reach the deployment.
     pub fn admin_profile(&self) -> PathBuf {
         self.secrets().join("admin.json")
+    }
+    /// A member's server certificate and its key. Postgres reads a copy in the member's run directory.
+    pub fn member_leaf(&self, member: MemberId) -> PathBuf {
+        self.secrets().join(format!("member-{member}.json"))
     }
     /// The directory of Raft's store, which holds the Raft log and the record.
     pub fn record(&self) -> PathBuf {

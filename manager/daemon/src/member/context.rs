@@ -7,6 +7,7 @@ use crate::io_limits::Groups;
 use crate::lease::{Leases, RefusalQueues};
 use crate::member_state::instances::Instances;
 use crate::network::peers::Peers;
+use crate::pki::node_key::NodeSigner;
 use crate::storage::Pools;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::RunAs;
@@ -37,6 +38,8 @@ pub struct NodeContext {
     /// A random number that identifies this run of the daemon.
     pub session: u64,
     pub peers: Peers,
+    /// Signs the members' replication certificates.
+    pub signer: NodeSigner,
     pub leases: Leases,
     pub refusal_requests: RefusalQueues,
     pub backups: Backups,

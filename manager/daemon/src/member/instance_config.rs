@@ -4,10 +4,10 @@ use super::context::NodeContext;
 use super::killpoint::{self, When};
 use crate::io_limits::Group;
 use crate::pki;
-use crate::pki::Pair;
+use crate::pki::cluster::ReplicaSigner;
 use pgstead_replication::instance::{ServerTls, UpstreamSource};
 use pgstead_replication::{GuardLaunch, Instance, InstanceConfig, InstanceError};
-use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
+use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::Upstream;
 use pgstead_types::timing::TimingConfig;
 use pgstead_types::{MemberId, Step};
@@ -33,6 +33,7 @@ pub fn instance_config(
     cluster: &ClusterRecord,
     member: &MemberRecord,
     volume: Option<&Volume>,
+    tls: ServerTls,
 ) -> Result<InstanceConfig, SetupError> {
     let major = cluster.postgres_major;
     let bin_dir = context.postgres.get(&major).cloned().ok_or(SetupError::NoPostgres { major })?;
@@ -51,12 +52,7 @@ pub fn instance_config(
         listen_host: context.config.listen_host(),
         port: cluster.ports.postgres,
         incarnation: member.current(),
-        tls: ServerTls {
-            ca_pem: cluster.secrets.ca_cert_pem.clone(),
-            cert_pem: cluster.secrets.server_cert_pem.clone(),
-            key_pem: cluster.secrets.server_key_pem.clone(),
-            client_roots_pem: None,
-        },
+        tls,
         settings: cluster.spec.effective_settings(),
         forked: cluster.has_source(),
         logical_replication: cluster.spec.logical_replication,
@@ -68,7 +64,7 @@ pub fn instance_config(
     })
 }
 
-/// Updates the instance's configuration if the record, the volume or `settings` have changed.
+/// Updates the instance's configuration if the record, the volume, `settings` or `tls` have changed.
 pub fn refresh(
     context: &NodeContext,
     instance: &Instance,
@@ -76,9 +72,10 @@ pub fn refresh(
     member: MemberId,
     volume: Option<&Volume>,
     settings: BTreeMap<String, String>,
+    tls: ServerTls,
 ) -> Result<(), SetupError> {
     let member = cluster.held(member).ok_or_else(|| SetupError::Unknown(format!("member {member}")))?;
-    let wanted = InstanceConfig { settings, ..instance_config(context, cluster, member, volume)? };
+    let wanted = InstanceConfig { settings, ..instance_config(context, cluster, member, volume, tls)? };
     let held = instance.config();
     let same_place = held.data_dir == wanted.data_dir && held.wal_dir == wanted.wal_dir;
     let same = held.incarnation == wanted.incarnation && same_place;
@@ -103,17 +100,16 @@ pub async fn ensure_loaded(context: &NodeContext, instance: &Instance) -> Result
 
 /// The address of an upstream, with a replication certificate that is valid only for this incarnation and the upstream's epoch.
 pub fn upstream(
-    record: &Record,
+    context: &NodeContext,
     cluster: &ClusterRecord,
     member: &MemberRecord,
     of: Upstream,
 ) -> Result<UpstreamSource, SetupError> {
-    let source = of.source();
+    let (record, source) = (context.consensus.record(), of.source());
     let unknown = |what: &str| SetupError::Unknown(format!("{what} {source}"));
     let sends = cluster.members.get(&source).ok_or_else(|| unknown("member"))?;
     let node = record.nodes.get(&sends.node).ok_or_else(|| unknown("node of member"))?;
-    let ca = Pair { cert_pem: cluster.secrets.ca_cert_pem.clone(), key_pem: cluster.secrets.ca_key_pem.clone() };
-    let pair = pki::make_replica(&ca, member.current(), of.epoch)?;
+    let pair = ReplicaSigner::of(&cluster.secrets, &context.signer).make(member.current(), of.epoch)?;
     // Estimate the round trip from the nodes' regions, for callers that have no measurement.
     let is_near = record.nodes.get(&member.node).is_none_or(|here| here.region == node.region);
     let round_trip = if is_near { Default::default() } else { TimingConfig::default().round_trip_max() };

@@ -4,6 +4,7 @@ use super::context::{NodeContext, VOLUME_OPEN_TIMEOUT};
 use super::observe::Observer;
 use super::steps::address_change;
 use super::steps::start_postgres::SettingsWatch;
+use super::upkeep::certificates::Certificates;
 use super::upkeep::replication_slots::SlotWatch;
 use super::upkeep::roles_and_databases::ObjectsWatch;
 use super::upkeep::volume_growth::{Grower, Growth};
@@ -39,7 +40,7 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
             if tasks.contains_key(&member.id) {
                 continue;
             }
-            match task(&context, &reports, cluster, member).await {
+            match task(&context, &reports, &now, cluster, member).await {
                 Ok(task) => {
                     let keeper = LeaseKeeper {
                         cluster: cluster.id,
@@ -96,6 +97,7 @@ async fn sweep(groups: &Groups, record: &Record, node: NodeId) {
 async fn task(
     context: &Arc<NodeContext>,
     reports: &Reports,
+    record: &Record,
     cluster: &ClusterRecord,
     member: &MemberRecord,
 ) -> anyhow::Result<MemberTask> {
@@ -105,7 +107,9 @@ async fn task(
     let volume = opened.ok().and_then(Result::ok).flatten();
     let growth = Growth::default();
     growth.opened(volume.as_ref(), context.storage.limits_size(member.volume));
-    let config = instance_config::instance_config(context, cluster, member, volume.as_ref())?;
+    let mut certificates = Certificates::found(context, member.id);
+    let tls = certificates.calc_wanted(context, record, cluster)?;
+    let config = instance_config::instance_config(context, cluster, member, volume.as_ref(), tls)?;
     let instance = Arc::new(Instance::open(config).await.context("cannot open its Postgres")?);
     address_change::end_at_old_address(&instance, &context.config.listen_host())
         .await
@@ -130,6 +134,7 @@ async fn task(
         reload_after: None,
         watch: Default::default(),
         slots,
+        certificates,
         settings: SettingsWatch::default(),
         objects: ObjectsWatch::default(),
         collations: Default::default(),

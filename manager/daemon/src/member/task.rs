@@ -7,7 +7,7 @@ use super::observe::Observer;
 use super::steps::execute::Executor;
 use super::steps::retry_backoff::{RETRY_LONGEST, RetryBackoff};
 use super::steps::{address_change, execute, keep_abandoned_data, start_postgres};
-use super::upkeep::{replication_slots, roles_and_databases, volume_growth};
+use super::upkeep::{certificates, replication_slots, roles_and_databases, volume_growth};
 use super::{context, instance_config};
 use crate::error_chain::chain;
 use crate::io_limits::{Limiter, MemoryStatus, Wanted};
@@ -18,7 +18,7 @@ use crate::member_state::latest_reports::Reports;
 use pgstead_agent::{Action, Next, decide};
 use pgstead_replication::{GuardEvent, Instance};
 use pgstead_types::lease::RefusalAnswer;
-use pgstead_types::record::ClusterRecord;
+use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen, RefusalSeen, Working};
 use pgstead_types::{ClusterId, MemberId, Step, Tick};
 use pgstead_volumes::{Left, Part, Volume, VolumeError};
@@ -51,6 +51,7 @@ pub struct MemberTask {
     pub(super) reload_after: Option<Tick>,
     pub(super) watch: health_watch::HealthWatch,
     pub(super) slots: replication_slots::SlotWatch,
+    pub(super) certificates: certificates::Certificates,
     pub(super) settings: start_postgres::SettingsWatch,
     pub(super) objects: roles_and_databases::ObjectsWatch,
     pub(super) collations: collations::CollationWatch,
@@ -78,7 +79,7 @@ impl MemberTask {
                 self.context.instances.remove(self.member);
                 return;
             };
-            if let Err(error) = self.refresh(cluster).await {
+            if let Err(error) = self.refresh(&now, cluster).await {
                 tracing::warn!(cluster = %cluster.spec.name, %error, "cannot bring the configuration up to date");
             }
             self.ensure_loaded(cluster).await;
@@ -93,11 +94,13 @@ impl MemberTask {
             }
             let refusing = self.refusing.map_or(Duration::MAX, |refusing| refusing.left(Tick::now()));
             let wait = self.wait_time(cluster).min(refusing);
-            let revision = cluster.revision;
+            let (revision, serial) = (cluster.revision, now.trust.serial);
             let (id, receiver) = (self.cluster, self.observer.receiver_pid());
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
-                changed = record.wait_until(|next| next.clusters.get(&id).is_none_or(|c| c.revision != revision)) => {
+                changed = record.wait_until(|next| {
+                    next.trust.serial != serial || next.clusters.get(&id).is_none_or(|c| c.revision != revision)
+                }) => {
                     if changed.is_err() {
                         return;
                     }
@@ -155,7 +158,7 @@ impl MemberTask {
     }
 
     /// Opens the member's volume if necessary, and updates the instance's configuration from the record.
-    async fn refresh(&mut self, cluster: &ClusterRecord) -> Result<(), instance_config::SetupError> {
+    async fn refresh(&mut self, record: &Record, cluster: &ClusterRecord) -> Result<(), instance_config::SetupError> {
         let is_there =
             |volume: &Volume| volume.path.is_dir() && volume.wal.as_ref().is_none_or(|wal| wal.path.is_dir());
         if !self.volume.as_ref().is_some_and(is_there)
@@ -191,7 +194,16 @@ impl MemberTask {
             self.volume_error = None;
         }
         let settings = self.slots.settings(cluster);
-        instance_config::refresh(&self.context, &self.instance, cluster, self.member, self.volume.as_ref(), settings)
+        let tls = self.certificates.calc_wanted(&self.context, record, cluster)?;
+        instance_config::refresh(
+            &self.context,
+            &self.instance,
+            cluster,
+            self.member,
+            self.volume.as_ref(),
+            settings,
+            tls,
+        )
     }
 
     fn note_event(&mut self, cluster: &str, event: Result<GuardEvent, broadcast::error::RecvError>) {
@@ -237,10 +249,8 @@ impl MemberTask {
         }
         self.growth.note_copying(seen.data == DataSeen::Partial);
         seen.working = self.backoff.working();
-        let source = |of| {
-            let record = self.context.consensus.record();
-            instance_config::upstream(&record, cluster, cluster.members.get(&self.member)?, of).ok()
-        };
+        let source =
+            |of| instance_config::upstream(&self.context, cluster, cluster.members.get(&self.member)?, of).ok();
         seen.troubles = self.watch.look(&self.instance, &seen, &mut self.notes, source).await;
         let volume = cluster.held(self.member).map(|member| member.volume);
         seen.troubles.extend(volume.and_then(|volume| self.context.storage.trouble(volume, &seen.postgres)));
@@ -253,6 +263,7 @@ impl MemberTask {
         seen.objects = self.objects.look(&self.instance, cluster, &seen, &done).await;
         self.collations.look(&self.instance, &seen).await;
         seen.settings = self.settings.look(&self.instance, cluster, &self.notes, &seen).await;
+        seen.trust_serial = self.certificates.look(&self.context, &self.instance, cluster, &seen).await;
         let login = self.logins.look(&self.instance, &self.context.config.host, cluster, &seen).await;
         let stalled = self.replay.finding(cluster, &seen, Tick::now());
         seen.findings.extend(login.into_iter().chain(stalled));
@@ -388,12 +399,12 @@ impl MemberTask {
         .ok()
     }
 
-    /// Removes the run directory and the notes of a member whose volume has been removed. This must precede the report that the volume is
+    /// Removes the run directory, key and notes of a member whose volume has been removed. This must precede the report that the volume is
     /// gone: the record may then drop the member, and a restarted daemon would never clean up.
     fn forget_member(&self) -> std::io::Result<()> {
         match pgstead_nofollow::remove_dir_all(&self.instance.config().run_dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-            _ => self.notes.remove(),
+            _ => self.certificates.remove().and_then(|()| self.notes.remove()),
         }
     }
 

@@ -54,8 +54,9 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     services.start_software_listing(&stop);
     let members = services.start_pools_and_members(session, &stop)?;
     let removed = services.peers.removed();
+    let clock = services.peers.clock().clone();
     services.start_reporter(session, &gateway, &stop);
-    start_services::start_gateway(&host, &consensus, &gateway, &stop);
+    start_services::start_gateway(&host, &consensus, &gateway, clock, &stop)?;
 
     announce_ready(&host);
     let outcome = wait_for_stop(&consensus, removed).await;

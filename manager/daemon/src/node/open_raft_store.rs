@@ -1,6 +1,7 @@
 //! Opens the node's Raft store, which holds the record. At the first start of a deployment's first node, it also creates the deployment.
 
 use super::prepare_host::LocalHost;
+use crate::controller::certificates;
 use crate::host::identity::Founding;
 use crate::host::{files, identity};
 use crate::network::peers::Peers;
@@ -85,6 +86,7 @@ pub async fn found_deployment(host: &LocalHost, consensus: &Consensus<TokioRunti
         .when(|error| !matches!(error, ProposeError::Stopped { .. }))
         .await
         .context("cannot initialize the deployment")?;
+    certificates::note_founded(consensus).await;
     // The record now holds the CA's key, so the file with that key can go.
     std::fs::remove_file(layout.founding()).context("cannot remove the file with the deployment's initial state")
 }

@@ -25,6 +25,8 @@ use crate::network::reachability::Reachability;
 use crate::network::tls::NodeCertificate;
 use crate::network::{region_links, server, tls};
 use crate::pki;
+use crate::pki::node_key::NodeSigner;
+use crate::pki::validity::SigningClock;
 use crate::reporting::report::Reporter;
 use crate::reporting::software::Software;
 use crate::storage::Pools;
@@ -94,17 +96,27 @@ pub fn new_session() -> anyhow::Result<u64> {
 }
 
 /// Starts the task that keeps a gateway process running and sends it the routes.
-pub fn start_gateway(host: &LocalHost, consensus: &Consensus<TokioRuntime>, gateway: &GatewayHealth, stop: &Stop) {
+pub fn start_gateway(
+    host: &LocalHost,
+    consensus: &Consensus<TokioRuntime>,
+    gateway: &GatewayHealth,
+    clock: SigningClock,
+    stop: &Stop,
+) -> anyhow::Result<()> {
     let LocalHost { config, layout, identity, .. } = host;
     let feed = GatewayFeed {
         layout: layout.clone(),
         config: config.gateway,
         listen: config.listen,
         node: identity.node,
+        host: config.host.clone(),
+        signer: pki::cluster::make_gateway_signer(&NodeSigner::new(identity.node, &identity.key_pem)?)?,
+        clock,
         consensus: consensus.clone(),
         health: gateway.clone(),
     };
     tokio::spawn(feed.run(stop.clone()));
+    Ok(())
 }
 
 /// The handles that several of the daemon's tasks share. Each task gets its own clones.
@@ -207,7 +219,7 @@ impl<'a> Services<'a> {
     /// Starts the tasks that adjust Raft's voters and renew the clusters' certificates. They act only on the controller.
     pub fn start_controller_tasks(&self, stop: &Stop) {
         tokio::spawn(raft_membership::run(self.consensus.clone(), stop.clone()));
-        tokio::spawn(certificates::run(self.consensus.clone(), stop.clone()));
+        tokio::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
     }
 
     /// Starts the tasks for node drains, restore drills, backups and rollbacks.
@@ -238,6 +250,7 @@ impl<'a> Services<'a> {
             instances: self.instances.clone(),
             binary: command::own_binary().context("cannot find this binary's path")?,
             peers: self.peers.clone(),
+            signer: NodeSigner::new(identity.node, &identity.key_pem)?,
             leases: self.leases.clone(),
             refusal_requests: self.refusal_requests.clone(),
             session,

@@ -1,18 +1,20 @@
 //! Creates and inspects certificates. The deployment's CA covers connections between nodes and the API. Each cluster has its own CA for
 //! Postgres and its clients.
 
+pub mod cluster;
 mod error;
 pub mod node_key;
 mod parts;
 pub mod presented;
 pub mod validity;
 
+pub use cluster::make_server;
 pub use error::PkiError;
 pub use parts::Pair;
 pub use presented::node_of;
 
 use parts::{host_name, issuer, named, random_bytes};
-use pgstead_types::{DeploymentId, Epoch, Incarnation, NodeId, Secret};
+use pgstead_types::{DeploymentId, NodeId, Secret};
 use presented::NODE_URI;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
@@ -21,7 +23,6 @@ use rcgen::{
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// Creates a key and a self-signed CA certificate.
@@ -74,41 +75,6 @@ pub fn sign_node(ca: &Pair, request_pem: &str, node: NodeId, host: &str) -> Resu
     node_params(&mut params, node, [host])?;
     request.params = params;
     Ok(request.signed_by(&issuer(&ca.cert_pem, &ca.key_pem)?)?.pem())
-}
-
-/// Repeats IP addresses as DNS names for old clients. libpq before 15 compares an address only with DNS names, and older versions of
-/// node-postgres look for `localhost` instead. Other clients ignore these names.
-fn names_for_old_clients(hosts: &BTreeSet<String>) -> Result<Vec<SanType>, PkiError> {
-    let addresses = hosts.iter().map(String::as_str).filter(|host| host.parse::<IpAddr>().is_ok());
-    let mut names: Vec<&str> = addresses.collect();
-    if !names.is_empty() && !hosts.contains("localhost") {
-        names.push("localhost");
-    }
-    names.into_iter().map(|name| Ok(SanType::DnsName(name.try_into()?))).collect()
-}
-
-/// Creates the server certificate that both the members of a cluster and the gateways present.
-pub fn make_server(ca: &Pair, cluster: &str, hosts: &BTreeSet<String>) -> Result<Pair, PkiError> {
-    let mut params = named(cluster)?;
-    params.subject_alt_names = hosts.iter().map(|host| host_name(host)).collect::<Result<_, _>>()?;
-    params.subject_alt_names.extend(names_for_old_clients(hosts)?);
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    params.is_ca = IsCa::ExplicitNoCa;
-    let key = KeyPair::generate()?;
-    let cert = params.signed_by(&key, &issuer(&ca.cert_pem, &ca.key_pem)?)?;
-    Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
-}
-
-/// Creates a replication certificate for one incarnation in one epoch. The leader's `pg_ident.conf` admits it by its common name.
-pub fn make_replica(ca: &Pair, incarnation: Incarnation, epoch: Epoch) -> Result<Pair, PkiError> {
-    let mut params = named(&format!("{incarnation}.e{epoch}"))?;
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    params.is_ca = IsCa::ExplicitNoCa;
-    let key = KeyPair::generate()?;
-    let cert = params.signed_by(&key, &issuer(&ca.cert_pem, &ca.key_pem)?)?;
-    Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
 }
 
 /// Whether a node's certificate is valid for a host name or address. The operator's commands check that, whereas nodes check each other's

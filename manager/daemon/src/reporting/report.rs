@@ -133,7 +133,7 @@ impl Reporter {
         ));
         let round_trip = if is_own { Some(Duration::ZERO) } else { round_trips.to(leader) };
         let backups = status::report(&self.backups, &mut findings);
-        let report = NodeReport {
+        let mut report = NodeReport {
             node: self.consensus.node(),
             session: self.session,
             sequence,
@@ -148,6 +148,7 @@ impl Reporter {
             record_form: pgstead_types::record::FORM,
             trust: Default::default(),
         };
+        self.gateway.add_to(&mut report.trust);
         let sent = Tick::now();
         let asks = asks_for_lease(&record, &report) && self.leases.is_due(sent, crate::lease::times(&record));
         if is_own {

@@ -1,7 +1,7 @@
 //! The changes of keys, CAs and certificates that the Raft log can hold.
 
 use super::authority::RotationStep;
-use super::cluster::OwnCertificate;
+use super::cluster::{OwnCertificate, TrustStage};
 use super::lock_out::FollowUp;
 use crate::ids::{ClusterId, NodeId};
 use crate::secret::Secret;
@@ -27,6 +27,10 @@ pub enum TrustChange {
     LockOut { node: NodeId, denied: BTreeSet<IpAddr> },
     /// Records that this work after a lock-out is done.
     CloseFollowUps { done: BTreeSet<FollowUp> },
+    /// Records that every running gateway rebinds SCRAM, so a gateway's certificate may differ from a member's.
+    NoteGatewaysRebind,
+    /// Begins the next stage of a cluster's certificates, if the cluster is still at `revision`.
+    RaiseStage { cluster: ClusterId, revision: u64, stage: TrustStage },
     /// Sets or removes the user's own certificate of a cluster.
     SetOwnCertificate { cluster: ClusterId, certificate: Option<OwnCertificate> },
     /// Changes nothing else than the record's format version. The controller proposes it when every node knows that version.

@@ -20,6 +20,22 @@ pub enum TrustStage {
     NodeKeys,
 }
 
+impl TrustStage {
+    pub fn next(self) -> Option<Self> {
+        match self {
+            Self::Shared => Some(Self::BothTrusted),
+            Self::BothTrusted => Some(Self::OwnLeaves),
+            Self::OwnLeaves => Some(Self::NodeKeys),
+            Self::NodeKeys => None,
+        }
+    }
+
+    /// Whether each host signs its own server certificates, so that they name every host that has one.
+    pub fn has_own_leaves(self) -> bool {
+        self >= Self::OwnLeaves
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterTrust {
     pub stage: TrustStage,

@@ -15,6 +15,9 @@ pub struct DeploymentTrust {
     /// If true, nodes accept each other by their keys only, and no longer by the deployment's CA.
     #[serde(default)]
     pub keys_enforced: bool,
+    /// If true, every running gateway was seen to rebind SCRAM. It stays true, because a host of an older build cannot join.
+    #[serde(default)]
+    pub gateways_rebind: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Rotation>,
     #[serde(default, skip_serializing_if = "LockOuts::is_default")]
@@ -31,6 +34,11 @@ pub struct NodeKey {
 }
 
 impl DeploymentTrust {
+    /// Whether clusters may leave their shared certificate. New clusters then start without one.
+    pub fn allows_own_leaves(&self) -> bool {
+        self.keys_enforced && self.gateways_rebind
+    }
+
     /// The roots of all nodes in PEM, in the order of their ids.
     pub fn node_roots(&self) -> String {
         self.node_keys.values().map(|key| format!("{}\n", key.root_pem.trim_end())).collect()

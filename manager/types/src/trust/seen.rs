@@ -1,9 +1,10 @@
 //! The keys and certificates that a node has loaded, as it reports them to the controller.
 
-use crate::ids::NodeId;
+use crate::ids::{ClusterId, NodeId};
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 /// Older daemons report the default.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -23,4 +24,15 @@ pub struct TrustSeen {
     pub gateway_serial: u64,
     /// The newest format version of the record whose features the running gateway has. `None` while no gateway is connected.
     pub gateway_form: Option<u32>,
+    /// The clients that refused the running gateway's certificate, by cluster.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub gateway_distrusting: BTreeMap<ClusterId, Vec<Distrusting>>,
+}
+
+/// An address that ended a TLS handshake with an alert about the gateway's certificate, such as `unknown_ca`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Distrusting {
+    pub address: IpAddr,
+    /// The time of the last such alert.
+    pub last_at: WallTime,
 }

@@ -49,7 +49,7 @@ pub async fn follow_to_new_address(
         return Ok(());
     }
     let Some(held) = cluster.members.get(&member) else { return Ok(()) };
-    instance.follow(&instance_config::upstream(&record, cluster, held, of)?).await?;
+    instance.follow(&instance_config::upstream(context, cluster, held, of)?).await?;
     tracing::info!(cluster = %cluster.spec.name, %member, action = %Step::Follow, "its upstream has a new address");
     Ok(())
 }

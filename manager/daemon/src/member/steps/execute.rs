@@ -9,11 +9,11 @@ use crate::member_state::durable_notes::{Keeping, NotedSnapshot, Notes};
 use crate::member_state::latest_reports::Reports;
 use pgstead_agent::Action;
 use pgstead_replication::guard::StopMode;
-use pgstead_replication::instance::{Bootstrap, CloneProgress, Divergence, Isolation, SafetyCopy, Seeded, StartAs};
+use pgstead_replication::instance::{Bootstrap, CloneProgress, Divergence, SafetyCopy, Seeded, StartAs};
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Restored};
 use pgstead_types::report::{DataSeen, PostgresSeen, PromiseAnswer, Upstream};
-use pgstead_types::{Bytes, Epoch, Lsn, MemberId, Position, SnapshotId, Step, Tick, VolumeId};
+use pgstead_types::{Bytes, Epoch, Lsn, MemberId, Position, SnapshotId, Step, VolumeId};
 use pgstead_volumes::{
     Creation, Extension, Forking, NewVolume, Owner, Part, Removal, Removed, ToFill, Volume, VolumeDriver, VolumeError,
     VolumeTags,
@@ -28,9 +28,6 @@ const STOP_TIME: Duration = Duration::from_secs(8);
 
 /// How long one step waits for a checkpoint, which can take long with many dirty pages. The task then observes the member and waits again.
 const CHECKPOINT_WAIT: Duration = Duration::from_millis(500);
-
-/// How long one step waits for a fork's standby to replay the leader's password changes. The task then observes the member and waits again.
-const ISOLATION_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
@@ -159,7 +156,7 @@ impl Executor<'_> {
             }
             Action::OpenClients => {
                 match self.cluster.leadership.leader() == Some(self.member) {
-                    true => self.isolate().await?,
+                    true => self.prepare_logins().await?,
                     false => self.await_isolation().await?,
                 }
                 Ok(self.instance.open_clients().await?)
@@ -207,7 +204,7 @@ impl Executor<'_> {
         self.notes.change(change).map_err(ExecuteError::Notes)
     }
 
-    fn record(&self) -> Result<&MemberRecord, SetupError> {
+    pub(super) fn record(&self) -> Result<&MemberRecord, SetupError> {
         self.cluster.held(self.member).ok_or_else(|| SetupError::Unknown(format!("member {}", self.member)))
     }
 
@@ -216,8 +213,7 @@ impl Executor<'_> {
     }
 
     fn source(&self, of: Upstream) -> Result<pgstead_replication::instance::UpstreamSource, SetupError> {
-        let record = self.context.consensus.record();
-        let mut source = instance_config::upstream(&record, self.cluster, self.record()?, of)?;
+        let mut source = instance_config::upstream(self.context, self.cluster, self.record()?, of)?;
         let measured = self.context.peers.round_trips().settled(pgstead_types::Tick::now());
         let node = self.cluster.members.get(&of.source()).map(|member| member.node);
         source.round_trip = node.and_then(|node| measured.get(&node).copied()).unwrap_or(source.round_trip);
@@ -350,47 +346,6 @@ impl Executor<'_> {
                 let why = crate::error_chain::chain(&error);
                 tracing::warn!(%cluster, %member, %source, %why, "is copied from the leader: its initial data cannot be its own");
             }
-        }
-        Ok(())
-    }
-
-    /// Waits until a standby that started from a seed snapshot has replayed the leader's password changes. Until then it has the source
-    /// cluster's passwords.
-    async fn await_isolation(&self) -> Result<(), ExecuteError> {
-        if self.cluster.seed_of(self.record()?).is_none() {
-            return Ok(());
-        }
-        let begun = Tick::now();
-        while !self.instance.is_isolated(self.cluster.id).await? {
-            if Tick::now().since(begun) > ISOLATION_WAIT {
-                return Err(ExecuteError::NotIsolated);
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        Ok(())
-    }
-
-    /// Gives a fork or a restored cluster its own passwords, once.
-    async fn isolate(&self) -> Result<(), ExecuteError> {
-        let (source, keeps_passwords, verifiers) = match (&self.cluster.forked, &self.cluster.restored) {
-            (Some(from), _) => (&from.name, from.keeps_passwords, &from.verifiers),
-            (_, Some(from)) => (&from.name, from.keeps_passwords, &from.verifiers),
-            (None, None) => return Ok(()),
-        };
-        // A fork that was asked to keep the passwords in its snapshot does not apply the record's newer passwords. The exception is a
-        // rollback, in which the fork replaces its source cluster.
-        let recorded_hold = !keeps_passwords || self.cluster.takes_place.is_some();
-        let recorded = Some(&self.cluster.secrets.roles.known).filter(|_| recorded_hold);
-        let isolation = Isolation {
-            cluster: self.cluster.id,
-            owner: self.cluster.spec.owner.clone(),
-            owner_password: self.cluster.secrets.owner_password.clone(),
-            passwords: recorded.cloned().unwrap_or_default(),
-            keeps_passwords,
-            verifiers: verifiers.clone(),
-        };
-        if self.instance.isolate(&isolation).await? {
-            tracing::info!(cluster = %self.cluster.spec.name, %source, "a fork has passwords of its own");
         }
         Ok(())
     }

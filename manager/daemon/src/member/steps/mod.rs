@@ -4,5 +4,6 @@ pub mod address_change;
 pub mod execute;
 pub mod fetch_wal;
 pub mod keep_abandoned_data;
+mod prepare_logins;
 pub mod retry_backoff;
 pub mod start_postgres;

@@ -1,5 +1,6 @@
-//! Routine work that keeps a running member in line with its cluster's spec: slots, roles, databases, settings and volume size.
+//! Routine work that keeps a running member in line with its cluster's spec: certificates, slots, roles, databases, settings and volume size.
 
+pub mod certificates;
 pub mod recreated_objects;
 pub mod replication_slots;
 pub mod roles_and_databases;

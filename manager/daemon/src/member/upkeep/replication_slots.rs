@@ -226,7 +226,7 @@ impl SlotWatch {
             return Ok(());
         }
         let of = Upstream { relay: cluster.relay_of(member), ..Upstream::of(leader, cluster.epoch) };
-        let source = instance_config::upstream(&context.consensus.record(), cluster, own, of)?;
+        let source = instance_config::upstream(context, cluster, own, of)?;
         let (instance, name) = (Arc::clone(instance), cluster.spec.name.clone());
         self.moving = Some(tokio::spawn(async move {
             if let Err(error) = instance.sync_slot_copies(&source).await {
@@ -277,7 +277,7 @@ async fn make_room_for_copies(
         return Ok(());
     }
     let of = Upstream::of(leader, cluster.epoch);
-    let source = instance_config::upstream(&context.consensus.record(), cluster, own, of)?;
+    let source = instance_config::upstream(context, cluster, own, of)?;
     Ok(instance.drop_slots_left_over(&source).await?)
 }
 

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterSecrets {
-    /// The cluster's own CA: clients and members trust it, and it signs replication certificates.
+    /// The cluster's own CA: clients and members trust it, and it signs the server certificates.
     pub ca_cert_pem: String,
     pub ca_key_pem: Secret,
-    /// Members and gateways present this same server certificate, so that SCRAM channel binding works through a gateway.
+    /// The certificate that all members and gateways present until they sign their own. It is empty in the last stage of `trust`.
     pub server_cert_pem: String,
     pub server_key_pem: Secret,
-    /// Hosts that the server certificate names.
+    /// The hosts that the shared certificate names. The hosts' own certificates keep these names.
     pub server_hosts: BTreeSet<String>,
     /// Password of the spec's owner.
     pub owner_password: Secret,

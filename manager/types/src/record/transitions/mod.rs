@@ -7,6 +7,7 @@ mod audit;
 mod backups;
 mod ca_rotation;
 mod cascade;
+mod certificate_stage;
 mod create;
 mod epoch;
 mod lock_out;

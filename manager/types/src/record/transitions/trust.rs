@@ -17,6 +17,11 @@ impl Record {
             }
             TrustChange::LockOut { node, denied } => self.lock_out(at, serial, *node, denied)?,
             TrustChange::CloseFollowUps { done } => self.close_follow_ups(at, done)?,
+            TrustChange::NoteGatewaysRebind if self.trust.gateways_rebind => return Ok(()),
+            TrustChange::NoteGatewaysRebind => self.trust.gateways_rebind = true,
+            TrustChange::RaiseStage { cluster, revision, stage } => {
+                self.raise_stage(at, serial, *cluster, *revision, *stage)?;
+            }
             TrustChange::SetOwnCertificate { cluster, certificate } => {
                 self.set_own_certificate(at, *cluster, certificate.as_ref())?;
             }

@@ -1,0 +1,62 @@
+//! Sets up the roles and passwords that logins need, before a member admits clients or standbys.
+
+use super::execute::{ExecuteError, Executor};
+use pgstead_replication::instance::Isolation;
+use pgstead_types::Tick;
+use std::time::Duration;
+
+/// How long one step waits for a fork's standby to replay the leader's password changes. The task then observes the member and waits again.
+const ISOLATION_WAIT: Duration = Duration::from_millis(500);
+
+impl Executor<'_> {
+    /// Waits until a standby that started from a seed snapshot has replayed the leader's password changes. Until then it has the source
+    /// cluster's passwords.
+    pub(super) async fn await_isolation(&self) -> Result<(), ExecuteError> {
+        if self.cluster.seed_of(self.record()?).is_none() {
+            return Ok(());
+        }
+        let begun = Tick::now();
+        while !self.instance.is_isolated(self.cluster.id).await? {
+            if Tick::now().since(begun) > ISOLATION_WAIT {
+                return Err(ExecuteError::NotIsolated);
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    }
+
+    /// Sets up the roles that logins need before a leader admits clients. The data of a fork or a backup may lack the gateways' role.
+    pub(super) async fn prepare_logins(&self) -> Result<(), ExecuteError> {
+        self.isolate().await?;
+        // Admit clients in any case. Those without channel binding can log in, and the upkeep repairs the role.
+        if let Err(error) = self.instance.ensure_gateway_role_once().await {
+            tracing::warn!(cluster = %self.cluster.spec.name, %error, "cannot make the gateways' role");
+        }
+        Ok(())
+    }
+
+    /// Gives a fork or a restored cluster its own passwords, once.
+    pub(super) async fn isolate(&self) -> Result<(), ExecuteError> {
+        let (source, keeps_passwords, verifiers) = match (&self.cluster.forked, &self.cluster.restored) {
+            (Some(from), _) => (&from.name, from.keeps_passwords, &from.verifiers),
+            (_, Some(from)) => (&from.name, from.keeps_passwords, &from.verifiers),
+            (None, None) => return Ok(()),
+        };
+        // A fork that was asked to keep the passwords in its snapshot does not apply the record's newer passwords. The exception is a
+        // rollback, in which the fork replaces its source cluster.
+        let recorded_hold = !keeps_passwords || self.cluster.takes_place.is_some();
+        let recorded = Some(&self.cluster.secrets.roles.known).filter(|_| recorded_hold);
+        let isolation = Isolation {
+            cluster: self.cluster.id,
+            owner: self.cluster.spec.owner.clone(),
+            owner_password: self.cluster.secrets.owner_password.clone(),
+            passwords: recorded.cloned().unwrap_or_default(),
+            keeps_passwords,
+            verifiers: verifiers.clone(),
+        };
+        if self.instance.isolate(&isolation).await? {
+            tracing::info!(cluster = %self.cluster.spec.name, %source, "a fork has passwords of its own");
+        }
+        Ok(())
+    }
+}
