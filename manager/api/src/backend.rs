@@ -1,5 +1,6 @@
 //! The interface between the API and the node that it runs on. The daemon implements it, and the tests have a fake.
 
+use crate::access::AccessService;
 use crate::backups::BackupService;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
 use pgstead_types::{
-    ClusterId, DeploymentId, MemberId, NodeId, OperationId, RecoveryId, Secret, SnapshotId, TokenId, VolumeId, WallTime,
+    AccessTokenId,     ClusterId, DeploymentId, MemberId, NodeId, OperationId, RecoveryId, Secret, SnapshotId, TokenId, VolumeId, WallTime,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -33,8 +34,8 @@ pub trait Backend: Send + Sync + 'static {
     fn controller(&self) -> Option<NodeId>;
     /// The Raft group's voters, and whether they have a quorum.
     fn raft(&self) -> RaftSeen;
-    /// Whether this is the admin token. Compares in constant time.
-    fn authenticate(&self, bearer: &str) -> bool;
+    /// Access tokens and their revocation.
+    fn access(&self) -> &dyn AccessService;
     /// The nodes' reports and the controller's findings. Only the controller has them.
     async fn observed(&self) -> Option<Observations>;
 
@@ -98,7 +99,7 @@ pub trait Backend: Send + Sync + 'static {
         by: String,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected>;
-    async fn create_join_token(&self, ttl: Duration) -> Result<NewJoinToken, Rejected>;
+    async fn create_join_token(&self, ttl: Duration, by: AccessTokenId) -> Result<NewJoinToken, Rejected>;
     async fn join(&self, request: JoinRequest) -> Result<JoinAnswer, Rejected>;
     async fn remove_node(&self, node: NodeId) -> Result<(), Rejected>;
     async fn set_node_service(&self, node: NodeId, service: NodeService) -> Result<(), Rejected>;

@@ -3,6 +3,7 @@
 //! `backend` is what the daemon provides; `view` makes answers from the record and what nodes report, purely; `routes`
 //! has a file per resource; `forward` takes a request to the node that can answer it.
 
+pub mod access;
 pub mod backend;
 pub mod backups;
 pub mod caller;
@@ -10,6 +11,7 @@ pub mod client;
 
 mod app;
 mod authority;
+mod authorize;
 mod backend_answers;
 mod extract;
 #[cfg(any(test, feature = "fake"))]

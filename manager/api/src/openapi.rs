@@ -3,7 +3,7 @@
 use crate::app::App;
 use crate::problem::Problem;
 use crate::route_table::{controller_routes, local_routes};
-use crate::{fixed_fields, for_generators, forms, routes};
+use crate::{fixed_fields, for_generators, forms, permissions, routes};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::header;
@@ -31,7 +31,7 @@ impl Modify for Token {
     fn modify(&self, api: &mut utoipa::openapi::OpenApi) {
         let scheme = HttpBuilder::new()
             .scheme(HttpAuthScheme::Bearer)
-            .description(Some("The admin token from the profile that `pgstead init` writes"))
+            .description(Some("A token from `pgstead access create`, or from the profile that `pgstead init` writes"))
             .build();
         api.components.get_or_insert_default().add_security_scheme("token", SecurityScheme::Http(scheme));
     }
@@ -48,6 +48,7 @@ pub fn description() -> serde_json::Value {
     let mut api = serde_json::to_value(api).expect("a description is plain JSON");
     fixed_fields::describe(&mut api);
     for_generators::complete(&mut api);
+    permissions::describe(&mut api);
     api
 }
 

@@ -20,7 +20,14 @@ use Reach::{Archive, Cluster, Deployment, Filtered};
 #[rustfmt::skip]
 pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     // Tokens.
+    ("GET", "/v1/whoami", Viewer, Filtered),
+    ("GET", "/v1/access-tokens", Owner, Filtered),
+    ("POST", "/v1/access-tokens", Owner, Filtered),
+    ("DELETE", "/v1/access-tokens/{token}", Owner, Filtered),
+    ("POST", "/v1/access-tokens/{token}/rotate", Owner, Filtered),
+    ("GET", "/v1/tokens", Admin, Deployment),
     ("POST", "/v1/tokens", Admin, Deployment),
+    ("DELETE", "/v1/tokens/{token}", Admin, Deployment),
     // Nodes.
     ("GET", "/v1/nodes", Viewer, Filtered),
     ("GET", "/v1/nodes/{node}", Viewer, Filtered),
@@ -99,4 +106,14 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
 pub fn of_route(method: &http::Method, path: &str) -> Option<(Role, Reach)> {
     let method = if method == http::Method::HEAD { "GET" } else { method.as_str() };
     ROUTES.iter().find(|line| (line.0, line.1) == (method, path)).map(|line| (line.2, line.3))
+}
+
+/// Adds each route's lowest role to the API's description.
+pub(crate) fn describe(api: &mut serde_json::Value) {
+    for (method, path, role, _) in ROUTES {
+        let operation = api["paths"].get_mut(*path).and_then(|item| item.get_mut(method.to_lowercase()));
+        if let Some(operation) = operation {
+            operation["x-pgstead-role"] = role.as_str().into();
+        }
+    }
 }

@@ -93,6 +93,8 @@ impl Problem {
         let asked: String = asked.chars().take(80).collect();
         let list = match what {
             "member" => "GET /v1/members",
+            "access token" => "GET /v1/access-tokens",
+            "join token" => "GET /v1/tokens",
             "node" => "GET /v1/nodes",
             "snapshot" => "GET /v1/snapshots",
             "volume" | "orphaned volume" => "GET /v1/volumes",
@@ -126,6 +128,10 @@ impl std::fmt::Display for Problem {
 }
 impl std::error::Error for Problem {}
 
+/// An answer with the code `forbidden` has this extension, from which the check of tokens builds the audit's entry.
+#[derive(Clone)]
+pub(crate) struct ForbiddenBecause(pub String);
+
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -133,6 +139,9 @@ impl IntoResponse for Problem {
         let mut answer = (status, [(header::CONTENT_TYPE, CONTENT_TYPE)], body).into_response();
         if self.code == Code::Unauthorized {
             answer.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        if self.code == Code::Forbidden {
+            answer.extensions_mut().insert(ForbiddenBecause(self.detail.clone()));
         }
         if self.code == Code::NoController {
             // An election takes a few seconds at most. Only a lost majority needs an operator.

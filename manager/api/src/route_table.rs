@@ -9,6 +9,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
     OpenApiRouter::new()
         .merge(routes::nodes::routes())
         .merge(routes::tokens::routes())
+        .merge(routes::access_tokens::routes())
         .merge(routes::clusters::routes())
         .merge(routes::members::routes())
         .merge(routes::moves::routes())
@@ -25,6 +26,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
 /// Routes that every node answers from its copy of the record.
 pub(crate) fn local_routes() -> OpenApiRouter<App> {
     OpenApiRouter::new()
+        .merge(routes::access_tokens::local_routes())
         .merge(routes::connection::routes())
         .merge(routes::operations::routes())
         .merge(routes::events::routes())

@@ -4,7 +4,7 @@ use crate::backend::Backend;
 use crate::extract::BODY_BYTES_MAX;
 use crate::problem::{Code, Problem};
 use crate::route_table::{controller_routes, local_routes};
-use crate::{forward, guard, openapi, routes, servers, unknown_input, whole_body};
+use crate::{authorize, forward, guard, openapi, routes, servers, unknown_input, whole_body};
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::Response;
@@ -18,13 +18,15 @@ use tracing::Level;
 /// Everything under `/v1`, and the health routes beside it.
 pub fn router(backend: Arc<dyn Backend>) -> axum::Router {
     let forward = || from_fn_with_state(backend.clone(), forward::to_controller);
+    let in_scope = || from_fn_with_state(backend.clone(), authorize::require_scope);
     let with_token = controller_routes()
+        .layer(in_scope())
         .layer(forward())
-        .merge(local_routes())
+        .merge(local_routes().layer(in_scope()))
         .layer(from_fn(unknown_input::refuse))
         .layer(from_fn_with_state(backend.clone(), servers::name))
-        .layer(from_fn_with_state(backend.clone(), guard::require_token));
-    // A new node has a join token and no admin token yet.
+        .layer(from_fn_with_state(backend.clone(), authorize::require_token));
+    // A new node has a join token and no access token yet.
     let without_token =
         routes::join::routes().layer(forward()).layer(from_fn(unknown_input::refuse)).merge(openapi::routes());
     let (api, _) = with_token.merge(without_token).split_for_parts();

@@ -1,5 +1,6 @@
 //! Everything that can be typed. The texts are the manual.
 
+mod access;
 mod backups;
 mod cluster;
 mod common;
@@ -9,6 +10,7 @@ mod objects;
 mod placement;
 mod time_forms;
 
+pub use access::AccessCommands;
 pub use backups::{
     ArchiveArgs, BackupCommands, BackupPolicyArgs, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs,
     TargetArgs,
@@ -22,7 +24,7 @@ pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
 
 use clap::{Args, Subcommand};
 use pgstead_api::parse_duration;
-use pgstead_types::{OperationId, SnapshotId, VolumeId};
+use pgstead_types::{OperationId, SnapshotId, TokenId, VolumeId};
 use std::time::Duration;
 
 #[derive(Subcommand, Clone, Debug)]
@@ -41,7 +43,7 @@ pub enum Commands {
     /// Create, list and drop extensions of a cluster's databases
     #[command(subcommand)]
     Extension(ExtensionCommands),
-    /// Create join tokens for new hosts
+    /// Create, list and revoke join tokens for new hosts
     #[command(subcommand)]
     Token(TokenCommands),
     /// List members, and move them to other nodes
@@ -119,6 +121,13 @@ pub enum TokenCommands {
         /// How long the token is valid, up to 7 days
         #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1h")]
         ttl: Duration,
+    },
+    /// List the join tokens that a host can still use
+    List,
+    /// Revoke a join token
+    Revoke {
+        /// The token's id, from `pgstead token list`
+        id: TokenId,
     },
 }
 

@@ -14,7 +14,7 @@ pub const EXIT_CODES: &str = "Exit codes:
   1    failed
   2    wrong usage: an argument, the spec or the profile
   3    no such thing
-  4    refused: it conflicts with the current state, or the token is not valid
+  4    refused: it conflicts with the current state, or the token does not allow it
   5    no server can be reached, or the Raft group has no leader
   6    waited in vain; the work goes on
   130  interrupted; a started operation continues";
@@ -97,12 +97,14 @@ impl From<ClientError> for Failure {
 /// The API names the route that lists a kind of resource. At a terminal the command is of more use.
 fn with_commands(text: &str) -> String {
     let lists = [
+        ("access-tokens", "access"),
         ("clusters", "cluster"),
         ("members", "member"),
         ("nodes", "node"),
         ("operations", "operation"),
         ("repositories", "repository"),
         ("snapshots", "snapshot"),
+        ("tokens", "token"),
         ("volumes", "volume"),
     ];
     lists.iter().fold(text.to_string(), |text, (route, noun)| {

@@ -16,7 +16,8 @@ mod spec;
 mod spec_file;
 mod wait;
 
-pub use args::{BackupCommands, Commands, GlobalArgs, LocationArgs, NodeCommands, TargetArgs};
+pub use args::{AccessCommands, BackupCommands, Commands, GlobalArgs, LocationArgs, NodeCommands, TargetArgs};
+pub use commands::access::check_new_profile;
 pub use commands::dialog::type_the_name;
 pub use exit::{EXIT_CODES, Exit, Failure};
 pub use output::Output;
@@ -42,6 +43,13 @@ pub fn run(command: &Commands, global: &GlobalArgs) -> ExitCode {
 /// Runs a command under `node` that calls the API.
 pub fn run_node(command: &NodeCommands, global: &GlobalArgs) -> ExitCode {
     enter(global, async |client, screen| commands::node::run(command, client, screen).await)
+}
+
+/// Runs a command under `access` that calls the API.
+pub fn run_access(command: &AccessCommands, global: &GlobalArgs) -> ExitCode {
+    enter(global, async |client, screen| {
+        commands::access::run(command, client, &Profile::path(global.profile.as_deref())?, screen).await
+    })
 }
 
 /// Runs a command under `backup` that calls the API.

@@ -11,6 +11,8 @@ use crate::pki;
 use crate::storage::{RemoveError, SnapshotRequest};
 use async_trait::async_trait;
 use bytes::Bytes;
+use pgstead_api::access::AccessService;
+use pgstead_types::access::expiry;
 use pgstead_api::backend::{
     Accepted, Backend, FailoverChecked, ForkAsked, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen,
     Observations, PasswordAsked, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, SnapshotOf,
@@ -23,11 +25,10 @@ use pgstead_types::record::{ClusterChange, Command, Deleted, NodeRecord, NodeSer
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
-use pgstead_types::{ClusterId, Finding, MemberId, NodeId, OperationId, SnapshotId, Tick, VolumeId, WallTime};
+use pgstead_types::{AccessTokenId, ClusterId, Finding, MemberId, NodeId, OperationId, SnapshotId, Tick, VolumeId, WallTime};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -49,11 +50,8 @@ impl Backend for NodeBackend {
         RaftSeen { voters: self.consensus.membership().voters, no_quorum: self.reachability.no_quorum() }
     }
 
-    fn authenticate(&self, bearer: &str) -> bool {
-        let record = self.consensus.record();
-        let Some(deployment) = &record.deployment else { return false };
-        let shown = pki::sha256_hex(bearer.as_bytes());
-        shown.as_bytes().ct_eq(deployment.admin_token_sha256.as_bytes()).into()
+    fn access(&self) -> &dyn AccessService {
+        self
     }
 
     async fn observed(&self) -> Option<Observations> {
@@ -95,6 +93,7 @@ impl Backend for NodeBackend {
         observations.findings.extend(pgstead_core::stage_findings(&record, &view.observed, &self.policy));
         observations.findings.extend(self.draining.findings(&record));
         observations.findings.extend(self.rollbacks.findings(&record));
+        observations.findings.extend(expiry::findings(&record.tokens, observations.at));
         observations.findings.extend(self.drills.findings(&record));
         observations.archives = status::reported(&record, &view.observed, now);
         Some(observations)
@@ -262,8 +261,8 @@ impl Backend for NodeBackend {
         self.begin_forced(cluster, to, by, revision).await
     }
 
-    async fn create_join_token(&self, ttl: Duration) -> Result<NewJoinToken, Rejected> {
-        self.new_join_token(ttl).await
+    async fn create_join_token(&self, ttl: Duration, by: AccessTokenId) -> Result<NewJoinToken, Rejected> {
+        self.new_join_token(ttl, by).await
     }
     async fn join(&self, request: JoinRequest) -> Result<JoinAnswer, Rejected> {
         self.admit(request).await

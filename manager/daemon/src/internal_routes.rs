@@ -1,6 +1,8 @@
 //! The HTTP routes under `/internal` that nodes call on each other: Raft messages, reports, and requests about members, volumes and
 //! backups. The caller must present a node's certificate.
 
+use crate::admin_requests::access_tokens;
+use crate::admin_requests::node_backend::NodeBackend;
 use crate::backups::{self, Backups, peer_requests};
 use crate::controller::lease_grants::GRANT_TIME_MAX;
 use crate::controller::{Arrived, ControllerHandle, lease_grants};
@@ -20,6 +22,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Extension, Json, Router};
+use pgstead_api::Rejected;
+use pgstead_types::access::tokens::Presented;
 use pgstead_consensus::{Consensus, RaftRpc, TokioRuntime};
 use pgstead_types::lease::RefusalRequest;
 use pgstead_types::objects::ObjectsAsked;
@@ -35,6 +39,7 @@ const REFUSAL_TIME_MAX: Duration = Duration::from_millis(1200);
 
 #[derive(Clone)]
 pub struct Internal {
+    pub backend: NodeBackend,
     pub consensus: Consensus<TokioRuntime>,
     pub controller: ControllerHandle,
     pub instances: Instances,
@@ -54,6 +59,8 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/greeting", post(greeting))
         .route("/internal/members/{member}/sessions", post(sessions))
         .route("/internal/members/{member}/objects", post(objects))
+        .route(access_tokens::APPLIED_PATH, post(applied))
+        .route(access_tokens::RECOVER_PATH, post(recover_access))
         .route("/internal/refusal", post(refusal))
         .route("/internal/log", post(wal_segment))
         .route("/internal/volumes/{volume}/remove", post(remove_volume))
@@ -180,6 +187,27 @@ async fn wal_segment(
     match internal.instances.segment(fetch.from.member, &request.segment).await {
         Ok(bytes) => bytes.into_response(),
         Err(why) => (StatusCode::NOT_FOUND, why).into_response(),
+    }
+}
+
+/// Confirms to the controller that this node has applied a change of tokens.
+async fn applied(State(internal): State<Internal>, Json(revision): Json<u64>) -> StatusCode {
+    if internal.backend.has_applied(revision).await { StatusCode::NO_CONTENT } else { StatusCode::SERVICE_UNAVAILABLE }
+}
+
+/// Makes an admin token for the holder of a node's key, who is root on that host.
+async fn recover_access(
+    State(internal): State<Internal>,
+    Extension(connection): Extension<Arc<Connection>>,
+    Json(token): Json<Presented>,
+) -> Response {
+    let Some(node) = connection.peer else { return forbidden() };
+    match internal.backend.recover_access(node, token).await {
+        Ok(recovered) => Json(recovered).into_response(),
+        Err(why @ (Rejected::Refused(_) | Rejected::Invalid { .. } | Rejected::Conflict { .. })) => {
+            (StatusCode::CONFLICT, why.to_string()).into_response()
+        }
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
     }
 }
 

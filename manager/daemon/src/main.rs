@@ -31,7 +31,7 @@ mod storage;
 use anyhow::Context;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use host::{command, config};
-use local_commands::{backup, init_and_join, inject_fault, make_pool, man_pages, recover_quorum};
+use local_commands::{backup, init_and_join, inject_fault, make_pool, man_pages, recover_access, recover_quorum};
 use network::{address_check, tls};
 use pgstead_cli::{Failure, Output};
 use pgstead_types::Secret;
@@ -59,6 +59,9 @@ enum Top {
     /// Run this host's daemon, and manage the deployment's nodes
     #[command(subcommand)]
     Node(NodeCommand),
+    /// Create, list, rotate and revoke tokens for the API, and recover access
+    #[command(subcommand)]
+    Access(AccessCommand),
     /// Create and manage storage pools on this host's disks
     #[command(subcommand)]
     Pool(make_pool::PoolCommand),
@@ -98,6 +101,14 @@ enum NodeCommand {
     RecoverQuorum(recover_quorum::RecoverArgs),
     #[command(flatten)]
     Operator(pgstead_cli::NodeCommands),
+}
+
+#[derive(Subcommand)]
+enum AccessCommand {
+    #[command(flatten)]
+    Operator(pgstead_cli::AccessCommands),
+    /// Get a new admin token without any profile. Run it as root on any host whose daemon is running
+    Recover(recover_access::RecoverAccessArgs),
 }
 
 #[derive(Subcommand)]
@@ -160,6 +171,8 @@ fn main() -> ExitCode {
         Top::Gateway(args) => return gateway(args),
         Top::Operator(command) => return pgstead_cli::run(&command, &cli.global),
         Top::Node(NodeCommand::Operator(command)) => return pgstead_cli::run_node(&command, &cli.global),
+        Top::Access(AccessCommand::Operator(command)) => return pgstead_cli::run_access(&command, &cli.global),
+        Top::Access(AccessCommand::Recover(args)) => recover_access::run(&args, cli.global.output),
         Top::Backup(BackupCommand::Operator(command)) => return pgstead_cli::run_backup(&command, &cli.global),
         Top::Backup(BackupCommand::Fetch(args)) => match backup::fetch_to_directory::run(&args, cli.global.output) {
             Err(error) if cli.global.output == pgstead_cli::Output::Json => {

@@ -3,6 +3,7 @@
 //! If a server is unreachable or knows no controller, it has done nothing, and the client asks the next one.
 //! A write that may have been sent is retried only if it has an id that makes the repetition harmless.
 
+mod access;
 mod answer;
 mod backups;
 mod calls;

@@ -21,7 +21,7 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::{SnapshotSeen, SnapshotWhy};
 use pgstead_types::{
-    ClusterId, DeploymentId, Finding, Lsn, MemberId, NodeId, OperationId, Position, Secret, SnapshotId, Timeline,
+    AccessTokenId,     ClusterId, DeploymentId, Finding, Lsn, MemberId, NodeId, OperationId, Position, Secret, SnapshotId, Timeline,
     TokenId, VolumeId, WallTime,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,16 +30,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tower::ServiceExt;
 
+mod access;
 mod listener;
 mod placement;
 mod sample;
 
 pub use listener::{Ca, acceptor, ca, serve};
 use sample::new_cluster;
-pub use sample::{APP, PASSWORD, member, node};
+pub use sample::{APP, PASSWORD, TOKEN, member, node};
 pub use sample::{observations, orphan, record};
 
-pub const TOKEN: &str = "the-admin-token";
 /// A role's password that was set by SQL and is not in the record.
 pub const SET_BY_SQL: &str = "set-by-sql";
 pub const CONSUMER_PASSWORD: &str = "consumers-word";
@@ -157,8 +157,8 @@ impl Backend for Fake {
     fn raft(&self) -> RaftSeen {
         self.state().raft.clone()
     }
-    fn authenticate(&self, bearer: &str) -> bool {
-        bearer == TOKEN
+    fn access(&self) -> &dyn crate::access::AccessService {
+        self
     }
     async fn observed(&self) -> Option<Observations> {
         self.state().observed.clone()
@@ -461,7 +461,7 @@ impl Backend for Fake {
         let at = WallTime(0);
         self.operation(cluster, revision, |operation| ClusterChange::ForceEpoch { at, epoch, operation, to, by, loss })
     }
-    async fn create_join_token(&self, ttl: Duration) -> Result<NewJoinToken, Rejected> {
+    async fn create_join_token(&self, ttl: Duration, _: AccessTokenId) -> Result<NewJoinToken, Rejected> {
         Ok(NewJoinToken { id: TokenId::from_u128(1), token: Secret::new("join-me"), expires_at: WallTime(0).plus(ttl) })
     }
     async fn join(&self, request: JoinRequest) -> Result<JoinAnswer, Rejected> {

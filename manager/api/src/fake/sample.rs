@@ -1,6 +1,7 @@
 //! A sample record with a cluster of three members, and matching observations.
 
 use crate::backend::{MemberSeen, NodeSeen, Observations};
+use pgstead_types::access::tokens::Presented;
 use pgstead_types::record::{
     ClusterChange, ClusterPorts, ClusterSecrets, Command, Deployment, MemberRecord, NewCluster, NodeRecord, Record,
     SyncSet,
@@ -28,7 +29,7 @@ pub fn record() -> Record {
         created_at: at,
         ca_cert_pem: "ca".into(),
         ca_key_pem: Secret::new("deployment-key"),
-        admin_token_sha256: "hash".into(),
+        admin_token_sha256: Presented::of(TOKEN).sha256,
         port_first: 6000,
         port_last: 6999,
         lease_ms: 10_000,
@@ -278,6 +279,7 @@ pub fn orphan() -> Orphan {
     Orphan { id, state, path: format!("/var/lib/pgstead/volumes/{id}/data") }
 }
 pub const APP: ClusterId = ClusterId::from_u128(100);
+pub const TOKEN: &str = "the-admin-token";
 pub const PASSWORD: &str = "pass/word";
 
 /// Ids of the three nodes and of cluster `app`'s three members, member n on node n.

@@ -3,6 +3,7 @@
 use crate::app::App;
 use crate::backend::Rejected;
 use crate::backups::{JobAsked, NewRestorePoint, RestoreBody, RestorePurpose, TakeBackup, VerifyBackups};
+use crate::caller::Caller;
 use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
 use crate::view::{ArchiveView, BackupDetailView, JobView, RestorePointView, RestoreView};
@@ -13,6 +14,7 @@ use pgstead_types::record::ClusterRecord;
 use pgstead_types::spec::check_name;
 use serde::Deserialize;
 use utoipa::IntoParams;
+use pgstead_types::access::privileged;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -163,7 +165,7 @@ async fn mark(
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn restore(
-    State(app): State<App>,
+    State(app): State<App>, caller: Caller,
     Asked(asked): Asked,
     Body(body): Body<RestoreBody>,
 ) -> Result<Json<RestoreView>, Problem> {
@@ -181,6 +183,9 @@ async fn restore(
     if let Some(change) = &body.spec {
         let empty = pgstead_types::spec::ClusterSpec::named("restored");
         change.check_size(&empty).map_err(|why| Problem::new(Code::Invalid, why))?;
+        // Only an admin gets here with a source that the record lacks.
+        let source = find_cluster(&app.record(), &asked).map_or(empty, |source| source.spec.clone());
+        caller.check_admin_for(privileged::in_spec(Some(&source), &change.apply_to(source.clone())))?;
     }
     let target = body.target().map_err(|why| Problem::new(Code::Invalid, why))?;
     Ok(Json(app.backups()?.restore(&asked, target, body).await?))

@@ -3,6 +3,7 @@
 use super::{Look, accepted, at_revision};
 use crate::app::App;
 use crate::backend::{ForkAsked, ForkOf, Rejected};
+use crate::caller::Caller;
 use crate::extract::{Asked, Body, IfMatch, Params, find_cluster, find_member, parse_duration};
 use crate::fixed_fields::read_change;
 use crate::page::{Page, PageParams, cut};
@@ -21,6 +22,7 @@ use pgstead_types::spec::{ClusterSpec, MEMBERS_MAX, SpecError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
+use pgstead_types::access::privileged;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -44,9 +46,9 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = 200, body = Page<ClusterSummary>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Result<Json<Page<ClusterSummary>>, Problem> {
-    let look = Look::take(&*app).await;
-    let all = look.record.clusters.iter().map(|(id, cluster)| (*id, cluster));
+async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<ClusterSummary>>, Problem> {
+    let look = Look::take_for(&*app, &caller).await;
+    let all = look.record.clusters.iter().filter(|(id, _)| caller.sees(**id)).map(|(id, cluster)| (*id, cluster));
     cut(&page, all, |cluster| ClusterSummary::new(&look.world(), cluster)).map(Json)
 }
 
@@ -56,10 +58,11 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn create(State(app): State<App>, Body(spec): Body<ClusterSpec>) -> Result<Response, Problem> {
+async fn create(State(app): State<App>, caller: Caller, Body(spec): Body<ClusterSpec>) -> Result<Response, Problem> {
     check_spec_size(&spec).map_err(|why| Problem::new(Code::Invalid, why))?;
     spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
     spec.backups.check_new().map_err(|why| Problem::new(Code::Invalid, why))?;
+    caller.check_admin_for(privileged::in_spec(None, &spec))?;
     Ok(accepted(app.create_cluster(spec).await?))
 }
 
@@ -69,8 +72,8 @@ async fn create(State(app): State<App>, Body(spec): Body<ClusterSpec>) -> Result
     (status = 200, body = ClusterView, headers(("etag" = String, description = "The revision, for If-Match"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Response, Problem> {
-    let look = Look::take(&*app).await;
+async fn show(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Response, Problem> {
+    let look = Look::take_for(&*app, &caller).await;
     let view = ClusterView::new(&look.world(), find_cluster(&look.record, &asked)?);
     let etag = format!("\"{}\"", view.revision);
     Ok(([(header::ETAG, etag)], Json(view)).into_response())
@@ -172,7 +175,7 @@ async fn undelete(State(app): State<App>, Asked(asked): Asked) -> Result<Respons
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn update(
-    State(app): State<App>,
+    State(app): State<App>, caller: Caller,
     Asked(asked): Asked,
     IfMatch(revision): IfMatch,
     Body(body): Body<Map<String, Value>>,
@@ -188,6 +191,7 @@ async fn update(
                 let operation = cluster.updating.or(cluster.creating);
                 return Ok(Json(UnchangedView { changed: false, cluster: cluster.id, operation }).into_response());
             }
+            caller.check_admin_for(privileged::in_spec(Some(&cluster.spec), &spec))?;
             (cluster.id, spec, change.restart, cluster.revision)
         };
         spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
@@ -252,14 +256,18 @@ pub struct ForkCluster {
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn fork(State(app): State<App>, Asked(asked): Asked, Body(body): Body<ForkCluster>) -> Result<Response, Problem> {
+async fn fork(State(app): State<App>, caller: Caller, Asked(asked): Asked, Body(body): Body<ForkCluster>) -> Result<Response, Problem> {
     // Before anything is looked up: the source may have no leader by now, or a snapshot that was used may be gone.
     if let Some(id) = body.id
         && let Some(begun) = app.fork_begun(id, &body.name).await
     {
-        return Ok(accepted(begun?));
+        let begun = begun?;
+        return match caller.at(&app.record()).sees(id) {
+            true => Ok(accepted(begun)),
+            false => Err(Problem::new(Code::Exists, format!("the id {id} is taken; choose another one"))),
+        };
     }
-    let look = Look::take(&*app).await;
+    let look = Look::take_for(&*app, &caller).await;
     let source = find_cluster(&look.record, &asked)?;
     let of = match (&body.member, &body.snapshot) {
         (Some(_), Some(_)) => {

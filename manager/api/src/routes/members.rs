@@ -2,6 +2,7 @@
 
 use super::Look;
 use crate::app::App;
+use crate::caller::Caller;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
@@ -23,9 +24,9 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = 200, body = Page<MemberView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Result<Json<Page<MemberView>>, Problem> {
-    let look = Look::take(&*app).await;
-    piece(&look, &page, look.record.clusters.values())
+async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<MemberView>>, Problem> {
+    let look = Look::take_for(&*app, &caller).await;
+    piece(&look, &page, look.record.clusters.values().filter(|cluster| caller.sees(cluster.id)))
 }
 
 /// The members of one cluster.

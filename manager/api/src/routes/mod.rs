@@ -1,5 +1,6 @@
 //! One file per resource. Each offers `routes()`, and `router` adds the middleware.
 
+pub mod access_tokens;
 pub mod backups;
 pub mod clusters;
 pub mod connection;
@@ -23,12 +24,13 @@ pub mod tokens;
 pub mod volumes;
 
 use crate::backend::{Accepted, Backend, Observations, RaftSeen, Rejected};
+use crate::caller::Caller;
 use crate::problem::Problem;
 use crate::view::{AcceptedView, World};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
-use pgstead_types::NodeId;
+use pgstead_types::{Finding, NodeId};
 use pgstead_types::record::{ClusterRecord, Record, Refusal};
 use std::sync::Arc;
 
@@ -52,6 +54,22 @@ impl Look {
             controller: backend.controller(),
             raft: backend.raft(),
         }
+    }
+    /// Like [`Self::take`], without the findings and snapshots outside the caller's scope. The record stays whole.
+    async fn take_for(backend: &dyn Backend, caller: &Caller) -> Self {
+        let mut look = Self::take(backend).await;
+        let Some(observed) = look.observed.as_mut().filter(|_| !caller.sees_all()) else { return look };
+        let clusters: Vec<&ClusterRecord> = look.record.clusters.values().filter(|held| caller.sees(held.id)).collect();
+        // A finding about a node is left out too, because its text may name other clusters.
+        observed.findings.retain(|Finding { cluster, member, .. }| match (cluster, member) {
+            (Some(cluster), _) => caller.sees(*cluster),
+            (None, Some(member)) => clusters.iter().any(|cluster| cluster.held(*member).is_some()),
+            (None, None) => false,
+        });
+        for storage in observed.storage.values_mut() {
+            storage.snapshots.retain(|snapshot| caller.sees(snapshot.cluster));
+        }
+        look
     }
     /// The error for a thing that only the nodes' reports list. Without the reports, its absence is not certain.
     fn not_reported(&self, what: &str, asked: &str) -> Problem {

@@ -2,6 +2,7 @@
 
 use super::Look;
 use crate::app::App;
+use crate::caller::Caller;
 use crate::extract::{Asked, Body, Params, find_node};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
@@ -9,6 +10,7 @@ use crate::view::{NodeServiceView, NodeView};
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
+use pgstead_types::record::NodeRecord;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -23,10 +25,10 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = 200, body = Page<NodeView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Result<Json<Page<NodeView>>, Problem> {
-    let look = Look::take(&*app).await;
+async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<NodeView>>, Problem> {
+    let look = Look::take_for(&*app, &caller).await;
     let all = look.record.nodes.iter().map(|(id, node)| (*id, node));
-    cut(&page, all, |node| NodeView::new(&look.world(), node)).map(Json)
+    cut(&page, all, |node| view_for(&caller, &look, node)).map(Json)
 }
 
 /// One node, by name or id.
@@ -35,9 +37,16 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
     (status = 200, body = NodeView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Json<NodeView>, Problem> {
-    let look = Look::take(&*app).await;
-    Ok(Json(NodeView::new(&look.world(), find_node(&look.record, &asked)?)))
+async fn show(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Json<NodeView>, Problem> {
+    let look = Look::take_for(&*app, &caller).await;
+    Ok(Json(view_for(&caller, &look, find_node(&look.record, &asked)?)))
+}
+
+/// A node without the members that are outside the caller's scope.
+fn view_for(caller: &Caller, look: &Look, node: &NodeRecord) -> NodeView {
+    let mut view = NodeView::new(&look.world(), node);
+    view.members.retain(|member| caller.sees(member.cluster.id));
+    view
 }
 
 /// Whether a node accepts new members.

@@ -4,6 +4,7 @@
 use super::listed_roles::listed_roles;
 use crate::app::App;
 use crate::backend::PasswordAsked;
+use crate::caller::Caller;
 use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster};
 use crate::problem::{Code, Problem};
 use crate::view::{ChangedView, DatabaseView, ExtensionView, PasswordView, RoleView};
@@ -16,6 +17,7 @@ use pgstead_types::spec::CONSUMER_ROLE;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::{IntoParams, ToSchema};
+use pgstead_types::access::privileged;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -114,12 +116,13 @@ pub struct CreateRole {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create_role(
-    State(app): State<App>,
+    State(app): State<App>, caller: Caller,
     Asked(asked): Asked,
     Body(body): Body<CreateRole>,
 ) -> Result<Json<ChangedView>, Problem> {
     let CreateRole { name, login, member_of, connection_limit, createdb, password } = body;
     crate::spec_limits::check_member_of(member_of.len()).map_err(|why| Problem::new(Code::Invalid, why))?;
+    caller.check_admin_for(privileged::in_memberships(&member_of))?;
     let role = RoleSpec { login, member_of, connection_limit, createdb };
     if password.is_some() && !role.logs_in() {
         return Err(Problem::new(Code::Invalid, "a role that cannot log in has no password; leave out one of the two"));
@@ -234,11 +237,12 @@ pub struct CreateDatabase {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create_database(
-    State(app): State<App>,
+    State(app): State<App>, caller: Caller,
     Asked(asked): Asked,
     Body(body): Body<CreateDatabase>,
 ) -> Result<Json<ChangedView>, Problem> {
     let CreateDatabase { name, owner, extensions, locale, encoding } = body;
+    caller.check_admin_for(privileged::in_extensions(&extensions))?;
     let database = DatabaseSpec { owner, extensions, locale, encoding };
     change(&app, &asked, ObjectsAsked::CreateDatabase { name, database }).await
 }
@@ -312,11 +316,12 @@ pub struct CreateExtension {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create_extension(
-    State(app): State<App>,
+    State(app): State<App>, caller: Caller,
     Asked(asked): Asked,
     Body(CreateExtension { name, database }): Body<CreateExtension>,
 ) -> Result<Json<ChangedView>, Problem> {
     let database = database.map_or_else(|| cluster_of(&app, &asked).map(|cluster| cluster.spec.database), Ok)?;
+    caller.check_admin_for(privileged::in_extensions([&name]))?;
     change(&app, &asked, ObjectsAsked::CreateExtension { name, database }).await
 }
 
@@ -366,10 +371,11 @@ struct UpdateExtension {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn update_extension(
-    State(app): State<App>,
+    State(app): State<App>, caller: Caller,
     AskedBoth(asked, name): AskedBoth,
     Params(UpdateExtension { database }): Params<UpdateExtension>,
 ) -> Result<Json<ChangedView>, Problem> {
     let database = database.map_or_else(|| cluster_of(&app, &asked).map(|cluster| cluster.spec.database), Ok)?;
+    caller.check_admin_for(privileged::in_extensions([&name]))?;
     change(&app, &asked, ObjectsAsked::UpdateExtension { name, database }).await
 }

@@ -1,6 +1,7 @@
 //! `/v1/operations`: long work, and waiting for its end.
 
 use crate::app::App;
+use crate::caller::Caller;
 use crate::extract::{Asked, Params};
 use crate::forward::{FORWARDED, ask};
 use crate::page::{Page, PageParams, cut};
@@ -27,9 +28,9 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = 200, body = Page<OperationView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Result<Json<Page<OperationView>>, Problem> {
+async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<OperationView>>, Problem> {
     let record = app.record();
-    let all = record.operations.iter().map(|(id, operation)| (*id, operation));
+    let all = record.operations.iter().filter(|(_, held)| caller.sees(held.cluster)).map(|(id, operation)| (*id, operation));
     cut(&page, all, |operation| OperationView::new(&record, operation)).map(Json)
 }
 
@@ -48,7 +49,7 @@ struct ShowParams {
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(
-    State(app): State<App>,
+    State(app): State<App>, caller: Caller,
     Asked(asked): Asked,
     Params(params): Params<ShowParams>,
     request: Request,
@@ -64,7 +65,8 @@ async fn show(
         };
     }
     let look = |record: &pgstead_types::record::Record| {
-        record.operations.get(&id).map(|operation| OperationView::new(record, operation))
+        let caller = caller.at(record);
+        record.operations.get(&id).filter(|held| caller.sees(held.cluster)).map(|operation| OperationView::new(record, operation))
     };
     let ended = |view: &Option<OperationView>| view.as_ref().is_none_or(OperationView::ended);
     match until(&*app, wait, look, ended).await {

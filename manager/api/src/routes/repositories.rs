@@ -3,6 +3,7 @@
 use crate::app::App;
 use crate::backend::Rejected;
 use crate::backups::AddRepository;
+use crate::caller::Caller;
 use crate::extract::{Asked, Body, OptionalBody};
 use crate::problem::{Code, Problem};
 use crate::stores::{RepairRepository, UpdateRepository, credentials};
@@ -30,9 +31,14 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>) -> Json<Vec<RepositoryView>> {
+async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<RepositoryView>> {
     let record = app.record();
-    Json(record.repositories.values().map(|held| RepositoryView::new(&record, held)).collect())
+    let views = record.repositories.values().map(|held| {
+        let mut view = RepositoryView::new(&record, held);
+        view.used_by.retain(|cluster| caller.sees(cluster.id));
+        view
+    });
+    Json(views.filter(|view| caller.sees_all() || !view.used_by.is_empty()).collect())
 }
 
 /// Adds a repository, and creates it if none exists at the URL.

@@ -3,6 +3,7 @@
 use super::{Look, accepted};
 use crate::app::App;
 use crate::backend::RollBackAsked;
+use crate::caller::Caller;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
 use crate::view::AcceptedView;
@@ -46,11 +47,11 @@ pub struct RollBackBody {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn begin(
-    State(app): State<App>,
+    State(app): State<App>, caller: Caller,
     Asked(asked): Asked,
     Body(body): Body<RollBackBody>,
 ) -> Result<Response, Problem> {
-    let look = Look::take(&*app).await;
+    let look = Look::take_for(&*app, &caller).await;
     let cluster = find_cluster(&look.record, &asked)?;
     let to = match (&body.snapshot, body.undo) {
         (Some(id), false) => {

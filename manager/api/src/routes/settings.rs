@@ -2,6 +2,7 @@
 
 use super::accepted;
 use crate::app::App;
+use crate::caller::Caller;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::fixed_fields::read_change;
 use crate::problem::{Code, Problem};
@@ -15,6 +16,7 @@ use pgstead_types::spec::ClusterSpec;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
+use pgstead_types::access::privileged;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -54,7 +56,7 @@ pub struct UpdateCheckView {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check_update(
-    State(app): State<App>,
+    State(app): State<App>, caller: Caller,
     Asked(asked): Asked,
     Body(body): Body<Map<String, Value>>,
 ) -> Result<Json<UpdateCheckView>, Problem> {
@@ -67,6 +69,8 @@ async fn check_update(
     change.check_schedule(&before).map_err(|why| Problem::new(Code::Invalid, why))?;
     let after = change.apply_to(before.clone());
     after.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
+    // The check starts Postgres with these settings, so it needs the same role as the change.
+    caller.check_admin_for(privileged::in_spec(Some(&before), &after))?;
     let at_start = app.check_update(cluster, &after).await?;
     let mut differences = differences(&before, &after)?;
     for difference in &mut differences {

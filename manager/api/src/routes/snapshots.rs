@@ -3,6 +3,7 @@
 use super::Look;
 use crate::app::App;
 use crate::backend::SnapshotOf;
+use crate::caller::Caller;
 use crate::extract::{Asked, OptionalBody, Params, find_cluster, find_member, parse_duration};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
@@ -54,8 +55,8 @@ pub struct TakeSnapshot {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Result<Json<Page<SnapshotView>>, Problem> {
-    let look = Look::take(&*app).await;
+async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<SnapshotView>>, Problem> {
+    let look = Look::take_for(&*app, &caller).await;
     if look.observed.is_none() {
         return Err(Problem::no_controller("only the controller knows the snapshots"));
     }
@@ -165,8 +166,8 @@ fn orphan(look: &Look, cluster: &ClusterRecord, asked: VolumeId) -> Result<Snaps
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn remove(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
-    let look = Look::take(&*app).await;
+async fn remove(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<StatusCode, Problem> {
+    let look = Look::take_for(&*app, &caller).await;
     let (node, snapshot) = find(&look, &asked)?;
     app.remove_snapshot(node, snapshot.id).await?;
     Ok(StatusCode::NO_CONTENT)

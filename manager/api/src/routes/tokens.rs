@@ -1,15 +1,19 @@
 //! `/v1/tokens`: join tokens. Only their hashes are kept, so one is shown once.
 
 use crate::app::App;
-use crate::extract::{OptionalBody, parse_duration};
+use crate::caller::Caller;
+use crate::extract::{Asked, OptionalBody, Params, parse_duration};
+use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::view::TokenView;
+use crate::view::{JoinTokenView, TokenView};
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::ToSchema;
+use pgstead_types::access::tokens::AccessChange;
+use pgstead_types::WallTime;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -18,7 +22,7 @@ const TTL_DEFAULT: Duration = Duration::from_secs(3600);
 const TTL_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(create))
+    OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(revoke))
 }
 
 /// A join token to create.
@@ -37,7 +41,7 @@ pub struct NewToken {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create(
-    State(app): State<App>,
+    State(app): State<App>, caller: Caller,
     OptionalBody(asked): OptionalBody<NewToken>,
 ) -> Result<(StatusCode, Json<TokenView>), Problem> {
     let ttl = match asked.ttl.as_deref() {
@@ -47,7 +51,36 @@ async fn create(
     if ttl.is_zero() || ttl > TTL_MAX {
         return Err(Problem::new(Code::Invalid, "ttl is out of range; expected more than 0 and at most 7 days (168h)"));
     }
-    let made = app.create_join_token(ttl).await?;
+    // A join token does not outlast the token that makes it.
+    let own_end = app.record().tokens.by_id.get(&caller.token).and_then(|own| own.expires_at);
+    let left = own_end.map(|end| Duration::from_millis(u64::try_from(end.0 - WallTime::now().0).unwrap_or(0)));
+    let made = app.create_join_token(left.map_or(ttl, |left| ttl.min(left)), caller.token).await?;
     let token = made.token.expose().to_string();
     Ok((StatusCode::CREATED, Json(TokenView { id: made.id, token, expires_at: made.expires_at.to_string() })))
+}
+
+/// The join tokens that a host can still use.
+#[utoipa::path(get, path = "/v1/tokens", tag = "nodes", operation_id = "listTokens", params(PageParams), responses(
+    (status = 200, body = Page<JoinTokenView>),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Result<Json<Page<JoinTokenView>>, Problem> {
+    let (record, now) = (app.record(), WallTime::now());
+    let makers = record.access_tokens();
+    let usable = record.join_tokens.values().filter(|token| token.used_by.is_none() && token.expires_at > now);
+    cut(&page, usable.map(|token| (token.id, token)), |token| JoinTokenView::new(&makers, token)).map(Json)
+}
+
+/// Revokes a join token that no host has used.
+#[utoipa::path(delete, path = "/v1/tokens/{token}", tag = "nodes", operation_id = "revokeToken",
+    params(("token" = String, Path, description = "Id")), responses(
+    (status = 204, description = "Revoked"),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn revoke(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
+    // The text may be the token itself, so the error does not repeat it.
+    let not_an_id = |_| Problem::new(Code::NotFound, "that is not the id of a join token; GET /v1/tokens shows the ids");
+    app.access().change_tokens(AccessChange::RevokeJoinToken { id: asked.parse().map_err(not_an_id)? }).await?;
+    Ok(StatusCode::NO_CONTENT)
 }

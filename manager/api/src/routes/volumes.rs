@@ -2,6 +2,7 @@
 
 use super::Look;
 use crate::app::App;
+use crate::caller::Caller;
 use crate::extract::{Asked, Params};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
@@ -23,9 +24,10 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = 200, body = Page<VolumeView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Result<Json<Page<VolumeView>>, Problem> {
+async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<VolumeView>>, Problem> {
     let look = Look::take(&*app).await;
-    let all = all(&look);
+    let mut all = all(&look);
+    all.retain(|_, view| view.cluster.as_ref().map_or(caller.sees_all(), |cluster| caller.sees(cluster.id)));
     cut(&page, all.iter().map(|(id, view)| (*id, view)), VolumeView::clone).map(Json)
 }
 

@@ -58,6 +58,7 @@ pub(super) fn right_body(operation: &str) -> Value {
         "addRepository" | "previewRepository" => {
             json!({ "name": "near", "url": "/mnt/backups", "recovery_key": "none" })
         }
+        "createAccessToken" => json!({ "name": "ci", "role": "viewer" }),
         "createRestorePoint" | "forkCluster" => json!({ "name": "new" }),
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
         "createRole" | "createDatabase" | "createExtension" => json!({ "name": "shop" }),
@@ -158,7 +159,7 @@ impl Described {
 pub(super) fn filled(path: &str) -> String {
     let path = path.replace("{cluster}", "app").replace("{node}", "n2").replace("{repository}", "near");
     let path = path.replace("{role}", "app").replace("{database}", "shop").replace("{extension}", "hstore");
-    path.replace("{operation}", ID).replace("{snapshot}", ID).replace("{volume}", ID)
+    path.replace("{token}", ID).replace("{operation}", ID).replace("{snapshot}", ID).replace("{volume}", ID)
 }
 
 fn refused_for_its_form(status: StatusCode) -> bool {

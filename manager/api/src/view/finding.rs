@@ -115,7 +115,12 @@ pub(super) fn of_node(world: &World<'_>, node: pgstead_types::NodeId) -> Vec<Fin
     let seen = match world.observed {
         None => vec![not_observed(world)],
         Some(observed) => {
-            sorted(world, observed.findings.iter().filter(|finding| finding.node == Some(node)).collect())
+            // A finding about the whole deployment is shown with every node.
+            let about = |finding: &&Finding| match finding.node {
+                Some(named) => named == node,
+                None => finding.cluster.is_none() && finding.member.is_none(),
+            };
+            sorted(world, observed.findings.iter().filter(about).collect())
         }
     };
     no_quorum(world).into_iter().chain(seen).collect()

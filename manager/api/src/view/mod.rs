@@ -2,6 +2,7 @@
 //!
 //! Field names end in their unit; times are RFC 3339 in UTC. A field that only observations can fill is `null` without.
 
+mod access;
 mod backups;
 mod cluster;
 mod connection;
@@ -23,6 +24,8 @@ mod volume;
 mod world;
 mod writes;
 
+pub(crate) use access::node_named;
+pub use access::{AccessTokenView, IssuedTokenView, JoinTokenView, PasswordReadView, RevokedView};
 pub use backups::{
     ArchiveView, BackupDetailView, BackupView, HeldClusterView, JobView, ProtectionView, RangeView, ReachView,
     RepositoryView, RestorePointView, RestoreView, RestoredView,

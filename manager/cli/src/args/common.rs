@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Options of every command.
 #[derive(Args, Clone, Debug, Default)]
 pub struct GlobalArgs {
-    /// The file with the servers, the CA and the admin token [default: ~/.config/pgstead/profile.json]
+    /// The file with the servers, the CA and the token [default: ~/.config/pgstead/profile.json]
     #[arg(long, global = true, env = "PGSTEAD_PROFILE", value_name = "FILE", help_heading = "Global options")]
     pub profile: Option<PathBuf>,
     /// Ask this node instead of the profile's servers: a host, or host:port. May be repeated

@@ -1,5 +1,6 @@
 //! Runs the commands, with one file per noun.
 
+pub mod access;
 pub mod backup;
 mod cluster;
 mod connection;
@@ -45,6 +46,13 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
             // Alone on standard output, so that `| pgstead node join --token -` takes it.
             screen.show(&token, |token, _| token.token.clone())?;
             screen.note(&render::about_token(&token))
+        }
+        Commands::Token(TokenCommands::List) => {
+            screen.show(&client.join_tokens().await?, |all, width| render::join_tokens(all, width))
+        }
+        Commands::Token(TokenCommands::Revoke { id }) => {
+            client.revoke_join_token(*id).await?;
+            screen.show(&serde_json::json!({ "revoked": id }), |_, _| format!("join token {id} is revoked"))
         }
         Commands::Member(command) => member::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,

@@ -1,5 +1,6 @@
 //! Tables for people, readable at 100 columns. Pure: a view and a width in, text out.
 
+mod access;
 mod backups;
 mod cluster;
 mod layout;
@@ -11,6 +12,7 @@ mod placement;
 mod removals;
 mod slots;
 
+pub use access::{about_issued, access_token, access_tokens, join_tokens, revoked};
 pub use backups::{
     archives, backup, no_subscription_workers, reach, reach_before_deletion, repositories, repository, restore,
 };

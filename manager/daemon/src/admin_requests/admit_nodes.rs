@@ -9,7 +9,8 @@ use pgstead_api::backend::{JoinAnswer, JoinRequest, NewJoinToken, Peer, Rejected
 use pgstead_api::servers::servers_of;
 use pgstead_types::record::{Command, JoinToken, NodeRecord, Record};
 use pgstead_types::spec::check_name;
-use pgstead_types::{NodeId, TokenId, WallTime};
+use pgstead_types::access::tokens::AccessChange;
+use pgstead_types::{AccessTokenId, NodeId, TokenId, WallTime};
 use std::time::Duration;
 use subtle::ConstantTimeEq;
 use uuid::Uuid;
@@ -37,7 +38,7 @@ impl NodeBackend {
         refused.map_or(Ok(()), |why| Err(Rejected::Invalid { why }))
     }
 
-    pub(crate) async fn new_join_token(&self, ttl: Duration) -> Result<NewJoinToken, Rejected> {
+    pub(crate) async fn new_join_token(&self, ttl: Duration, by: AccessTokenId) -> Result<NewJoinToken, Rejected> {
         if ttl.is_zero() || ttl > TOKEN_TTL_MAX {
             return Err(Rejected::Invalid {
                 why: "a join token's lifetime must be more than 0 s and at most 7 days".into(),
@@ -48,8 +49,13 @@ impl NodeBackend {
         let (id, secret) = (TokenId::from_uuid(Uuid::now_v7()), pki::random_secret());
         let expires_at = WallTime::now().plus(ttl);
         let secret_sha256 = pki::sha256_hex(secret.expose().as_bytes());
-        let token = JoinToken { id, secret_sha256, expires_at, used_by: None };
-        self.propose(Command::AddJoinToken { at: WallTime::now(), token }).await?;
+        let at = WallTime::now();
+        // Only the newer entry names the maker. Before it is known, `admin` is the only access token.
+        let command = match record.knows_access() {
+            true => Command::Access { at, change: AccessChange::AddJoinToken { id, secret_sha256, expires_at, by } },
+            false => Command::AddJoinToken { at, token: JoinToken { id, secret_sha256, expires_at, used_by: None } },
+        };
+        self.propose(command).await?;
         let token = token_text(id, &secret, ca_sha256(&ca.cert_pem).map_err(internal)?, servers_of(&record));
         Ok(NewJoinToken { id, token, expires_at })
     }

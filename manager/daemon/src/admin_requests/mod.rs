@@ -1,5 +1,6 @@
 //! The operator's requests. Each request is checked here, and becomes a change of the record.
 
+pub mod access_tokens;
 pub mod admit_nodes;
 pub mod backups;
 pub mod forking;

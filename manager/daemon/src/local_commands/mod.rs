@@ -5,6 +5,7 @@ pub mod init_and_join;
 pub(crate) mod inject_fault;
 pub mod make_pool;
 pub(crate) mod man_pages;
+pub mod recover_access;
 pub mod recover_quorum;
 pub mod rotate_luks_key;
 mod round_trips;

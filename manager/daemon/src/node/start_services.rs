@@ -195,6 +195,7 @@ impl<'a> Services<'a> {
         stop: &Stop,
     ) -> anyhow::Result<JoinHandle<()>> {
         let router = pgstead_api::router(Arc::new(backend.clone())).merge(internal_routes::router(Internal {
+            backend: backend.clone(),
             consensus: self.consensus.clone(),
             controller: self.controller.clone(),
             instances: self.instances.clone(),

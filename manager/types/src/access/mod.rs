@@ -1,4 +1,6 @@
 //! Who may use the admin API, and who did: tokens with their roles, and the audit.
 
 pub mod audit;
+pub mod expiry;
+pub mod privileged;
 pub mod tokens;

@@ -1,0 +1,211 @@
+//! `/v1/access-tokens` and `/v1/whoami`: the tokens for this API. Only their hashes are kept, so a secret is shown once.
+
+use crate::access::{NEVER, NewAccessToken, RotateAccessToken};
+use crate::app::App;
+use crate::backend::Rejected;
+use crate::caller::Caller;
+use crate::extract::{Asked, Body, OptionalBody, Params, find_cluster, parse_duration};
+use crate::page::{Page, PageParams, cut};
+use crate::problem::{Code, Problem};
+use crate::view::{AccessTokenView, IssuedTokenView, PasswordReadView, RevokedView, node_named};
+use axum::Json;
+use axum::extract::State;
+use http::StatusCode;
+use pgstead_types::access::tokens::{AccessChange, AccessToken, FOUNDING, Presented, Role, Scope, Tokens, token_text};
+use pgstead_types::record::Record;
+use pgstead_types::spec::check_name;
+use pgstead_types::{AccessTokenId, NodeId, Secret, WallTime};
+use std::time::Duration;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+const DAY: u64 = 24 * 3600;
+const TTL_DEFAULT: Duration = Duration::from_secs(90 * DAY);
+/// A longer lifetime is a slip, or means `never`.
+const TTL_MAX: Duration = Duration::from_secs(3650 * DAY);
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(revoke)).routes(routes!(rotate))
+}
+
+/// Every node answers for itself, so that an operator can see whether a node has received a revocation.
+pub(crate) fn local_routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new().routes(routes!(whoami))
+}
+
+/// The token of this request.
+#[utoipa::path(get, path = "/v1/whoami", tag = "access", operation_id = "whoami", responses(
+    (status = 200, body = AccessTokenView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn whoami(State(app): State<App>, caller: Caller) -> Result<Json<AccessTokenView>, Problem> {
+    let record = app.record();
+    let tokens = record.access_tokens();
+    Ok(Json(AccessTokenView::new(&record, &tokens, own_token(&tokens, &caller)?, WallTime::now())))
+}
+
+/// The access tokens with no higher role and no wider scope than the caller's, and the caller's descendants.
+#[utoipa::path(get, path = "/v1/access-tokens", tag = "access", operation_id = "listAccessTokens", params(PageParams), responses(
+    (status = 200, body = Page<AccessTokenView>),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    Params(page): Params<PageParams>,
+) -> Result<Json<Page<AccessTokenView>>, Problem> {
+    let (record, now) = (app.record(), WallTime::now());
+    let tokens = record.access_tokens();
+    let all = tokens.managed_by(caller.token).into_iter().map(|token| (token.id, token));
+    cut(&page, all, |token| AccessTokenView::new(&record, &tokens, token, now)).map(Json)
+}
+
+/// Creates an access token. It cannot have a higher role, a wider scope or a later expiry than the caller's token.
+#[utoipa::path(post, path = "/v1/access-tokens", tag = "access", operation_id = "createAccessToken",
+    request_body = NewAccessToken, responses(
+    (status = 201, body = IssuedTokenView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn create(
+    State(app): State<App>,
+    caller: Caller,
+    Body(asked): Body<NewAccessToken>,
+) -> Result<(StatusCode, Json<IssuedTokenView>), Problem> {
+    check_name("token name", &asked.name).map_err(Rejected::from)?;
+    let (record, now) = (app.record(), WallTime::now());
+    let tokens = record.access_tokens();
+    let maker = own_token(&tokens, &caller)?;
+    let scope = scope_of(&record, &caller, &asked)?;
+    let expires_at = expiry(asked.ttl.as_deref(), Some(TTL_DEFAULT), maker, now)?;
+    maker.check_can_issue(asked.role, &scope, expires_at).map_err(|why| Problem::new(Code::Forbidden, why))?;
+    let id = AccessTokenId::from_uuid(uuid::Uuid::now_v7());
+    let secret = token_text(id, &app.access().random_secret());
+    let token = AccessToken {
+        id,
+        name: asked.name,
+        role: asked.role,
+        scope,
+        secret_sha256: Presented::of(secret.expose()).sha256,
+        created_at: now,
+        expires_at,
+        parents: [caller.token].into(),
+        recovered_on: None,
+    };
+    let unconfirmed = app.access().change_tokens(AccessChange::Create { token, by: caller.token }).await?;
+    Ok((StatusCode::CREATED, Json(issued(&app.record(), id, &secret, &unconfirmed)?)))
+}
+
+/// Gives an access token a new secret and expiry. The old secret stops working at once, and the token's descendants stay.
+///
+/// A token that rotates another token becomes its parent.
+#[utoipa::path(post, path = "/v1/access-tokens/{token}/rotate", tag = "access", operation_id = "rotateAccessToken",
+    params(("token" = String, Path, description = "Name or id")), request_body = Option<RotateAccessToken>, responses(
+    (status = 200, body = IssuedTokenView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn rotate(
+    State(app): State<App>,
+    caller: Caller,
+    Asked(asked): Asked,
+    OptionalBody(body): OptionalBody<RotateAccessToken>,
+) -> Result<Json<IssuedTokenView>, Problem> {
+    let (record, now) = (app.record(), WallTime::now());
+    let tokens = record.access_tokens();
+    let (maker, token) = (own_token(&tokens, &caller)?, find_token(&tokens, &caller, &asked)?);
+    let lifetime = token.expires_at.map(|end| Duration::from_millis(end.0.abs_diff(token.created_at.0)));
+    let expires_at = expiry(body.ttl.as_deref(), lifetime, maker, now)?;
+    maker.check_can_issue(token.role, &token.scope, expires_at).map_err(|why| Problem::new(Code::Forbidden, why))?;
+    let secret = token_text(token.id, &app.access().random_secret());
+    let secret_sha256 = Presented::of(secret.expose()).sha256;
+    let change = AccessChange::Rotate { id: token.id, secret_sha256, expires_at, by: caller.token };
+    let unconfirmed = app.access().change_tokens(change).await?;
+    issued(&app.record(), token.id, &secret, &unconfirmed).map(Json)
+}
+
+/// Revokes an access token, its descendants and their unused join tokens, and ends their open long polls.
+#[utoipa::path(delete, path = "/v1/access-tokens/{token}", tag = "access", operation_id = "revokeAccessToken",
+    params(("token" = String, Path, description = "Name or id")), responses(
+    (status = 200, body = RevokedView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn revoke(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Json<RevokedView>, Problem> {
+    let before = app.record();
+    let tokens = before.access_tokens();
+    let id = find_token(&tokens, &caller, &asked)?.id;
+    let unconfirmed = app.access().change_tokens(AccessChange::Revoke { id, by: caller.token }).await?;
+    let family = tokens.family(id);
+    let mut reads = app.access().passwords_read(&family).await;
+    reads.retain(|event| event.cluster.is_some_and(|cluster| caller.sees(cluster)));
+    Ok(Json(RevokedView {
+        tokens: family.iter().filter_map(|id| tokens.by_id.get(id)).map(|token| token.name.clone()).collect(),
+        join_tokens: before.join_tokens_of(&family),
+        passwords_read: PasswordReadView::of_events(&before, &reads),
+        unconfirmed_nodes: unconfirmed.iter().map(|node| node_named(&before, *node)).collect(),
+    }))
+}
+
+fn own_token<'a>(tokens: &'a Tokens, caller: &Caller) -> Result<&'a AccessToken, Problem> {
+    let revoked = || Problem::new(Code::Unauthorized, format!("token {} was revoked", caller.name));
+    tokens.by_id.get(&caller.token).ok_or_else(revoked)
+}
+
+fn find_token<'a>(tokens: &'a Tokens, caller: &Caller, asked: &str) -> Result<&'a AccessToken, Problem> {
+    if Presented::of(asked).id != FOUNDING {
+        // An error must not repeat a secret.
+        return Err(Problem::new(Code::Invalid, "that is a token's secret; expected its name or id"));
+    }
+    let id = tokens.find(asked).map(|token| token.id);
+    let managed = tokens.managed_by(caller.token).into_iter().find(|token| Some(token.id) == id);
+    managed.ok_or_else(|| Problem::not_found("access token", asked))
+}
+
+fn scope_of(record: &Record, caller: &Caller, asked: &NewAccessToken) -> Result<Scope, Problem> {
+    let Some(name) = &asked.cluster else { return Ok(Scope::Deployment) };
+    if asked.role == Role::Admin {
+        let why = "the scope of an admin is always the deployment; leave out the cluster, or choose the role owner";
+        return Err(Problem::new(Code::Invalid, why));
+    }
+    let cluster = find_cluster(record, name)?.id;
+    if !caller.sees(cluster) {
+        return Err(Problem::not_found("cluster", name));
+    }
+    Ok(Scope::Cluster { ids: record.ids_of_name(cluster).into_iter().filter(|id| caller.sees(*id)).collect() })
+}
+
+/// The expiry for a `ttl`. Without one, the default lifetime is cut to that of the maker.
+fn expiry(
+    ttl: Option<&str>,
+    default: Option<Duration>,
+    maker: &AccessToken,
+    now: WallTime,
+) -> Result<Option<WallTime>, Problem> {
+    match ttl {
+        None => Ok(default.map(|ttl| now.plus(ttl)).into_iter().chain(maker.expires_at).min()),
+        Some(NEVER) => Ok(None),
+        Some(text) => match parse_duration(text) {
+            Ok(ttl) if !ttl.is_zero() && ttl <= TTL_MAX => Ok(Some(now.plus(ttl))),
+            Ok(_) => Err(Problem::new(Code::Invalid, "ttl is out of range; expected more than 0 and at most 3650d, or never")),
+            Err(why) => Err(Problem::new(Code::Invalid, format!("ttl: {why}"))),
+        },
+    }
+}
+
+fn issued(
+    record: &Record,
+    id: AccessTokenId,
+    secret: &Secret,
+    unconfirmed: &[NodeId],
+) -> Result<IssuedTokenView, Problem> {
+    let tokens = record.access_tokens();
+    let is_recorded = |token: &&AccessToken| token.accepts(&Presented::of(secret.expose()));
+    let changed = || Problem::new(Code::Conflict, "the token was rotated or revoked meanwhile; check it, and try again");
+    let token = tokens.by_id.get(&id).filter(is_recorded).ok_or_else(changed)?;
+    Ok(IssuedTokenView {
+        secret: secret.expose().to_string(),
+        token: AccessTokenView::new(record, &tokens, token, WallTime::now()),
+        unconfirmed_nodes: unconfirmed.iter().map(|node| node_named(record, *node)).collect(),
+    })
+}

@@ -1,0 +1,62 @@
+//! The arguments of `pgstead access`.
+
+use clap::Subcommand;
+use pgstead_api::access::NEVER;
+use pgstead_api::parse_duration;
+use pgstead_types::access::tokens::Role;
+use std::path::PathBuf;
+
+/// The part of `pgstead access` that asks the API.
+#[derive(Subcommand, Clone, Debug)]
+pub enum AccessCommands {
+    /// Create a token for the API; its secret is shown only once
+    #[command(after_help = "Examples:\n  pgstead access create grafana --role viewer\n  \
+        pgstead access create ci --role owner --cluster app --ttl 30d --save ci.json")]
+    Create {
+        /// The name under which the audit shows the token
+        name: String,
+        /// viewer, operator, owner or admin
+        #[arg(long, value_name = "ROLE")]
+        role: Role,
+        /// Limit the token to this cluster [default: the whole deployment]
+        #[arg(long, value_name = "CLUSTER")]
+        cluster: Option<String>,
+        /// How long the token is valid, such as 30d, or never [default: 90d, or until your own token expires]
+        #[arg(long, value_name = "TIME", value_parser = ttl)]
+        ttl: Option<String>,
+        /// Write a profile with the token into this new file, instead of printing the secret
+        #[arg(long, value_name = "FILE")]
+        save: Option<PathBuf>,
+    },
+    /// List tokens, without their secrets
+    List,
+    /// Give a token a new secret and expiry. The old secret stops working at once. If it is the token of your own profile, the
+    /// profile is updated
+    Rotate {
+        /// Name or id
+        name: String,
+        /// How long the new secret is valid, such as 30d, or never [default: as long as the old one, or until your own token expires]
+        #[arg(long, value_name = "TIME", value_parser = ttl)]
+        ttl: Option<String>,
+        /// Write a profile with the token into this file, instead of printing the secret. The file must be new, or this token's profile
+        #[arg(long, value_name = "FILE")]
+        save: Option<PathBuf>,
+    },
+    /// Revoke a token, the tokens that it has made, and their join tokens
+    Revoke {
+        /// Name or id
+        name: String,
+        /// Do not ask before your own token is revoked
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Show the role, scope and expiry of your own token
+    Whoami,
+}
+
+fn ttl(text: &str) -> Result<String, String> {
+    if text != NEVER {
+        parse_duration(text).map_err(|why| format!("{why}, or never"))?;
+    }
+    Ok(text.to_string())
+}

@@ -1,0 +1,116 @@
+//! Records changes of access tokens, and finds out which nodes have applied them. It also makes the admin token for `access recover`.
+
+use super::node_backend::{NodeBackend, internal};
+use crate::network::peers::{Lane, PeerAddress};
+use crate::pki;
+use async_trait::async_trait;
+use futures::future::join_all;
+use pgstead_api::access::AccessService;
+use pgstead_api::backend::Rejected;
+use pgstead_api::servers::servers_of;
+use pgstead_types::access::tokens::{AccessChange, Presented};
+use pgstead_types::record::{ACCESS, Command, EventRecord, NodeRecord, Refusal};
+use pgstead_types::{AccessTokenId, NodeId, Secret, WallTime};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The internal route that answers when its node has applied the record's revision in the body.
+pub const APPLIED_PATH: &str = "/internal/access/applied";
+/// The internal route for `access recover`. The body is the id and the hash of the new token.
+pub const RECOVER_PATH: &str = "/internal/access/recover";
+
+/// A reachable node applies an entry within a few round trips. A node that is down delays each change of tokens by this much.
+const APPLY_TIME_MAX: Duration = Duration::from_secs(1);
+/// Longer than a proposal and its confirmations, and shorter than the command's own limit.
+const RECOVER_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The answer to `access recover`: all that a profile needs besides the secret.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Recovered {
+    pub name: String,
+    pub servers: Vec<String>,
+    pub ca_pem: String,
+}
+
+#[async_trait]
+impl AccessService for NodeBackend {
+    fn random_secret(&self) -> Secret {
+        pki::random_secret()
+    }
+
+    async fn change_tokens(&self, change: AccessChange) -> Result<Vec<NodeId>, Rejected> {
+        if !self.consensus.record().knows_access() {
+            self.await_first_reports().await;
+            self.check_known(ACCESS, "a change of tokens")?;
+        }
+        let revision = self.propose(Command::Access { at: WallTime::now(), change }).await?;
+        let record = self.consensus.record();
+        let confirmed = join_all(record.nodes.values().map(|node| self.confirms(node, revision))).await;
+        Ok(record.nodes.keys().zip(confirmed).filter(|(_, confirmed)| !confirmed).map(|(node, _)| *node).collect())
+    }
+
+    async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {
+        let record = self.consensus.record();
+        let reads = record.events.iter().filter(|event| event.kind == "password_read");
+        reads.filter(|event| event.by.as_ref().and_then(|by| by.token).is_some_and(|id| tokens.contains(&id))).cloned().collect()
+    }
+}
+
+impl NodeBackend {
+    /// Waits a limited time until this node has applied the record's `revision`.
+    pub(crate) async fn has_applied(&self, revision: u64) -> bool {
+        let mut applied = self.revision.clone();
+        let reached = async { applied.wait_for(|applied| *applied >= revision).await.is_ok() };
+        tokio::time::timeout(APPLY_TIME_MAX, reached).await.unwrap_or(false)
+    }
+
+    async fn confirms(&self, node: &NodeRecord, revision: u64) -> bool {
+        if node.id == self.consensus.node() {
+            return self.has_applied(revision).await;
+        }
+        let (body, limit) = (revision.to_string().into_bytes(), self.peers.with_round_trips(APPLY_TIME_MAX, 3, node.id));
+        let answer = self.peers.post_json(&PeerAddress::from(node), Lane::Api, APPLIED_PATH, body, limit).await;
+        answer.is_ok_and(|answer| answer.status().is_success())
+    }
+
+    async fn recover_at(&self, controller: NodeId, token: &Presented) -> Result<Recovered, Rejected> {
+        let to = self.consensus.record().nodes.get(&controller).map(PeerAddress::from).ok_or(Rejected::NotController)?;
+        let body = serde_json::to_vec(token).map_err(internal)?;
+        let answer = self.peers.post_json(&to, Lane::Api, RECOVER_PATH, body, RECOVER_TIME_MAX).await;
+        let answer = answer.map_err(|error| Rejected::Unknown { why: error.to_string() })?;
+        let why = || String::from_utf8_lossy(answer.body()).into_owned();
+        match answer.status() {
+            status if status.is_success() => serde_json::from_slice(answer.body()).map_err(internal),
+            http::StatusCode::NOT_FOUND => {
+                Err(Rejected::Conflict { why: format!("the controller at {} runs an older pgstead; upgrade it", to.host) })
+            }
+            status if status.is_client_error() => Err(Rejected::Conflict { why: why() }),
+            _ => Err(Rejected::NoQuorum { why: why() }),
+        }
+    }
+
+    /// Records an admin token for root on `node`, which has proved its key. A repeated request gets the same answer.
+    ///
+    /// A node passes only its own host's request on to the controller, so the controller always sees the key of `node` itself.
+    pub(crate) async fn recover_access(&self, node: NodeId, token: Presented) -> Result<Recovered, Rejected> {
+        let me = self.consensus.node();
+        match self.consensus.leadership().leader {
+            Some(controller) if controller == me => {}
+            Some(controller) if node == me => return self.recover_at(controller, &token).await,
+            _ => return Err(Rejected::NotController),
+        }
+        match self.change_tokens(AccessChange::Recover { token: token.clone(), node }).await {
+            Ok(_) | Err(Rejected::Refused(Refusal::Exists { .. })) => {}
+            Err(rejected) => return Err(rejected),
+        }
+        let record = self.consensus.record();
+        let recorded = record.tokens.by_id.get(&token.id).filter(|held| held.accepts(&token));
+        let taken = || Rejected::Conflict { why: "another token has this id; run the command again".into() };
+        Ok(Recovered {
+            name: recorded.ok_or_else(taken)?.name.clone(),
+            servers: servers_of(&record),
+            ca_pem: record.authorities().ok_or_else(|| internal("no deployment is recorded"))?.bundle(),
+        })
+    }
+}

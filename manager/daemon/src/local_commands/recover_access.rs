@@ -1,0 +1,96 @@
+//! `pgstead access recover`: gives root on any host a new admin token. The command proves itself to this host's daemon with the node's
+//! key. It makes the secret itself, and sends only the hash.
+
+use crate::admin_requests::access_tokens::{RECOVER_PATH, Recovered};
+use crate::host::config::NodeConfig;
+use crate::host::files::{self, Layout};
+use crate::host::identity::NodeIdentity;
+use crate::network::key_list::KeyList;
+use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::network::tls;
+use crate::pki;
+use anyhow::{Context, bail};
+use clap::Args;
+use pgstead_api::client::Profile;
+use pgstead_api::servers::authority;
+use pgstead_cli::Output;
+use pgstead_types::access::tokens::{Presented, token_text};
+use pgstead_types::{AccessTokenId, Tick};
+use std::path::PathBuf;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// Covers the start of the daemon and the election of a controller.
+const PATIENCE: Duration = Duration::from_secs(15);
+const ASK_AGAIN: Duration = Duration::from_millis(250);
+
+#[derive(Args)]
+pub struct RecoverAccessArgs {
+    /// The node's configuration
+    #[arg(long, default_value = "/etc/pgstead/node.toml", env = "PGSTEAD_CONFIG")]
+    config: PathBuf,
+    /// The new file for the profile
+    #[arg(long, value_name = "FILE")]
+    save: PathBuf,
+}
+
+pub fn run(args: &RecoverAccessArgs, output: Output) -> anyhow::Result<()> {
+    let config = NodeConfig::load(&args.config)?;
+    let layout = Layout::new(&config.data_dir);
+    let identity: NodeIdentity = files::read_json(&layout.identity())
+        .context("cannot read this node's key; run the command as root")?
+        .context("this host is not a node; run the command on a host of the deployment, with its node.toml")?;
+    pgstead_cli::check_new_profile(&args.save)?;
+    tls::install_provider();
+    let keys = KeyList::new(&identity.ca_pem, Default::default())?;
+    let peers = Peers::new(tls::client(&identity.ca_pem, &identity.pair())?, keys).listening_on(identity.node, config.local_address());
+    let daemon = PeerAddress { node: identity.node, host: config.host.clone(), port: config.port };
+    let token = token_text(AccessTokenId::from_uuid(Uuid::now_v7()), &pki::random_secret());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let Recovered { name, servers: named, ca_pem } =
+        runtime.block_on(ask(&peers, &daemon, &Presented::of(token.expose())))?;
+
+    // This host comes first, because it is known to run. Its local address helps if its NAT does not route the public one back to it.
+    let local = config.local_address().map(|address| address.to_string()).filter(|local| *local != config.host);
+    let server = |host: &String| format!("https://{}", authority(host, config.port));
+    let servers = [&config.host].into_iter().chain(&local).map(server).collect();
+    let saved = Profile { servers, named, ca_pem, token }.save(&args.save);
+    saved.with_context(|| format!("the secret of token {name} is lost; run the command again, and revoke that token"))?;
+    let path = args.save.display();
+    match output {
+        Output::Json => println!("{}", serde_json::json!({ "name": name, "saved": path.to_string() })),
+        Output::Table => {
+            println!("Token {name} has the role admin, and never expires. Its profile is {path}; keep it secret.");
+            println!("Earlier tokens still work. Review them, and revoke those that are lost:");
+            println!("  export PGSTEAD_PROFILE={path}");
+            println!("  pgstead access list");
+        }
+    }
+    Ok(())
+}
+
+/// Repeats the request until it succeeds or the time is over. The same hash records only one token.
+async fn ask(peers: &Peers, daemon: &PeerAddress, token: &Presented) -> anyhow::Result<Recovered> {
+    let begun = Tick::now();
+    loop {
+        let why = match peers.post_json(daemon, Lane::Api, RECOVER_PATH, serde_json::to_vec(token)?, PATIENCE).await {
+            Ok(answer) if answer.status().is_success() => return Ok(serde_json::from_slice(answer.body())?),
+            Ok(answer) => {
+                let said = String::from_utf8_lossy(answer.body());
+                match answer.status() {
+                    http::StatusCode::NOT_FOUND => bail!("this host's daemon runs an older pgstead; restart it"),
+                    status if status.is_client_error() => bail!("no token was made: {said}"),
+                    _ => format!(
+                        "the token could not be recorded: {said}. A majority of the voters must be running. If they are \
+                         permanently lost, run `pgstead node recover-quorum` first"
+                    ),
+                }
+            }
+            Err(error) => format!("this host's daemon does not answer ({error}); start it, and try again"),
+        };
+        if Tick::now().since(begun) >= PATIENCE {
+            bail!("{why}");
+        }
+        tokio::time::sleep(ASK_AGAIN).await;
+    }
+}

@@ -1,0 +1,35 @@
+//! The finding for access tokens that expire soon.
+
+use super::tokens::{AccessToken, Scope, Tokens};
+use crate::finding::Finding;
+use crate::time::WallTime;
+use std::time::Duration;
+
+/// Long enough to outlast a holiday.
+const NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// One finding of the deployment for each token, and one for each cluster in its scope, where the cluster's own tokens can see it.
+pub fn findings(tokens: &Tokens, now: WallTime) -> Vec<Finding> {
+    let mut all = Vec::new();
+    for token in tokens.by_id.values() {
+        let Some(finding) = expiring(token, now) else { continue };
+        if let Scope::Cluster { ids } = &token.scope {
+            all.extend(ids.iter().map(|id| finding.clone().on_cluster(*id)));
+        }
+        all.push(finding);
+    }
+    all
+}
+
+fn expiring(token: &AccessToken, now: WallTime) -> Option<Finding> {
+    let end = token.expires_at.filter(|end| now < *end && *end <= now.plus(NOTICE))?;
+    let text = format!(
+        "access token {0} expires {end}. If it is still needed, run `pgstead access rotate {0}` with a token that lasts longer",
+        token.name
+    );
+    // A token that was made for a few days is expected to expire.
+    Some(match end <= token.created_at.plus(NOTICE) {
+        true => Finding::info("token_expiring", text),
+        false => Finding::warning("token_expiring", text),
+    })
+}
