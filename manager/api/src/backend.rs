@@ -10,7 +10,8 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
 use pgstead_types::{
-    AccessTokenId,     ClusterId, DeploymentId, MemberId, NodeId, OperationId, RecoveryId, Secret, SnapshotId, TokenId, VolumeId, WallTime,
+    AccessTokenId, ClusterId, DeploymentId, MemberId, NodeId, OperationId, RecoveryId, Secret, SnapshotId, TokenId,
+    VolumeId, WallTime,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -94,9 +94,9 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
             Form::Text("([1-9][0-9]{0,5}s|[1-9][0-9]{0,4}m|[1-9][0-9]{0,2}h|([1-9]|[1-8][0-9]|90)d)".into())
         }
         ("NewAccessToken", "role") => Form::Text("(viewer|operator|owner|admin)".into()),
-        ("NewAccessToken" | "RotateAccessToken", "ttl") => {
-            Form::Text("(never|[1-9][0-9]{0,7}s|[1-9][0-9]{0,5}m|[1-9][0-9]{0,3}h|([1-9][0-9]{0,2}|[12][0-9]{3})d)".into())
-        }
+        ("NewAccessToken" | "RotateAccessToken", "ttl") => Form::Text(
+            "(never|[1-9][0-9]{0,7}s|[1-9][0-9]{0,5}m|[1-9][0-9]{0,3}h|([1-9][0-9]{0,2}|[12][0-9]{3})d)".into(),
+        ),
         ("NewToken", "ttl") => Form::Text("([1-9][0-9]{0,4}s|[1-9][0-9]{0,3}m|[1-9][0-9]?h|[1-7]d)".into()),
         ("FailoverBody", "accept_data_loss") => Form::Only(true),
         ("FailoverBody", "by") => Form::Text(r"[!-~]([ -~]{0,98}[!-~])?".into()),

@@ -12,7 +12,6 @@ use crate::storage::{RemoveError, SnapshotRequest};
 use async_trait::async_trait;
 use bytes::Bytes;
 use pgstead_api::access::AccessService;
-use pgstead_types::access::expiry;
 use pgstead_api::backend::{
     Accepted, Backend, FailoverChecked, ForkAsked, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen,
     Observations, PasswordAsked, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, SnapshotOf,
@@ -20,12 +19,15 @@ use pgstead_api::backend::{
 };
 use pgstead_api::backups::BackupService;
 use pgstead_core::{Connection, PlacementRequest, place};
+use pgstead_types::access::expiry;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{ClusterChange, Command, Deleted, NodeRecord, NodeService, Record, SETTINGS_CHANGE};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
-use pgstead_types::{AccessTokenId, ClusterId, Finding, MemberId, NodeId, OperationId, SnapshotId, Tick, VolumeId, WallTime};
+use pgstead_types::{
+    AccessTokenId, ClusterId, Finding, MemberId, NodeId, OperationId, SnapshotId, Tick, VolumeId, WallTime,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

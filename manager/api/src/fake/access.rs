@@ -47,6 +47,9 @@ impl AccessService for Fake {
     async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {
         let record = self.record();
         let reads = record.events.iter().filter(|event| event.kind == "password_read");
-        reads.filter(|event| event.by.as_ref().and_then(|by| by.token).is_some_and(|id| tokens.contains(&id))).cloned().collect()
+        reads
+            .filter(|event| event.by.as_ref().and_then(|by| by.token).is_some_and(|id| tokens.contains(&id)))
+            .cloned()
+            .collect()
     }
 }

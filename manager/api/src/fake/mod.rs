@@ -21,8 +21,8 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::{SnapshotSeen, SnapshotWhy};
 use pgstead_types::{
-    AccessTokenId,     ClusterId, DeploymentId, Finding, Lsn, MemberId, NodeId, OperationId, Position, Secret, SnapshotId, Timeline,
-    TokenId, VolumeId, WallTime,
+    AccessTokenId, ClusterId, DeploymentId, Finding, Lsn, MemberId, NodeId, OperationId, Position, Secret, SnapshotId,
+    Timeline, TokenId, VolumeId, WallTime,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};

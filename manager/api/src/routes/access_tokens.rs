@@ -187,7 +187,10 @@ fn expiry(
         Some(NEVER) => Ok(None),
         Some(text) => match parse_duration(text) {
             Ok(ttl) if !ttl.is_zero() && ttl <= TTL_MAX => Ok(Some(now.plus(ttl))),
-            Ok(_) => Err(Problem::new(Code::Invalid, "ttl is out of range; expected more than 0 and at most 3650d, or never")),
+            Ok(_) => Err(Problem::new(
+                Code::Invalid,
+                "ttl is out of range; expected more than 0 and at most 3650d, or never",
+            )),
             Err(why) => Err(Problem::new(Code::Invalid, format!("ttl: {why}"))),
         },
     }
@@ -201,7 +204,8 @@ fn issued(
 ) -> Result<IssuedTokenView, Problem> {
     let tokens = record.access_tokens();
     let is_recorded = |token: &&AccessToken| token.accepts(&Presented::of(secret.expose()));
-    let changed = || Problem::new(Code::Conflict, "the token was rotated or revoked meanwhile; check it, and try again");
+    let changed =
+        || Problem::new(Code::Conflict, "the token was rotated or revoked meanwhile; check it, and try again");
     let token = tokens.by_id.get(&id).filter(is_recorded).ok_or_else(changed)?;
     Ok(IssuedTokenView {
         secret: secret.expose().to_string(),

@@ -10,11 +10,11 @@ use crate::view::{ArchiveView, BackupDetailView, JobView, RestorePointView, Rest
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::BackupId;
+use pgstead_types::access::privileged;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::spec::check_name;
 use serde::Deserialize;
 use utoipa::IntoParams;
-use pgstead_types::access::privileged;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -165,7 +165,8 @@ async fn mark(
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn restore(
-    State(app): State<App>, caller: Caller,
+    State(app): State<App>,
+    caller: Caller,
     Asked(asked): Asked,
     Body(body): Body<RestoreBody>,
 ) -> Result<Json<RestoreView>, Problem> {

@@ -16,13 +16,13 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header;
 use pgstead_types::ClusterId;
+use pgstead_types::access::privileged;
 use pgstead_types::record::Refusal;
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::{ClusterSpec, MEMBERS_MAX, SpecError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
-use pgstead_types::access::privileged;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -46,7 +46,11 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = 200, body = Page<ClusterSummary>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<ClusterSummary>>, Problem> {
+async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    Params(page): Params<PageParams>,
+) -> Result<Json<Page<ClusterSummary>>, Problem> {
     let look = Look::take_for(&*app, &caller).await;
     let all = look.record.clusters.iter().filter(|(id, _)| caller.sees(**id)).map(|(id, cluster)| (*id, cluster));
     cut(&page, all, |cluster| ClusterSummary::new(&look.world(), cluster)).map(Json)
@@ -175,7 +179,8 @@ async fn undelete(State(app): State<App>, Asked(asked): Asked) -> Result<Respons
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn update(
-    State(app): State<App>, caller: Caller,
+    State(app): State<App>,
+    caller: Caller,
     Asked(asked): Asked,
     IfMatch(revision): IfMatch,
     Body(body): Body<Map<String, Value>>,
@@ -256,7 +261,12 @@ pub struct ForkCluster {
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn fork(State(app): State<App>, caller: Caller, Asked(asked): Asked, Body(body): Body<ForkCluster>) -> Result<Response, Problem> {
+async fn fork(
+    State(app): State<App>,
+    caller: Caller,
+    Asked(asked): Asked,
+    Body(body): Body<ForkCluster>,
+) -> Result<Response, Problem> {
     // Before anything is looked up: the source may have no leader by now, or a snapshot that was used may be gone.
     if let Some(id) = body.id
         && let Some(begun) = app.fork_begun(id, &body.name).await

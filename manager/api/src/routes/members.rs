@@ -24,7 +24,11 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = 200, body = Page<MemberView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<MemberView>>, Problem> {
+async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    Params(page): Params<PageParams>,
+) -> Result<Json<Page<MemberView>>, Problem> {
     let look = Look::take_for(&*app, &caller).await;
     piece(&look, &page, look.record.clusters.values().filter(|cluster| caller.sees(cluster.id)))
 }

@@ -30,8 +30,8 @@ use crate::view::{AcceptedView, World};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
-use pgstead_types::{Finding, NodeId};
 use pgstead_types::record::{ClusterRecord, Record, Refusal};
+use pgstead_types::{Finding, NodeId};
 use std::sync::Arc;
 
 /// One snapshot of the record and the observations, from which a request's answer is built.

@@ -25,7 +25,11 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = 200, body = Page<NodeView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<NodeView>>, Problem> {
+async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    Params(page): Params<PageParams>,
+) -> Result<Json<Page<NodeView>>, Problem> {
     let look = Look::take_for(&*app, &caller).await;
     let all = look.record.nodes.iter().map(|(id, node)| (*id, node));
     cut(&page, all, |node| view_for(&caller, &look, node)).map(Json)

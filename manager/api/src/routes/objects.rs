@@ -11,13 +11,13 @@ use crate::view::{ChangedView, DatabaseView, ExtensionView, PasswordView, RoleVi
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::Secret;
+use pgstead_types::access::privileged;
 use pgstead_types::objects::{DatabaseSpec, ObjectsAnswer, ObjectsAsked, RoleSpec};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::spec::CONSUMER_ROLE;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::{IntoParams, ToSchema};
-use pgstead_types::access::privileged;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -116,7 +116,8 @@ pub struct CreateRole {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create_role(
-    State(app): State<App>, caller: Caller,
+    State(app): State<App>,
+    caller: Caller,
     Asked(asked): Asked,
     Body(body): Body<CreateRole>,
 ) -> Result<Json<ChangedView>, Problem> {
@@ -237,7 +238,8 @@ pub struct CreateDatabase {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create_database(
-    State(app): State<App>, caller: Caller,
+    State(app): State<App>,
+    caller: Caller,
     Asked(asked): Asked,
     Body(body): Body<CreateDatabase>,
 ) -> Result<Json<ChangedView>, Problem> {
@@ -316,7 +318,8 @@ pub struct CreateExtension {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create_extension(
-    State(app): State<App>, caller: Caller,
+    State(app): State<App>,
+    caller: Caller,
     Asked(asked): Asked,
     Body(CreateExtension { name, database }): Body<CreateExtension>,
 ) -> Result<Json<ChangedView>, Problem> {
@@ -371,7 +374,8 @@ struct UpdateExtension {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn update_extension(
-    State(app): State<App>, caller: Caller,
+    State(app): State<App>,
+    caller: Caller,
     AskedBoth(asked, name): AskedBoth,
     Params(UpdateExtension { database }): Params<UpdateExtension>,
 ) -> Result<Json<ChangedView>, Problem> {

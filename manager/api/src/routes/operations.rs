@@ -28,9 +28,14 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = 200, body = Page<OperationView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<OperationView>>, Problem> {
+async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    Params(page): Params<PageParams>,
+) -> Result<Json<Page<OperationView>>, Problem> {
     let record = app.record();
-    let all = record.operations.iter().filter(|(_, held)| caller.sees(held.cluster)).map(|(id, operation)| (*id, operation));
+    let all =
+        record.operations.iter().filter(|(_, held)| caller.sees(held.cluster)).map(|(id, operation)| (*id, operation));
     cut(&page, all, |operation| OperationView::new(&record, operation)).map(Json)
 }
 
@@ -49,7 +54,8 @@ struct ShowParams {
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(
-    State(app): State<App>, caller: Caller,
+    State(app): State<App>,
+    caller: Caller,
     Asked(asked): Asked,
     Params(params): Params<ShowParams>,
     request: Request,
@@ -66,7 +72,11 @@ async fn show(
     }
     let look = |record: &pgstead_types::record::Record| {
         let caller = caller.at(record);
-        record.operations.get(&id).filter(|held| caller.sees(held.cluster)).map(|operation| OperationView::new(record, operation))
+        record
+            .operations
+            .get(&id)
+            .filter(|held| caller.sees(held.cluster))
+            .map(|operation| OperationView::new(record, operation))
     };
     let ended = |view: &Option<OperationView>| view.as_ref().is_none_or(OperationView::ended);
     match until(&*app, wait, look, ended).await {

@@ -47,7 +47,8 @@ pub struct RollBackBody {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn begin(
-    State(app): State<App>, caller: Caller,
+    State(app): State<App>,
+    caller: Caller,
     Asked(asked): Asked,
     Body(body): Body<RollBackBody>,
 ) -> Result<Response, Problem> {

@@ -11,12 +11,12 @@ use crate::view::AcceptedView;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
+use pgstead_types::access::privileged;
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
-use pgstead_types::access::privileged;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -56,7 +56,8 @@ pub struct UpdateCheckView {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check_update(
-    State(app): State<App>, caller: Caller,
+    State(app): State<App>,
+    caller: Caller,
     Asked(asked): Asked,
     Body(body): Body<Map<String, Value>>,
 ) -> Result<Json<UpdateCheckView>, Problem> {

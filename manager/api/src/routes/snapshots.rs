@@ -55,7 +55,11 @@ pub struct TakeSnapshot {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<SnapshotView>>, Problem> {
+async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    Params(page): Params<PageParams>,
+) -> Result<Json<Page<SnapshotView>>, Problem> {
     let look = Look::take_for(&*app, &caller).await;
     if look.observed.is_none() {
         return Err(Problem::no_controller("only the controller knows the snapshots"));

@@ -9,11 +9,11 @@ use crate::view::{JoinTokenView, TokenView};
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
+use pgstead_types::WallTime;
+use pgstead_types::access::tokens::AccessChange;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::ToSchema;
-use pgstead_types::access::tokens::AccessChange;
-use pgstead_types::WallTime;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -41,7 +41,8 @@ pub struct NewToken {
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create(
-    State(app): State<App>, caller: Caller,
+    State(app): State<App>,
+    caller: Caller,
     OptionalBody(asked): OptionalBody<NewToken>,
 ) -> Result<(StatusCode, Json<TokenView>), Problem> {
     let ttl = match asked.ttl.as_deref() {
@@ -80,7 +81,8 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
 ))]
 async fn revoke(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
     // The text may be the token itself, so the error does not repeat it.
-    let not_an_id = |_| Problem::new(Code::NotFound, "that is not the id of a join token; GET /v1/tokens shows the ids");
+    let not_an_id =
+        |_| Problem::new(Code::NotFound, "that is not the id of a join token; GET /v1/tokens shows the ids");
     app.access().change_tokens(AccessChange::RevokeJoinToken { id: asked.parse().map_err(not_an_id)? }).await?;
     Ok(StatusCode::NO_CONTENT)
 }

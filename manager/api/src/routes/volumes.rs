@@ -24,7 +24,11 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = 200, body = Page<VolumeView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(State(app): State<App>, caller: Caller, Params(page): Params<PageParams>) -> Result<Json<Page<VolumeView>>, Problem> {
+async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    Params(page): Params<PageParams>,
+) -> Result<Json<Page<VolumeView>>, Problem> {
     let look = Look::take(&*app).await;
     let mut all = all(&look);
     all.retain(|_, view| view.cluster.as_ref().map_or(caller.sees_all(), |cluster| caller.sees(cluster.id)));

@@ -93,7 +93,9 @@ pub struct PasswordReadView {
 impl PasswordReadView {
     /// Keeps the last of equal events.
     pub(crate) fn of_events(record: &Record, events: &[EventRecord]) -> Vec<Self> {
-        let keyed = events.iter().filter_map(|event| Some(((event.cluster?, &event.by.as_ref()?.name, &event.message), event.at)));
+        let keyed = events
+            .iter()
+            .filter_map(|event| Some(((event.cluster?, &event.by.as_ref()?.name, &event.message), event.at)));
         let last: BTreeMap<_, _> = keyed.collect();
         let views = last.into_iter().map(|((cluster, token, message), at)| Self {
             cluster: cluster_named(record, cluster),

@@ -15,7 +15,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// `own` is the path of the profile that `client` uses.
-pub async fn run(command: &AccessCommands, client: &Client, own: &Path, screen: &mut Screen<'_>) -> Result<(), Failure> {
+pub async fn run(
+    command: &AccessCommands,
+    client: &Client,
+    own: &Path,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
     match command {
         AccessCommands::Create { name, role, cluster, ttl, save } => {
             save.as_deref().map(check_new_profile).transpose()?;
@@ -24,11 +29,14 @@ pub async fn run(command: &AccessCommands, client: &Client, own: &Path, screen: 
             let issued = client.create_access_token(&asked).await?;
             hand_over(&issued, Profile { named: client.named(), ..profile }, save.as_slice(), screen)
         }
-        AccessCommands::List => screen.show(&client.access_tokens().await?, |all, width| render::access_tokens(all, width)),
+        AccessCommands::List => {
+            screen.show(&client.access_tokens().await?, |all, width| render::access_tokens(all, width))
+        }
         AccessCommands::Rotate { name, ttl, save } => {
             let profile = Profile::load(own)?;
             let id = find(&client.access_tokens().await?, name).map(|token| token.id);
-            let holds_it = |path: &Path| Profile::load(path).is_ok_and(|held| Some(Presented::of(held.token.expose()).id) == id);
+            let holds_it =
+                |path: &Path| Profile::load(path).is_ok_and(|held| Some(Presented::of(held.token.expose()).id) == id);
             // The secret in the user's own profile is about to stop working.
             let mut files = Vec::from_iter(holds_it(own).then(|| own.to_path_buf()));
             match save {
@@ -103,7 +111,8 @@ fn hand_over(
         screen.show(&view, |_, _| format!("{about} Its profile is {}; keep it secret.", paths.join(" and ")))?;
     }
     for node in &issued.unconfirmed_nodes {
-        screen.warn(&format!("node {} has not confirmed the change, and may not know the new secret yet", node.name))?;
+        screen
+            .warn(&format!("node {} has not confirmed the change, and may not know the new secret yet", node.name))?;
     }
     saved.map_err(|error| Failure::failed(format!("{error}; the secret was printed instead")))
 }

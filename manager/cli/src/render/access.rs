@@ -54,8 +54,15 @@ pub fn revoked(view: &RevokedView, width: u16) -> String {
         let row = |read: &PasswordReadView| {
             vec![read.cluster.name.clone(), read.token.clone(), read.at.clone(), read.message.clone()]
         };
-        lines.push("\nThey read these passwords. Change each with `pgstead cluster password CLUSTER --role ROLE --rotate`.".into());
-        lines.push(table(&["cluster", "token", "last read", "event"], view.passwords_read.iter().map(row).collect(), width));
+        lines.push(
+            "\nThey read these passwords. Change each with `pgstead cluster password CLUSTER --role ROLE --rotate`."
+                .into(),
+        );
+        lines.push(table(
+            &["cluster", "token", "last read", "event"],
+            view.passwords_read.iter().map(row).collect(),
+            width,
+        ));
     }
     let silent: Vec<&str> = view.unconfirmed_nodes.iter().map(|node| node.name.as_str()).collect();
     lines.push(match silent.is_empty() {

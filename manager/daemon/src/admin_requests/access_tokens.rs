@@ -53,7 +53,10 @@ impl AccessService for NodeBackend {
     async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {
         let record = self.consensus.record();
         let reads = record.events.iter().filter(|event| event.kind == "password_read");
-        reads.filter(|event| event.by.as_ref().and_then(|by| by.token).is_some_and(|id| tokens.contains(&id))).cloned().collect()
+        reads
+            .filter(|event| event.by.as_ref().and_then(|by| by.token).is_some_and(|id| tokens.contains(&id)))
+            .cloned()
+            .collect()
     }
 }
 
@@ -69,22 +72,24 @@ impl NodeBackend {
         if node.id == self.consensus.node() {
             return self.has_applied(revision).await;
         }
-        let (body, limit) = (revision.to_string().into_bytes(), self.peers.with_round_trips(APPLY_TIME_MAX, 3, node.id));
+        let (body, limit) =
+            (revision.to_string().into_bytes(), self.peers.with_round_trips(APPLY_TIME_MAX, 3, node.id));
         let answer = self.peers.post_json(&PeerAddress::from(node), Lane::Api, APPLIED_PATH, body, limit).await;
         answer.is_ok_and(|answer| answer.status().is_success())
     }
 
     async fn recover_at(&self, controller: NodeId, token: &Presented) -> Result<Recovered, Rejected> {
-        let to = self.consensus.record().nodes.get(&controller).map(PeerAddress::from).ok_or(Rejected::NotController)?;
+        let to =
+            self.consensus.record().nodes.get(&controller).map(PeerAddress::from).ok_or(Rejected::NotController)?;
         let body = serde_json::to_vec(token).map_err(internal)?;
         let answer = self.peers.post_json(&to, Lane::Api, RECOVER_PATH, body, RECOVER_TIME_MAX).await;
         let answer = answer.map_err(|error| Rejected::Unknown { why: error.to_string() })?;
         let why = || String::from_utf8_lossy(answer.body()).into_owned();
         match answer.status() {
             status if status.is_success() => serde_json::from_slice(answer.body()).map_err(internal),
-            http::StatusCode::NOT_FOUND => {
-                Err(Rejected::Conflict { why: format!("the controller at {} runs an older pgstead; upgrade it", to.host) })
-            }
+            http::StatusCode::NOT_FOUND => Err(Rejected::Conflict {
+                why: format!("the controller at {} runs an older pgstead; upgrade it", to.host),
+            }),
             status if status.is_client_error() => Err(Rejected::Conflict { why: why() }),
             _ => Err(Rejected::NoQuorum { why: why() }),
         }

@@ -43,7 +43,8 @@ pub fn run(args: &RecoverAccessArgs, output: Output) -> anyhow::Result<()> {
     pgstead_cli::check_new_profile(&args.save)?;
     tls::install_provider();
     let keys = KeyList::new(&identity.ca_pem, Default::default())?;
-    let peers = Peers::new(tls::client(&identity.ca_pem, &identity.pair())?, keys).listening_on(identity.node, config.local_address());
+    let peers = Peers::new(tls::client(&identity.ca_pem, &identity.pair())?, keys)
+        .listening_on(identity.node, config.local_address());
     let daemon = PeerAddress { node: identity.node, host: config.host.clone(), port: config.port };
     let token = token_text(AccessTokenId::from_uuid(Uuid::now_v7()), &pki::random_secret());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -55,7 +56,8 @@ pub fn run(args: &RecoverAccessArgs, output: Output) -> anyhow::Result<()> {
     let server = |host: &String| format!("https://{}", authority(host, config.port));
     let servers = [&config.host].into_iter().chain(&local).map(server).collect();
     let saved = Profile { servers, named, ca_pem, token }.save(&args.save);
-    saved.with_context(|| format!("the secret of token {name} is lost; run the command again, and revoke that token"))?;
+    saved
+        .with_context(|| format!("the secret of token {name} is lost; run the command again, and revoke that token"))?;
     let path = args.save.display();
     match output {
         Output::Json => println!("{}", serde_json::json!({ "name": name, "saved": path.to_string() })),

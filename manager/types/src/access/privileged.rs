@@ -79,7 +79,9 @@ pub fn in_spec(before: Option<&ClusterSpec>, after: &ClusterSpec) -> Option<Stri
 fn in_setting(name: &str, before: Option<&str>, value: &str) -> Option<String> {
     if has(PRELOADS, name) {
         let held: BTreeSet<&str> = before.into_iter().flat_map(libraries).collect();
-        return libraries(value).find(|one| !has(LIBRARIES, one) && !held.contains(one)).map(|one| named("library", one));
+        return libraries(value)
+            .find(|one| !has(LIBRARIES, one) && !held.contains(one))
+            .map(|one| named("library", one));
     }
     let is_listed = has(SETTINGS, name) || SETTING_PREFIXES.split_whitespace().any(|prefix| name.starts_with(prefix));
     (!is_listed && before != Some(value)).then(|| named("setting", name))
@@ -142,7 +144,9 @@ mod tests {
         let preload = |value: &str| with_setting("shared_preload_libraries", value);
         assert_eq!(in_spec(None, &preload(" pg_stat_statements , auto_explain")), None);
         assert_eq!(in_spec(None, &preload("")), None);
-        for value in ["pg_stat_statements,pg_cron", "/tmp/auto_explain", "\"../x,auto_explain\"", "auto_explain pgaudit"] {
+        for value in
+            ["pg_stat_statements,pg_cron", "/tmp/auto_explain", "\"../x,auto_explain\"", "auto_explain pgaudit"]
+        {
             assert!(in_spec(None, &preload(value)).is_some(), "{value}");
         }
         assert_eq!(in_spec(Some(&preload("pg_cron")), &preload("auto_explain,pg_cron")), None);
