@@ -4,8 +4,8 @@
 # Usage: scripts/setup.sh [build] [postgres] [test] [vm] [verify]     (all of them when none is named)
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
-#   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, and in target/ a newer
-#              Postgres and an S3 server
+#   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, an LDAP server (not
+#              started), and in target/ a newer Postgres and an S3 server
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
 #   verify     rustfmt, clippy, cargo-deny, shellcheck, and in target/ ruff and mypy
 # Only when they are named:
@@ -98,6 +98,7 @@ check_test() {
     has curl || packages+=(curl)
     has jq || packages+=(jq)
     has mkfs.xfs || [ -x /usr/sbin/mkfs.xfs ] || packages+=(xfsprogs)
+    has slapd || [ -x /usr/sbin/slapd ] || packages+=(slapd)
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || packages+=(python3-psycopg2)
     scripts/newer-postgres.sh --have || newer=yes
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
@@ -183,6 +184,10 @@ install_packages() {
     echo "create_main_cluster = false" | as_root tee "$drop_in" >/dev/null
     trap 'as_root rm -f '"$drop_in" EXIT
     "${apt[@]}" update || say "apt-get update failed; going on with the lists that are there"
+    # Without a configuration, slapd starts no service. The tests run their own on loopback.
+    if [[ " ${packages[*]} " == *" slapd "* ]]; then
+        echo "slapd slapd/no_configuration boolean true" | as_root debconf-set-selections
+    fi
     "${apt[@]}" install -y --no-install-recommends "${packages[@]}" ||
         fail "apt-get could not install ${packages[*]}; see its own words above"
     as_root rm -f "$drop_in"
