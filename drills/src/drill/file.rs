@@ -159,7 +159,8 @@ impl Source<'_> {
             spec = serde_json::from_value(Value::Object(fields.clone())).map_err(|error| refuse(error.to_string()))?;
         }
         spec.check().map_err(|error| origin.refuses(format!("in [cluster]: {error}")))?;
-        Ok(spec)
+        // The rules for clients name production's addresses and servers, and would lock out the drill's own load.
+        Ok(ClusterSpec { clients: Default::default(), ..spec })
     }
 
     fn timing(&self, keys: &BTreeMap<Spanned<String>, u32>) -> Result<TimingConfig, Mistake> {

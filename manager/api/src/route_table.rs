@@ -11,6 +11,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::tokens::routes())
         .merge(routes::access_tokens::routes())
         .merge(routes::clusters::routes())
+        .merge(routes::clients::routes())
         .merge(routes::members::routes())
         .merge(routes::moves::routes())
         .merge(routes::rollback::routes())

@@ -1,6 +1,6 @@
 //! The body of a request that changes a cluster's spec.
 
-use crate::view::{DatabaseSchema, IoLimitsSchema, RoleSchema};
+use crate::view::{ClientRulesSchema, DatabaseSchema, IoLimitsSchema, RoleSchema, TlsSchema};
 use pgstead_types::backups::{BackupSchedule, DrillSchedule, RecoveryWindow};
 use pgstead_types::io_limits::IoLimits;
 use pgstead_types::memory::MemoryWanted;
@@ -11,6 +11,8 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::size::VolumeSize;
 use pgstead_types::slots::WalBudget;
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
+use pgstead_types::spec::clients::ClientRules;
+use pgstead_types::spec::tls::TlsSpec;
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
 use pgstead_types::survival::Survive;
 use pgstead_types::volume_growth::VolumeGrowth;
@@ -120,6 +122,14 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<BTreeMap<String, DatabaseSchema>>)]
     pub databases: Option<Databases>,
+    /// Replaces the names under which clients reach the cluster; `{}` removes them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<TlsSchema>)]
+    pub tls: Option<TlsSpec>,
+    /// Replaces all rules for clients; `{}` removes them. Sessions that the new rules refuse are ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<ClientRulesSchema>)]
+    pub clients: Option<ClientRules>,
     /// Memory for each member's Postgres, such as `8GB`. Settings are derived from it unless they are set explicitly.
     /// `none` removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -169,6 +179,8 @@ impl SpecChange {
         spec.io_limits = self.io_limits.unwrap_or(spec.io_limits);
         spec.roles = self.roles.clone().unwrap_or(spec.roles);
         spec.databases = self.databases.clone().unwrap_or(spec.databases);
+        spec.tls = self.tls.clone().unwrap_or(spec.tls);
+        spec.clients = self.clients.clone().unwrap_or(spec.clients);
         spec.memory = self.memory.map_or(spec.memory, |MemoryWanted(memory)| memory);
         if let Some(window) = &self.maintenance_window {
             spec.maintenance_window = Some(window.clone()).filter(|window| window != "none");

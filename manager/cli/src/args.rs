@@ -2,6 +2,7 @@
 
 mod access;
 mod backups;
+mod clients;
 mod cluster;
 mod common;
 mod connection;
@@ -15,6 +16,7 @@ pub use backups::{
     ArchiveArgs, BackupCommands, BackupPolicyArgs, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs,
     TargetArgs,
 };
+pub use clients::ClientsArgs;
 pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, RollbackArgs, SwitchoverArgs, UpdateArgs};
 pub use common::{GlobalArgs, WaitArgs};
 pub use connection::ConnectionArgs;

@@ -1,5 +1,6 @@
 //! Implements the API's `Backend` trait. Reads are answered from the record or the controller's view. Most changes go to `operator`.
 
+use crate::admin_requests::client_rules;
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::in_progress::drains;
 use crate::admin_requests::new_cluster;
@@ -169,6 +170,7 @@ impl Backend for NodeBackend {
     ) -> Result<Accepted, Rejected> {
         let operation = OperationId::from_uuid(Uuid::now_v7());
         self.check_supported(&spec)?;
+        client_rules::check_spec(&spec, self.cluster(cluster)?.secrets.trust.stage)?;
         self.check_spread(&self.cluster(cluster)?, &spec)?;
         let restart = self.checked_settings(&self.cluster(cluster)?, &spec, restart).await?;
         let added = self.placed_more(cluster, &spec).await?;
@@ -207,6 +209,7 @@ impl Backend for NodeBackend {
         let held = self.cluster(cluster)?;
         self.check_extensions(&held, spec)?;
         self.check_supported(spec)?;
+        client_rules::check_spec(spec, held.secrets.trust.stage)?;
         self.check_spread(&held, spec)?;
         self.settings_at_start(&held, spec).await
     }

@@ -3,6 +3,7 @@
 use crate::guard::GuardLaunch;
 use crate::postgres_programs::PostgresPrograms;
 use crate::user::RunAs;
+use pgstead_types::spec::clients::ClientRules;
 use pgstead_types::{Incarnation, Secret};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -36,6 +37,8 @@ pub struct InstanceConfig {
     pub forked: bool,
     /// If true, the next start uses `wal_level = logical`, and consumers of logical slots may log in.
     pub logical_replication: bool,
+    /// Which clients are admitted, and how each role logs in.
+    pub clients: ClientRules,
     pub guard: GuardLaunch,
 }
 

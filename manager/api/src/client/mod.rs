@@ -7,6 +7,7 @@ mod access;
 mod answer;
 mod backups;
 mod calls;
+mod clients;
 mod error;
 mod https;
 mod profile;

@@ -361,6 +361,21 @@ impl Backend for Fake {
                 let role = |name| RoleSeen { name, login: true, has_password: true, ..RoleSeen::default() };
                 Ok(ObjectsAnswer::Roles(std::iter::once(spec.owner).chain(made).map(role).collect()))
             }
+            ObjectsAsked::ListSessions => {
+                let session = pgstead_types::spec::clients::SessionSeen {
+                    pid: 4711,
+                    role: spec.owner,
+                    database: spec.database,
+                    application: "psql".into(),
+                    address: [10, 1, 2, 3].into(),
+                    gateway: Some([10, 0, 0, 1].into()),
+                };
+                let listed = [(format!("{}-1", spec.name), vec![session])].into();
+                Ok(ObjectsAnswer::ClusterSessions(pgstead_types::spec::clients::ClusterSessions {
+                    listed,
+                    unknown: BTreeMap::new(),
+                }))
+            }
             ObjectsAsked::ListDatabases => Ok(ObjectsAnswer::Databases(vec![DatabaseSeen {
                 name: spec.database,
                 owner: spec.owner,

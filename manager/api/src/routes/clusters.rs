@@ -67,7 +67,8 @@ async fn create(State(app): State<App>, caller: Caller, Body(spec): Body<Cluster
     spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
     spec.backups.check_new().map_err(|why| Problem::new(Code::Invalid, why))?;
     caller.check_admin_for(privileged::in_spec(None, &spec))?;
-    Ok(accepted(app.create_cluster(spec).await?))
+    let warnings = spec.clients.warnings();
+    Ok(super::accepted_with(app.create_cluster(spec).await?, warnings))
 }
 
 /// One cluster, by name or id, with an explanation of its state.
@@ -186,7 +187,7 @@ async fn update(
     Body(body): Body<Map<String, Value>>,
 ) -> Result<Response, Problem> {
     for _ in 0..TRIES {
-        let (cluster, spec, restart, read_at) = {
+        let (cluster, spec, change, read_at) = {
             let record = app.record();
             let cluster = at_revision(find_cluster(&record, &asked)?, revision)?;
             let change = read_change(body.clone(), &cluster.spec)?;
@@ -197,13 +198,14 @@ async fn update(
                 return Ok(Json(UnchangedView { changed: false, cluster: cluster.id, operation }).into_response());
             }
             caller.check_admin_for(privileged::in_spec(Some(&cluster.spec), &spec))?;
-            (cluster.id, spec, change.restart, cluster.revision)
+            (cluster.id, spec, change, cluster.revision)
         };
         spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
+        let warnings = change.clients.map(|rules| rules.warnings()).unwrap_or_default();
         // Apply the spec only at the revision that it was derived from, so that a concurrent change is not overwritten.
-        match app.update_cluster(cluster, spec, restart, Some(read_at)).await {
+        match app.update_cluster(cluster, spec, change.restart, Some(read_at)).await {
             Err(Rejected::Refused(Refusal::StaleRevision { .. })) if revision.is_none() => {}
-            answer => return Ok(accepted(answer?)),
+            answer => return Ok(super::accepted_with(answer?, warnings)),
         }
     }
     let why = "the cluster changed during every attempt to record this request; nothing was done, try again";

@@ -2,6 +2,8 @@
 
 pub mod access_tokens;
 pub mod backups;
+mod client_warnings;
+pub mod clients;
 pub mod clusters;
 pub mod connection;
 pub mod events;

@@ -1,13 +1,13 @@
 //! What a change of a cluster's spec would do, and restarts that wait for the maintenance window.
 
-use super::accepted;
+use super::{accepted, client_warnings};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::fixed_fields::read_change;
 use crate::problem::{Code, Problem};
 use crate::spec_change::SpecChange;
-use crate::view::AcceptedView;
+use crate::view::{AcceptedView, SessionView};
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
@@ -46,6 +46,12 @@ pub struct DifferenceView {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct UpdateCheckView {
     pub differences: Vec<DifferenceView>,
+    /// The open sessions that the new rules for clients refuse. The change ends them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ended_sessions: Vec<SessionView>,
+    /// For example, rules that match no client.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Shows what a change of the spec would do, or why it would be refused, and changes nothing.
@@ -78,13 +84,17 @@ async fn check_update(
         let setting = difference.name.strip_prefix("settings.");
         difference.needs_restart = setting.is_some_and(|name| at_start.contains(name));
     }
-    Ok(Json(UpdateCheckView { differences }))
+    let (ended_sessions, warnings) = client_warnings::of_change(&app, cluster, &before, &after).await?;
+    Ok(Json(UpdateCheckView { differences, ended_sessions, warnings }))
 }
 
 fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<Vec<DifferenceView>, Problem> {
     let fields = |spec: &ClusterSpec| match serde_json::to_value(spec) {
         Ok(Value::Object(mut fields)) => {
             fields.remove("settings");
+            fields.remove("clients");
+            fields
+                .extend(spec.clients.in_words().into_iter().map(|(key, text)| (format!("clients.{key}"), text.into())));
             let settings = spec.effective_settings().into_iter();
             fields.extend(settings.map(|(name, value)| (format!("settings.{name}"), value.into())));
             Ok(fields)

@@ -4,6 +4,7 @@
 
 mod access;
 mod backups;
+mod clients;
 mod cluster;
 mod connection;
 mod durability;
@@ -30,6 +31,7 @@ pub use backups::{
     ArchiveView, BackupDetailView, BackupView, HeldClusterView, JobView, ProtectionView, RangeView, ReachView,
     RepositoryView, RestorePointView, RestoreView, RestoredView,
 };
+pub use clients::{AdmissionView, ClientRulesSchema, ClientsView, SessionView, TlsSchema};
 pub use cluster::{ClusterSummary, ClusterView, Health, HistoryView, Phase, PortsView, RpoState, RpoView, SyncSetView};
 pub use connection::{ConnectionView, ConsumerView, Endpoints, Login};
 pub use finding::FindingView;
@@ -84,7 +86,7 @@ pub struct AcceptedView {
     pub operation: OperationId,
     #[schema(value_type = String, format = "uuid")]
     pub cluster: ClusterId,
-    /// For a deletion: the repositories that may not restore all commits.
+    /// For a deletion: the repositories that may not restore all commits. For a spec: rules that match no client.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

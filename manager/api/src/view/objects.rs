@@ -17,7 +17,7 @@ pub struct RoleView {
     pub connection_limit: Option<u16>,
     /// `recorded` (`getConnection` returns it), `unknown` (it was set with SQL) or `none`.
     pub password: PasswordState,
-    /// The password is stored as MD5 and cannot log in. Set it again.
+    /// The password is stored as MD5. It logs in only if the spec gives the role the method `md5`.
     #[serde(default)]
     pub password_md5: bool,
     /// The role's `VALID UNTIL` has passed, so no password logs in.

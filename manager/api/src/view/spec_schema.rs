@@ -1,6 +1,6 @@
 //! A cluster's spec, as the API's description shows it.
 
-use super::{DatabaseSchema, IoLimitsSchema, RoleSchema};
+use super::{ClientRulesSchema, DatabaseSchema, IoLimitsSchema, RoleSchema, TlsSchema};
 use pgstead_types::memory::MemorySize;
 use pgstead_types::placement::PlacementWeights;
 use pgstead_types::replace_after::ReplaceAfter;
@@ -144,4 +144,11 @@ pub struct SpecSchema {
     /// Databases that must exist, by name, with their extensions. Other databases are left alone.
     #[schema(required = false)]
     databases: BTreeMap<String, DatabaseSchema>,
+    /// The names under which clients reach the cluster, besides the names of the hosts.
+    #[schema(required = false)]
+    tls: TlsSchema,
+    /// Which clients are admitted, and how each role logs in. By default, every client with TLS is admitted and logs in by
+    /// SCRAM.
+    #[schema(required = false)]
+    clients: ClientRulesSchema,
 }

@@ -121,6 +121,11 @@ pub enum ClusterCommands {
         --endpoint read-only\n  pgstead cluster connection app --role reporter --database shop"
     )]
     Connection(ConnectionArgs),
+    /// Show the rules for clients and the open sessions with their real addresses, or say whether one client is admitted
+    #[command(
+        after_help = "Examples:\n  pgstead cluster clients app\n  pgstead cluster clients app --from 10.1.2.3 --role etl"
+    )]
+    Clients(super::ClientsArgs),
     /// Give a role a new password, or record one that was changed by SQL
     #[command(
         after_help = "Examples:\n  pgstead cluster password app --rotate\n  pgstead cluster password app --role reporter --rotate\n  \

@@ -14,6 +14,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Create(args) => {
             let spec = spec::read(args, screen.input)?;
             let accepted = client.create_cluster(&spec).await?;
+            accepted.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
             if !(spec.backups.is_default() && spec.recovery_window.is_default()) {
                 super::removal::note_policy(&spec, screen)?;
             }
@@ -73,6 +74,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Switchover(args) => leaders::switchover(args, client, screen).await,
         ClusterCommands::Failover(args) => leaders::failover(args, client, screen).await,
         ClusterCommands::Connection(args) => connection::run(args, client, screen).await,
+        ClusterCommands::Clients(args) => super::clients::run(args, client, screen).await,
         ClusterCommands::Password(args) => objects::password(args, client, screen).await,
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod backup;
+mod clients;
 mod cluster;
 mod connection;
 mod deletion;

@@ -8,7 +8,7 @@ use crate::screen::Screen;
 use crate::spec_file;
 use pgstead_api::client::{Client, ClientError, Updated};
 use pgstead_api::view::ClusterView;
-use pgstead_api::{Code, DifferenceView, SpecChange, check_spec_size};
+use pgstead_api::{Code, DifferenceView, SpecChange, UpdateCheckView, check_spec_size};
 use pgstead_types::size::VolumeSize;
 use pgstead_types::spec::ClusterSpec;
 
@@ -76,15 +76,19 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         super::removal::note_policy(&wanted, screen)?;
     }
     if args.dry_run {
-        return screen.show(&client.check_update(&id, &change).await?, |check, _| differences(&check.differences));
+        let check = client.check_update(&id, &change).await?;
+        check.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
+        return screen.show(&check, effects);
     }
-    let names_objects = change.roles.is_some() || change.databases.is_some();
+    let names_objects =
+        change.roles.is_some() || change.databases.is_some() || change.clients.is_some() || change.tls.is_some();
     let changes_settings =
         !change.settings.is_empty() || change.memory.is_some() || change.maintenance_window.is_some() || names_objects;
     let mut waits = Vec::new();
     if changes_settings {
         let check = client.check_update(&id, &change).await?;
-        writeln!(screen.err, "{}:\n{}", cluster.name, differences(&check.differences))?;
+        writeln!(screen.err, "{}:\n{}", cluster.name, effects(&check, screen.width))?;
+        check.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
         let at_start = check.differences.into_iter().filter(|one| one.needs_restart && args.restart.is_none());
         waits.extend(at_start.filter_map(|one| Some(one.name.strip_prefix("settings.")?.to_string())));
     } else {
@@ -118,7 +122,9 @@ async fn create(args: &UpdateArgs, client: &Client, screen: &mut Screen<'_>) -> 
         let plan = serde_json::json!({ "create": spec });
         return screen.show(&plan, |_, _| format!("cluster {} does not exist and would be created", spec.name));
     }
-    let created = Updated::Changed(client.create_cluster(&spec).await?);
+    let accepted = client.create_cluster(&spec).await?;
+    accepted.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
+    let created = Updated::Changed(accepted);
     finish_update(client, &created, args.wait, screen, &format!("cluster {} was created and serves", spec.name)).await
 }
 
@@ -199,11 +205,22 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         build_from: args.backup.build_from.clone().or(file.build_from),
         roles: file.roles,
         databases: file.databases,
+        tls: file.tls,
+        clients: file.clients,
         settings,
         memory: args.memory.or(file.memory),
         maintenance_window: args.maintenance_window.clone().or(file.maintenance_window),
         restart: args.restart.map(RestartAsked::when),
     })
+}
+
+/// The differences, and the sessions that the change ends.
+fn effects(check: &UpdateCheckView, width: u16) -> String {
+    let changes = differences(&check.differences);
+    match check.ended_sessions.as_slice() {
+        [] => changes,
+        ended => format!("{changes}\nThe change ends these sessions:\n{}", crate::render::sessions(ended, width)),
+    }
 }
 
 /// A line for each thing that would change.

@@ -2,6 +2,7 @@
 
 mod access;
 mod backups;
+mod clients;
 mod cluster;
 mod layout;
 mod leaders;
@@ -16,6 +17,7 @@ pub use access::{about_issued, access_token, access_tokens, join_tokens, revoked
 pub use backups::{
     archives, backup, no_subscription_workers, reach, reach_before_deletion, repositories, repository, restore,
 };
+pub use clients::{admission, clients, sessions};
 pub use cluster::{cluster, clusters, connection, connection_strings, describe_steps, members};
 pub use layout::table;
 pub use leaders::{failover_check, switchover_check};

@@ -62,7 +62,7 @@ pub(crate) fn are_created(
     policy: &Policy,
     leader: MemberId,
 ) -> Option<Result<(), String>> {
-    if cluster.spec.roles.is_empty() && cluster.spec.databases.is_empty() {
+    if cluster.spec.roles.is_empty() && cluster.spec.databases.is_empty() && cluster.spec.clients.methods.is_empty() {
         return Some(Ok(()));
     }
     let seen = seen(cluster, observed, policy, leader)?;

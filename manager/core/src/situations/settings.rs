@@ -110,7 +110,12 @@ fn waiting(cluster: &ClusterRecord, reports: &[(&MemberRecord, Option<&SettingsS
 
 /// Whether every reachable member has loaded the changed settings. A member that is down reads them when it starts.
 pub(crate) fn are_loaded(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> bool {
-    let Some(unproven) = &cluster.unproven else { return true };
+    let revision = match &cluster.unproven {
+        // The record does not say when the rules for clients last changed, so wait for its current revision.
+        _ if cluster.updating.is_some() && !cluster.spec.clients.is_default() => cluster.revision,
+        Some(unproven) => unproven.revision,
+        None => return true,
+    };
     let runs = |report: &MemberReport| {
         let streams = |standby: &StandbySeen| standby.receiver.is_some_and(|receiver| receiver.streaming);
         report.as_primary().is_some() || report.as_standby().is_some_and(streams)
@@ -121,7 +126,7 @@ pub(crate) fn are_loaded(cluster: &ClusterRecord, observed: &Observed, policy: &
                 || !observed.may_report_soon(member.node, policy);
         };
         let loaded = report.settings.as_ref().map_or_else(|| !runs(report), |settings| settings.loaded);
-        report.revision >= unproven.revision && loaded
+        report.revision >= revision && loaded
     })
 }
 

@@ -3,6 +3,7 @@
 pub mod access_tokens;
 pub mod admit_nodes;
 pub mod backups;
+pub mod client_rules;
 pub mod forking;
 pub mod in_progress;
 mod lacking_software;

@@ -204,6 +204,7 @@ impl NodeBackend {
         };
         let members = nodes.into_iter().enumerate().map(member).collect();
         let secrets = make_secrets(&record, &spec).map_err(internal)?;
+        super::client_rules::check_spec(&spec, secrets.trust.stage)?;
         let id = ClusterId::from_uuid(Uuid::now_v7());
         let operation = OperationId::from_uuid(Uuid::now_v7());
         Ok(NewCluster { id, operation, spec, postgres_major, ports, secrets, members })

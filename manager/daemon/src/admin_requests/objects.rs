@@ -9,6 +9,7 @@ use pgstead_types::objects::{
 };
 use pgstead_types::record::{ClusterChange, ClusterRecord, SAFEGUARDS, SETTINGS_CHANGE};
 use pgstead_types::software::{self, SoftwareUsed};
+use pgstead_types::spec::clients::Method;
 use pgstead_types::spec::{CONSUMER_ROLE, ClusterSpec};
 use pgstead_types::{ClusterId, MemberId, Secret};
 use std::collections::BTreeMap;
@@ -50,6 +51,7 @@ impl NodeBackend {
                 self.forget_password(cluster, name).await;
                 Ok(dropped)
             }
+            ObjectsAsked::ListSessions => Ok(ObjectsAnswer::ClusterSessions(self.client_sessions(&held).await)),
             other => self.ask_leader(&held, other).await,
         }
     }
@@ -235,10 +237,12 @@ impl NodeBackend {
                 let question = ObjectsAsked::CheckPassword { role: role.clone(), password: password.clone() };
                 match self.ask_leader(&held, question).await? {
                     ObjectsAnswer::Password { fits: true } => password,
-                    _ if self.listed_role(&held, &role).await?.is_some_and(|listed| listed.password_md5) => {
+                    _ if held.spec.clients.method_of(&role) != Method::Md5
+                        && self.listed_role(&held, &role).await?.is_some_and(|listed| listed.password_md5) =>
+                    {
                         return Err(Rejected::Conflict {
                             why: format!(
-                                "role {role} has an MD5 password, and only SCRAM passwords can log in; store the same password \
+                                "role {role} has an MD5 password, and only SCRAM passwords can log in without the method md5; store the same password \
                                  again with --set, or make a new one with --rotate"
                             ),
                         });
@@ -358,6 +362,7 @@ fn check(cluster: &ClusterRecord, asked: &ObjectsAsked) -> Result<(), Rejected> 
         ObjectsAsked::ListRoles
         | ObjectsAsked::ListDatabases
         | ObjectsAsked::ListExtensions { .. }
+        | ObjectsAsked::ListSessions
         | ObjectsAsked::AlterRole { .. }
         | ObjectsAsked::SetDatabaseOwner { .. }
         | ObjectsAsked::CheckPassword { .. }

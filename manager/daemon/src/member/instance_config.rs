@@ -56,6 +56,7 @@ pub fn instance_config(
         settings: cluster.spec.effective_settings(),
         forked: cluster.has_source(),
         logical_replication: cluster.spec.logical_replication,
+        clients: cluster.spec.clients.clone(),
         guard: GuardLaunch {
             program: context.binary.clone(),
             args: vec!["guard".to_string()],
@@ -80,7 +81,7 @@ pub fn refresh(
     let same_place = held.data_dir == wanted.data_dir && held.wal_dir == wanted.wal_dir;
     let same = held.incarnation == wanted.incarnation && same_place;
     let asked = held.settings == wanted.settings && held.logical_replication == wanted.logical_replication;
-    if !same || held.tls != wanted.tls || !asked {
+    if !same || held.tls != wanted.tls || held.clients != wanted.clients || !asked {
         instance.set_config(wanted);
     }
     Ok(())
@@ -94,6 +95,7 @@ pub async fn ensure_loaded(context: &NodeContext, instance: &Instance) -> Result
     }
     killpoint::pass(When::Before, Step::Reload, &context.layout.members());
     instance.reload().await?;
+    instance.end_refused_sessions().await?;
     killpoint::pass(When::After, Step::Reload, &context.layout.members());
     Ok(true)
 }

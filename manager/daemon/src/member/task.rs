@@ -267,6 +267,7 @@ impl MemberTask {
         let login = self.logins.look(&self.instance, &self.context.config.host, cluster, &seen).await;
         let stalled = self.replay.finding(cluster, &seen, Tick::now());
         seen.findings.extend(login.into_iter().chain(stalled));
+        seen.findings.extend(super::checks::client_rules::finding(&self.instance, cluster, self.member));
         seen.volume_size = self.growth.size(Part::Data);
         seen.wal_volume_size = self.growth.size(Part::Wal);
         if let Some(member) = cluster.members.get(&self.member) {

@@ -4,8 +4,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// The keys of the struct at `path` inside `T`, in the order of their declaration. The struct must deny unknown fields.
+/// In a path, `N` stands for an item of a list.
 pub fn keys<T: DeserializeOwned>(path: &[&str]) -> Vec<String> {
-    let input = path.iter().rev().fold(json!({ "?": 0 }), |inner, key| json!({ *key: inner }));
+    let input = path
+        .iter()
+        .rev()
+        .fold(json!({ "?": 0 }), |inner, key| if *key == "N" { json!([inner]) } else { json!({ *key: inner }) });
     expectation::<T>(input).split('`').skip(1).step_by(2).map(str::to_string).collect()
 }
 

@@ -70,6 +70,10 @@ fn the_spec_file_page_has_every_key() {
         rows(&["io_limits"], &schemas["IoLimits"]),
         rows(&["roles", "NAME"], &schemas["RoleSpec"]),
         rows(&["databases", "NAME"], &schemas["DatabaseSpec"]),
+        rows(&["tls"], &schemas["TlsSpec"]),
+        rows(&["clients"], &schemas["ClientRules"]),
+        rows(&["clients", "allow", "N"], &schemas["ClientRule"]),
+        rows(&["clients", "ldap"], &schemas["LdapDirectory"]),
     ];
     page.set_block("keys", &table.concat());
 

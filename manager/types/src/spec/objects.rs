@@ -1,6 +1,7 @@
 //! A cluster's roles, databases and extensions: their specs, the requests to change them, and their reported state.
 //! The leader creates missing objects. Objects that the spec does not name are not touched.
 
+use super::clients::{ClusterSessions, SessionSeen};
 use super::locale::LocaleChoice;
 use crate::secret::Secret;
 use crate::spec::error::SpecError;
@@ -184,6 +185,8 @@ pub enum ObjectsAsked {
     ListExtensions {
         database: Option<String>,
     },
+    /// Lists the sessions of clients. Unlike the other requests, it goes to every member. Version 0.2.0 does not know it.
+    ListSessions,
     CreateRole {
         name: String,
         role: RoleSpec,
@@ -246,6 +249,10 @@ pub enum ObjectsAnswer {
     Roles(Vec<RoleSeen>),
     Databases(Vec<DatabaseSeen>),
     Extensions(Vec<ExtensionSeen>),
+    /// The sessions on one member.
+    Sessions(Vec<SessionSeen>),
+    /// The sessions on all members.
+    ClusterSessions(ClusterSessions),
     /// The request succeeded. `changed` is false if the object was already in the requested state.
     Done {
         changed: bool,
@@ -269,7 +276,7 @@ pub struct RoleSeen {
     pub connection_limit: Option<u16>,
     #[serde(default)]
     pub createdb: bool,
-    /// The role's password is stored as MD5, which `pg_hba.conf` does not accept.
+    /// The role's password is stored as MD5, which works only with the method `md5`.
     #[serde(default)]
     pub password_md5: bool,
     /// The role's `VALID UNTIL` has passed.

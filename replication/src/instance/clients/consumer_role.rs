@@ -1,6 +1,6 @@
 //! Maintains `pgstead_consumer`, the role with which clients read logical slots.
 
-use super::scram_verifiers;
+use super::stored_passwords;
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::connection::role_names;
 use crate::instance::{Instance, InstanceError};
@@ -33,14 +33,16 @@ impl Instance {
         let mut answer = self.query_briefly(doing, &state).await?;
         let limit = answer.pop().flatten().unwrap_or_else(|| "2".to_string());
         let held = answer.into_iter().next().flatten();
+        // The comment also names the form of the stored password, so that a change of the method stores it again.
+        let form = if stored_passwords::uses_md5(&self.config(), role) { " md5" } else { "" };
         let statement = match (consumer, held.as_deref()) {
-            (Some(Consumer { mark, .. }), Some(held)) if held == mark => return Ok(()),
+            (Some(Consumer { mark, .. }), Some(held)) if held == format!("{mark}{form}") => return Ok(()),
             (Some(Consumer { password, mark }), _) => {
                 let verb = if held.is_some() { "ALTER" } else { "CREATE" };
-                let verifier = scram_verifiers::verifier(&self.config(), password).await?;
+                let verifier = stored_passwords::make(&self.config(), role, password).await?;
                 format!(
                     "{verb} ROLE {role} LOGIN REPLICATION CONNECTION LIMIT {limit} PASSWORD '{verifier}'; \
-                     COMMENT ON ROLE {role} IS '{mark}'"
+                     COMMENT ON ROLE {role} IS '{mark}{form}'"
                 )
             }
             (None, Some(held)) if held != LOCKED => format!(

@@ -8,5 +8,7 @@ pub mod objects;
 pub mod open_and_hold;
 pub mod scram_verifiers;
 pub mod session_memory;
+mod sessions;
+pub mod stored_passwords;
 pub mod terminate;
 pub mod untrusted_sessions;

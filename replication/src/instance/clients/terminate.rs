@@ -50,7 +50,7 @@ impl Instance {
             // Send SIGTERM to the backends that were logging in. It makes a backend exit whether or not its login has finished since.
             self.signal_backends(&logging_in)?;
             // Check the logins before counting the clients, so that a login that has just succeeded appears in the count.
-            logging_in.retain(|backend| backend.is_alive());
+            logging_in.retain(|backend| self.must_await(*backend));
             let count = sql.value("end the clients", &terminate).await?;
             if count.as_deref() == Some("0") && logging_in.is_empty() {
                 return Ok(());
@@ -64,7 +64,14 @@ impl Instance {
         }
     }
 
-    fn signal_backends(&self, backends: &[ProcessId]) -> Result<(), InstanceError> {
+    /// Whether to wait for a login that has got SIGTERM. A backend that waits for a hung directory server handles the signal only when the
+    /// server answers. It then exits before its first query, so it must not delay a change of leader.
+    fn must_await(&self, backend: ProcessId) -> bool {
+        let asks_directory = || process_titles::title_of(backend.pid).trim_end().ends_with(" authentication");
+        backend.is_alive() && !(self.config().clients.ldap.is_some() && asks_directory())
+    }
+
+    pub(super) fn signal_backends(&self, backends: &[ProcessId]) -> Result<(), InstanceError> {
         backends.iter().try_for_each(|backend| {
             let told = backend.signal(Signal::TERM);
             told.map(drop).map_err(InstanceError::file("signal a backend of", &self.config().data_dir))
@@ -84,14 +91,14 @@ impl Instance {
                 return Err(InstanceError::NotInEffect { what, waited });
             }
             tokio::time::sleep(Duration::from_millis(3)).await;
-            logging_in.retain(|backend| backend.is_alive());
+            logging_in.retain(|backend| self.must_await(*backend));
         }
         Ok(())
     }
 
     /// Lists the backends that are still authenticating, and the WAL senders that are not in `pg_stat_replication` yet. A backend that was
     /// forked before a reload still applies the old `pg_hba.conf`.
-    async fn backends_logging_in(&self, sql: &Sql) -> Result<Vec<ProcessId>, InstanceError> {
+    pub(super) async fn backends_logging_in(&self, sql: &Sql) -> Result<Vec<ProcessId>, InstanceError> {
         let Some(postmaster) = self.guard_status().await?.and_then(|status| status.postmaster) else {
             return Err(InstanceError::NotRunning);
         };

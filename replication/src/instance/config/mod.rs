@@ -2,6 +2,9 @@
 
 pub mod alter_system;
 pub mod certificate_check;
+pub mod client_lines;
+mod client_lines_check;
+mod ldap_client;
 pub mod pg_hba;
 pub mod postgresql_conf;
 pub mod reload;

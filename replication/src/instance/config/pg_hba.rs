@@ -1,5 +1,6 @@
 //! Generates `pg_hba.conf` and `pg_ident.conf`.
 
+use super::client_lines::{self, LdapLines};
 use crate::instance::InstanceConfig;
 use crate::instance::connection::role_names::{
     CONSUMER_ROLE, GATEWAY_ROLE, OWN_SUPERUSER, REPLICATION_ROLE, REWIND_ROLE, SUPERUSER, common_name,
@@ -16,15 +17,26 @@ pub struct Rules {
     consumers: bool,
     /// If true, gateways may log in to read password verifiers, also while clients are held back.
     gateways: bool,
+    /// The lines that admit clients, unless they are held back.
+    clients: String,
 }
 
 impl Rules {
     pub fn of(config: &InstanceConfig, applied: &Applied) -> Self {
+        Self::with_ldap(
+            config,
+            applied,
+            if applied.clients.checked { LdapLines::Written } else { LdapLines::Rejecting },
+        )
+    }
+
+    pub fn with_ldap(config: &InstanceConfig, applied: &Applied, ldap: LdapLines) -> Self {
         Self {
             access: applied.wanted.access,
             slots_read: applied.keeps_logical_slots(config.major),
             consumers: applied.logical && config.logical_replication && !applied.consumers_wait,
             gateways: config.tls.admits_gateways(),
+            clients: client_lines::render(&applied.clients.written, &applied.clients.refused, ldap),
         }
     }
 }
@@ -52,7 +64,7 @@ pub fn render_hba(rules: &Rules) -> String {
         text.push_str(&format!("host     all          {CONSUMER_ROLE}    all  reject\n"));
     }
     match rules.access {
-        ClientAccess::Open => text.push_str("hostssl  all          all                 all  scram-sha-256\n"),
+        ClientAccess::Open => text.push_str(&rules.clients),
         ClientAccess::Holding => text.push_str("# Holding: no client is let in before the epoch is confirmed.\n"),
     }
     text.push_str("host     all          all                 all  reject\n");
@@ -83,9 +95,13 @@ mod tests {
     use super::*;
     use pgstead_types::{Epoch, Incarnation, MemberId};
 
+    fn scram() -> String {
+        client_lines::render(&Default::default(), &Default::default(), LdapLines::Written)
+    }
+
     #[test]
     fn holding_lets_no_password_in_and_neither_form_trusts() {
-        let rules = |access| Rules { access, slots_read: false, consumers: true, gateways: true };
+        let rules = |access| Rules { access, slots_read: false, consumers: true, gateways: true, clients: scram() };
         assert!(!render_hba(&rules(ClientAccess::Holding)).contains("scram"));
         for access in [ClientAccess::Holding, ClientAccess::Open] {
             let text = render_hba(&rules(access));
@@ -95,7 +111,13 @@ mod tests {
 
     #[test]
     fn without_consumers_none_gets_in_and_standbys_have_no_session() {
-        let rules = Rules { access: ClientAccess::Open, slots_read: false, consumers: false, gateways: false };
+        let rules = Rules {
+            access: ClientAccess::Open,
+            slots_read: false,
+            consumers: false,
+            gateways: false,
+            clients: scram(),
+        };
         let text = render_hba(&rules);
         let refused = text.find(&format!("host     all          {CONSUMER_ROLE}    all  reject")).unwrap();
         assert!(refused < text.find("scram").unwrap(), "{text}");

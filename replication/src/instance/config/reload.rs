@@ -2,14 +2,15 @@
 
 use super::alter_system::{AUTO_CONF, Server};
 use super::certificate_check::check_shown_certificate;
-use super::pg_hba;
 use super::postgresql_conf::{conf_path, render_conf};
+use super::{ldap_client, pg_hba};
 use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::{NoConnection, Sql};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::promotion_file::was_promoted;
 use crate::instance::disk::slot_copies_file::may_have_copies;
 use crate::instance::handle::applied_config::{Applied, DynamicConfig, SettingsAndTls};
+use crate::instance::handle::client_rules_state::ClientRulesState;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Tick;
 use rustix::process::Signal;
@@ -38,6 +39,7 @@ impl Instance {
             }
             write("tls/server.crt", config.tls.cert_pem.as_bytes())?;
             write("tls/server.key", config.tls.key_pem.expose().as_bytes())?;
+            ldap_client::write_files(&config)?;
             write("pg_hba.conf", pg_hba::render_hba(&pg_hba::Rules::of(&config, &applied)).as_bytes())?;
             write("pg_ident.conf", pg_hba::render_ident(&local_users, applied.wanted.admitted.as_ref()).as_bytes())?;
             // Write `postgresql.conf` last, so that a backend with its generation also has the new `pg_hba.conf` and `pg_ident.conf`.
@@ -64,11 +66,14 @@ impl Instance {
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
             applied.generation += 1;
             applied.want(wanted);
+            applied.clients.want(&config.clients);
             applied.note_slots(config.major, may_have_copies);
             applied.leads = leads;
             if forget_seen {
                 applied.seen = None;
                 applied.set_overridden = false;
+                // A stopped Postgres has no sessions, and may start from another build, which accepts other lines.
+                applied.clients = ClientRulesState { written: config.clients.clone(), ..ClientRulesState::default() };
             }
             if applied.presented.as_ref() != Some(&SettingsAndTls::of(&config)) {
                 applied.presented = None;
@@ -161,7 +166,14 @@ impl Instance {
     /// Writes and reloads the configuration of a running Postgres, and returns when new backends use it. The caller must then deal with
     /// existing WAL senders and clients before it calls [`Instance::note_seen`].
     pub(crate) async fn load_config(&self, wanted: DynamicConfig) -> Result<(Sql, u64), InstanceError> {
-        let applied = self.write_config(wanted, false).await?;
+        let mut applied = self.write_config(wanted, false).await?;
+        if applied.has_unchecked_client_lines() {
+            // Unchecked lines are safe to load, so a failed check must not stop a change of leader. The next reload repeats it.
+            if let Err(error) = self.check_client_lines().await {
+                tracing::debug!(%error, "cannot check the rules for clients now");
+            }
+            applied = self.write_config(applied.wanted, false).await?;
+        }
         self.signal_reload().await?;
         let sql = self.wait_in_effect(applied.generation).await?;
         Ok((sql, applied.generation))
@@ -183,7 +195,8 @@ impl Instance {
     /// True if Postgres is known to have loaded the settings and certificates of the [`InstanceConfig`](crate::InstanceConfig). The answer
     /// is saved on disk, so a daemon that was killed before a reload still knows that the reload is due.
     pub fn has_loaded_config(&self) -> bool {
-        self.applied().presented.as_ref() == Some(&SettingsAndTls::of(&self.config()))
+        let (applied, config) = (self.applied(), self.config());
+        applied.presented.as_ref() == Some(&SettingsAndTls::of(&config)) && applied.enforces(&config.clients)
     }
 
     /// A counter that increases with every write of the configuration files.

@@ -150,6 +150,7 @@ pub mod tests {
             settings: BTreeMap::new(),
             forked: false,
             logical_replication: false,
+            clients: Default::default(),
             guard: GuardLaunch { program: PathBuf::new(), args: Vec::new(), cgroup: None },
         }
     }

@@ -3,11 +3,13 @@
 //! It holds the wanted configuration, saved before the configuration files are written, and the one last verified to be in effect. If they
 //! differ, a change was interrupted, and the less safe of the two is reported.
 
+use super::client_rules_state::ClientRulesState;
 use crate::atomic_files::{self, Survives};
 use crate::instance::InstanceConfig;
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::{ClientAccess, Unfinished, Upstream};
 use pgstead_types::settings::Overrides;
+use pgstead_types::spec::clients::ClientRules;
 use pgstead_types::{Epoch, Incarnation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +109,8 @@ pub struct Applied {
     /// The `ALTER SYSTEM` overrides that were removed. They stay here until the daemon has saved them in its own state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overrides: Option<Overrides>,
+    #[serde(default, skip_serializing_if = "ClientRulesState::is_default")]
+    pub clients: ClientRulesState,
 }
 
 /// The spec's settings and the server certificates, which reach Postgres with the same reload as [`DynamicConfig`]. The private key is
@@ -151,6 +155,7 @@ impl Applied {
             leads: false,
             set_overridden: false,
             overrides: None,
+            clients: ClientRulesState::default(),
         })
     }
     /// Builds an `Applied` for tests from the wanted and the verified configuration, with defaults for all other fields.
@@ -171,6 +176,7 @@ impl Applied {
             leads: false,
             set_overridden: false,
             overrides: None,
+            clients: ClientRulesState::default(),
         }
     }
     pub fn save(&self, config: &InstanceConfig) -> io::Result<()> {
@@ -192,6 +198,17 @@ impl Applied {
         let follows = self.wanted.upstream.is_some();
         self.consumers_wait &= !follows;
         self.slots_settled = self.copies_logical_slots(major) && !follows && !self.consumers_wait && !may_have_copies;
+    }
+
+    /// True if `pg_hba.conf` has lines for clients that Postgres has not parsed yet. It has none while clients are held back.
+    pub fn has_unchecked_client_lines(&self) -> bool {
+        self.wanted.access == ClientAccess::Open && self.clients.needs_check()
+    }
+
+    /// True if these rules for clients are fully in force. Unchecked lines count, except those for LDAP, which still reject.
+    pub fn enforces(&self, rules: &ClientRules) -> bool {
+        let ldap_waits = rules.ldap.is_some() && self.has_unchecked_client_lines();
+        self.clients.written == *rules && !self.clients.sessions_pending && !ldap_waits
     }
 
     fn settled(&self) -> bool {

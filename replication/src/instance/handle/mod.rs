@@ -3,6 +3,7 @@
 
 pub mod applied_config;
 pub mod background_work;
+pub mod client_rules_state;
 pub mod control_cache;
 pub mod guard_lease;
 pub mod instance;

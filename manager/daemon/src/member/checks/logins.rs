@@ -5,6 +5,8 @@ use pgstead_replication::Instance;
 use pgstead_replication::instance::LoginResult;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{ClientAccess, MemberReport};
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::clients::{Client, Verdict};
 use pgstead_types::{Finding, Tick};
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +80,8 @@ impl LoginWatch {
     ) -> JoinHandle<(LoginResult, bool)> {
         let (instance, database) = (Arc::clone(instance), cluster.spec.database.clone());
         let (owner, password) = (cluster.spec.owner.clone(), cluster.secrets.owner_password.clone());
-        let tries_owner = self.owner_refused_at.is_none_or(|at| now.since(at) >= REFUSED_OWNER_EVERY);
+        let tries_owner = admits_owner(&cluster.spec, &host)
+            && self.owner_refused_at.is_none_or(|at| now.since(at) >= REFUSED_OWNER_EVERY);
         tokio::spawn(async move {
             let as_owner =
                 if tries_owner { Some(instance.try_login(&host, &database, &owner, &password).await) } else { None };
@@ -87,5 +90,34 @@ impl LoginWatch {
                 other => (instance.try_local_login(&database).await, other == Some(LoginResult::RoleRefused)),
             }
         })
+    }
+}
+
+/// Whether the rules for clients let the owner log in from this host with its recorded password. A refused test would fill the server log,
+/// and could lock the owner's account in a directory.
+fn admits_owner(spec: &ClusterSpec, host: &str) -> bool {
+    let rules = &spec.clients;
+    let from = |address| Client { address, role: &spec.owner, database: &spec.database, uses_tls: true };
+    let matches = |address| matches!(rules.judge_direct(&from(address)), Verdict::Admitted { .. });
+    rules.method_of(&spec.owner).uses_stored_password() && (rules.allow.is_none() || host.parse().is_ok_and(matches))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_owner_is_tried_only_if_the_rules_admit_its_password_from_this_host() {
+        let tries = |clients: &str, host: &str| {
+            admits_owner(
+                &ClusterSpec { clients: serde_json::from_str(clients).unwrap(), ..ClusterSpec::named("app") },
+                host,
+            )
+        };
+        let network = r#"{"allow":[{"from":["10.0.0.0/8"]}]}"#;
+        assert!(tries("{}", "db1") && tries(network, "10.0.0.1"));
+        assert!(
+            !tries(network, "192.168.0.1") && !tries(network, "db1") && !tries(r#"{"methods":{"app":"ldap"}}"#, "db1")
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! The checks of a running member, which its task performs between the agent's steps. Most of them detect one kind of problem and report it
 //! as a finding.
 
+pub mod client_rules;
 pub mod collations;
 pub mod connection_slots;
 pub mod false_wal_sender;

@@ -8,6 +8,7 @@ use crate::record::{MemberRecord, OperationKind, Refusal};
 use crate::secret::Secret;
 use crate::spec::{Cascade, ClusterSpec};
 use crate::spec_values::size::VolumeSize;
+use crate::text::shortened;
 
 impl ClusterRecord {
     /// Stores the new spec. With `added`, the number of members may change, and `added` lists the new members.
@@ -47,13 +48,15 @@ impl ClusterRecord {
         kept.recovery_window = self.spec.recovery_window;
         kept.drills = self.spec.drills;
         kept.build_from.clone_from(&self.spec.build_from);
+        kept.clients.clone_from(&self.spec.clients);
+        kept.tls.clone_from(&self.spec.tls);
         if kept != self.spec {
             return Err(conflict(
                 "only members, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
                  volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
                  recovery_window, drills, build_from, replace_after, regions, zones_min, storage_class, \
-                 placement_weights and io_limits of a running cluster can change; settings are changed separately, \
-                 and everything else was fixed when it was made",
+                 placement_weights, io_limits, clients and tls of a running cluster can change; settings are changed \
+                 separately, and everything else was fixed when it was made",
             ));
         }
         if *spec == self.spec {
@@ -106,7 +109,11 @@ impl ClusterRecord {
             let backups = if spec.names_backups() { format!(", {}", spec.backups_as_stored()) } else { String::new() };
             format!("{members}{asked}{cascade}{logical}{sizes}{snapshots}{replaced}{placed}{limited}{backups}")
         };
-        outcome.event("spec_changed", format!("asked for: {}; before: {}", text(spec), text(&self.spec)));
+        let same_access = (&spec.clients, &spec.tls) == (&self.spec.clients, &self.spec.tls);
+        if same_access || text(spec) != text(&self.spec) {
+            outcome.event("spec_changed", format!("asked for: {}; before: {}", text(spec), text(&self.spec)));
+        }
+        note_access(&self.spec, spec, outcome);
         if spec.logical_replication != self.spec.logical_replication {
             // The old consumer password is discarded and never becomes valid again.
             self.secrets.consumer_password = consumer_password.filter(|_| spec.logical_replication).cloned();
@@ -122,6 +129,22 @@ impl ClusterRecord {
             outcome.end = Some((older, Some("another change of the spec has taken its place".to_string())));
         }
         outcome.start = Some((operation, OperationKind::UpdateCluster));
+    }
+}
+
+/// Records an event for each changed key of `[clients]` and `[tls]`.
+fn note_access(before: &ClusterSpec, after: &ClusterSpec, outcome: &mut Outcome) {
+    let (old, new) = (before.clients.in_words(), after.clients.in_words());
+    for key in ["allow", "methods", "client_ca", "ldap"] {
+        if old.get(key) != new.get(key) {
+            let [old, new] =
+                [&old, &new].map(|keys| keys.get(key).map_or_else(|| "not set".to_string(), |text| shortened(text)));
+            outcome.event("clients_changed", format!("clients.{key}: {new} (was: {old})"));
+        }
+    }
+    if before.tls != after.tls {
+        let [old, new] = [before, after].map(|spec| shortened(&spec.tls.names.join(", ")));
+        outcome.event("spec_changed", format!("tls.names: [{new}] (was: [{old}])"));
     }
 }
 

@@ -119,8 +119,19 @@ impl ClientRules {
         Ok(())
     }
 
-    /// Describes the rules that admit no client, as far as the table itself shows that.
+    /// Describes the valid parts of the table that its author has probably not intended.
     pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.idle_rules();
+        if self.ldap.as_ref().and_then(|ldap| ldap.server()).is_some_and(|server| !server.start_tls) {
+            let text = "with ldaps://, Postgres waits without a limit for a directory server that hangs, and each waiting \
+                        login keeps a connection slot; prefer ldap://, which uses StartTLS";
+            warnings.push(text.to_string());
+        }
+        warnings
+    }
+
+    /// Describes the rules that admit no client, as far as the table itself shows that.
+    fn idle_rules(&self) -> Vec<String> {
         let Some(rules) = &self.allow else { return Vec::new() };
         if rules.is_empty() {
             return vec![

@@ -7,10 +7,13 @@ mod ldap;
 mod network;
 mod pem_text;
 mod rules;
+mod sessions;
 #[cfg(test)]
 mod tests;
+mod words;
 
 pub use judge::{Client, Verdict, is_own_role};
 pub use ldap::{Ldap, LdapServer};
 pub use network::{BadNetwork, Network};
 pub use rules::{Allow, ClientRules, Method, TlsNeed};
+pub use sessions::{ClusterSessions, SessionSeen, address_in_subject};

@@ -150,3 +150,23 @@ fn rules_that_admit_no_client_give_warnings() {
     assert!(warnings[0].starts_with("rule 2") && warnings[1].contains("\"erp\""), "{warnings:?}");
     assert!(rules(json!({ "allow": [{}] })).warnings().is_empty());
 }
+
+#[test]
+fn a_session_is_judged_by_the_address_in_the_gateways_certificate() {
+    let address = address_in_subject("/O=gateway/L=2001:db8::7/CN=et").unwrap();
+    assert_eq!(address_in_subject("/O=gateway/CN=pgstead_gateway"), None);
+    assert_eq!(address_in_subject("/O=other/L=10.0.0.1"), None);
+    let rules =
+        rules(json!({ "allow": [{ "from": ["2001:db8::/32"] }], "methods": { "etl": "cert" }, "client_ca": PEM }));
+    let gateway = "10.0.0.1".parse().ok();
+    let session = SessionSeen {
+        pid: 1,
+        role: "etl".into(),
+        database: "app".into(),
+        application: String::new(),
+        address,
+        gateway,
+    };
+    assert!(!rules.refuses(&session));
+    assert!(rules.refuses(&SessionSeen { gateway: None, ..session }));
+}

@@ -9,7 +9,7 @@ mod statements;
 pub(crate) use requests::take_verifier;
 pub(crate) use statements::name;
 
-use super::scram_verifiers;
+use super::stored_passwords;
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
 use databases::{create_database, create_extension, locale_mismatch};
@@ -63,7 +63,7 @@ impl PasswordsSeen {
         {
             return *fits;
         }
-        let fits = scram_verifiers::fits(password, verifier).await;
+        let fits = stored_passwords::fits(role, password, verifier).await;
         self.0.insert(role.to_string(), (password.clone(), verifier.to_string(), fits));
         fits
     }
@@ -139,7 +139,7 @@ impl Instance {
         }
         let other_passwords = self.ensure_passwords(&sql, wanted, &found, seen).await?;
         self.ensure_databases(&sql, wanted, &mut refused, created).await?;
-        let host_access = with_host_access(&sql).await?;
+        let host_access = with_host_access(&sql, &config.clients).await?;
         Ok(ObjectsSeen { revision, refused, other_passwords, host_access, recreated: BTreeSet::new() })
     }
 
@@ -156,14 +156,16 @@ impl Instance {
         for (role, held) in &wanted.passwords {
             let Some(found) = found.get(role).filter(|found| found.login) else { continue };
             let kept = found.verifier.as_deref().unwrap_or_default();
-            if seen.fits(role, &held.password, kept).await {
+            let fits = seen.fits(role, &held.password, kept).await;
+            // The right password is stored again if the role's method needs the other form.
+            if fits && stored_passwords::is_md5(kept) == stored_passwords::uses_md5(&self.config(), role) {
                 continue;
             }
-            if !held.waits {
+            if !fits && !held.waits {
                 others.insert(role.clone());
                 continue;
             }
-            let new = scram_verifiers::verifier(&self.config(), &held.password).await?;
+            let new = stored_passwords::make(&self.config(), role, &held.password).await?;
             run(sql, &format!("ALTER ROLE {} PASSWORD '{new}'", name(role))).await?;
         }
         Ok(others)

@@ -3,7 +3,7 @@
 use super::databases::{create_database, create_extension, locale_mismatch};
 use super::roles::{change_role, create_role, roles_found};
 use super::statements::{ask, name, run, session, text};
-use crate::instance::clients::scram_verifiers;
+use crate::instance::clients::{sessions, stored_passwords};
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::connection::role_names;
 use crate::instance::{Instance, InstanceError};
@@ -49,8 +49,13 @@ async fn run_if_needed(sql: &Sql, needed: bool, statement: &str) -> Result<Objec
 impl Instance {
     /// Executes one request on the primary. Repeating the request changes nothing more.
     pub async fn run_object_request(&self, asked: &ObjectsAsked) -> Result<ObjectsAnswer, InstanceError> {
-        let sql = session(self, None).await?;
+        // Sessions are listed on standbys too, and `session` refuses those.
+        let sql = match asked {
+            ObjectsAsked::ListSessions => Sql::connect(&self.config()).await?,
+            _ => session(self, None).await?,
+        };
         match asked {
+            ObjectsAsked::ListSessions => Ok(ObjectsAnswer::Sessions(sessions::list(&sql).await?)),
             ObjectsAsked::ListRoles => Ok(ObjectsAnswer::Roles(ask(&sql, ROLES).await?)),
             ObjectsAsked::ListDatabases => Ok(ObjectsAnswer::Databases(ask(&sql, DATABASES).await?)),
             ObjectsAsked::ListExtensions { database } => self.extensions(&sql, database.as_ref()).await,
@@ -98,11 +103,12 @@ impl Instance {
             }
             ObjectsAsked::CheckPassword { role, password } => {
                 let question = format!("SELECT rolpassword FROM pg_authid WHERE rolname = {}", text(role));
-                let kept = sql.value("look at a password", &question).await?;
-                Ok(ObjectsAnswer::Password { fits: scram_verifiers::fits(password, &kept.unwrap_or_default()).await })
+                let kept = sql.value("look at a password", &question).await?.unwrap_or_default();
+                let logs_in = !stored_passwords::is_md5(&kept) || stored_passwords::uses_md5(&self.config(), role);
+                Ok(ObjectsAnswer::Password { fits: logs_in && stored_passwords::fits(role, password, &kept).await })
             }
             ObjectsAsked::GivePassword { role, password } => {
-                let verifier = scram_verifiers::verifier(&self.config(), password).await?;
+                let verifier = stored_passwords::make(&self.config(), role, password).await?;
                 run_if_needed(&sql, true, &format!("ALTER ROLE {} PASSWORD '{verifier}'", name(role))).await
             }
             ObjectsAsked::Verifiers => {

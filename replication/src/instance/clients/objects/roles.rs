@@ -1,12 +1,13 @@
 //! Reads roles, and writes the statements that create or change one.
 
-use super::statements::{ask, name};
-use crate::instance::clients::scram_verifiers;
+use super::statements::{ask, list, name};
+use crate::instance::clients::stored_passwords;
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::connection::role_names;
 use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_types::Secret;
 use pgstead_types::objects::{HOST_ACCESS_ROLES, RoleSpec};
+use pgstead_types::spec::clients::ClientRules;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,11 +40,14 @@ pub async fn roles_found(sql: &Sql, names: &str) -> Result<BTreeMap<String, Role
 
 /// The roles that can log in over the network and act as Postgres' OS user, also through `SET ROLE`. A superuser is a member of
 /// every role. `pg_hba.conf` rejects the bootstrap superuser and pgstead's own.
-pub async fn with_host_access(sql: &Sql) -> Result<BTreeSet<String>, InstanceError> {
+pub async fn with_host_access(sql: &Sql, rules: &ClientRules) -> Result<BTreeSet<String>, InstanceError> {
+    let need_no_password =
+        list(rules.methods.iter().filter(|(_, method)| !method.uses_stored_password()).map(|(role, _)| role));
     let question = format!(
         "WITH mighty AS MATERIALIZED (SELECT oid FROM pg_authid WHERE rolsuper OR rolname IN ('{}')) \
          SELECT coalesce(json_agg(rolname), '[]') FROM (SELECT rolname FROM pg_authid AS login \
-         WHERE rolcanlogin AND rolpassword IS NOT NULL AND rolname NOT IN ('{}', '{}') \
+         WHERE rolcanlogin AND (rolpassword IS NOT NULL OR rolname = ANY ({need_no_password})) \
+         AND rolname NOT IN ('{}', '{}') \
          AND EXISTS (SELECT FROM mighty WHERE pg_has_role(login.oid, mighty.oid, 'MEMBER')) \
          ORDER BY rolname LIMIT {HOST_ACCESS_MAX}) AS found",
         HOST_ACCESS_ROLES.join("', '"),
@@ -63,7 +67,7 @@ pub async fn create_role(
     let createdb = if spec.createdb == Some(true) { " CREATEDB" } else { "" };
     let limit = spec.connection_limit.map_or_else(String::new, |limit| format!(" CONNECTION LIMIT {limit}"));
     let password = match password.filter(|_| spec.logs_in()) {
-        Some(password) => format!(" PASSWORD '{}'", scram_verifiers::verifier(config, password).await?),
+        Some(password) => format!(" PASSWORD '{}'", stored_passwords::make(config, role, password).await?),
         None => String::new(),
     };
     let granted: Vec<String> = spec.member_of.iter().map(|of| name(of)).collect();

@@ -1,0 +1,117 @@
+//! Checks a spec's `[clients]` and `[tls]` before they are recorded, and collects the sessions of clients from all members.
+
+use super::node_backend::NodeBackend;
+use pgstead_api::backend::Rejected;
+use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
+use pgstead_types::record::{ClusterRecord, MemberRecord};
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::clients::{ClientRules, ClusterSessions, SessionSeen};
+use pgstead_types::trust::cluster::TrustStage;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use std::time::Duration;
+
+/// How long a member gets to list its sessions. One silent host must not hide the sessions of the others.
+const LISTING_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Refuses `[clients]` and `[tls]` for a cluster whose gateways or members could not enforce them, and CAs that do not parse.
+pub(crate) fn check_spec(spec: &ClusterSpec, stage: TrustStage) -> Result<(), Rejected> {
+    check_certificates(&spec.clients).map_err(|why| Rejected::Invalid { why })?;
+    if stage == TrustStage::NodeKeys || (spec.clients.is_default() && spec.tls.is_default()) {
+        return Ok(());
+    }
+    let table = if spec.clients.is_default() { "[tls]" } else { "[clients]" };
+    Err(Rejected::Conflict {
+        why: format!(
+            "cluster {} cannot have {table} until its hosts sign their own certificates. That happens automatically when every \
+             host is reachable and runs this version of pgstead, also in its gateway; `pgstead status` shows what is missing",
+            spec.name
+        ),
+    })
+}
+
+fn check_certificates(rules: &ClientRules) -> Result<(), String> {
+    let texts = [("client_ca", rules.client_ca.as_ref()), ("ldap.ca", rules.ldap.as_ref().map(|ldap| &ldap.ca))];
+    for (key, text) in texts {
+        let Some(text) = text else { continue };
+        let mut roots = rustls::RootCertStore::empty();
+        let all_parse =
+            CertificateDer::pem_slice_iter(text.as_bytes()).all(|read| read.is_ok_and(|der| roots.add(der).is_ok()));
+        if !all_parse || roots.is_empty() {
+            let number = roots.len() + 1;
+            return Err(format!(
+                "clients.{key}: certificate {number} is damaged or incomplete; expected the whole content of the CA's PEM file"
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl NodeBackend {
+    pub(crate) async fn client_sessions(&self, cluster: &ClusterRecord) -> ClusterSessions {
+        let asked = cluster.members.values().map(|member| self.sessions_of(member));
+        let mut all = ClusterSessions::default();
+        for (member, answer) in cluster.members.values().zip(futures::future::join_all(asked).await) {
+            match answer {
+                Ok(sessions) => all.listed.extend([(member.name.clone(), sessions)]),
+                Err(why) => all.unknown.extend([(member.name.clone(), why)]),
+            }
+        }
+        all
+    }
+
+    async fn sessions_of(&self, member: &MemberRecord) -> Result<Vec<SessionSeen>, String> {
+        match tokio::time::timeout(LISTING_TIME_MAX, self.ask_for_sessions(member)).await {
+            Ok(Ok(ObjectsAnswer::Sessions(sessions))) => Ok(sessions),
+            Ok(Ok(_)) => Err("its node sent an unexpected answer".to_string()),
+            Ok(Err(why)) => Err(why),
+            Err(_) => Err(format!("it did not answer within {} s", LISTING_TIME_MAX.as_secs())),
+        }
+    }
+
+    async fn ask_for_sessions(&self, member: &MemberRecord) -> Result<ObjectsAnswer, String> {
+        if member.node == self.consensus.node() {
+            return self.instances.objects(member.id, &ObjectsAsked::ListSessions).await;
+        }
+        let body = serde_json::to_vec(&ObjectsAsked::ListSessions).map_err(|error| error.to_string())?;
+        let path = format!("/internal/members/{}/objects", member.id);
+        let answer = self.ask_node(member.node, &path, body).await.map_err(|why| why.to_string())?;
+        let answer = answer.ok_or_else(|| "its host runs an earlier version of pgstead".to_string())?;
+        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_ca(pem: &str) -> ClusterSpec {
+        let clients = ClientRules { client_ca: Some(pem.to_string()), ..ClientRules::default() };
+        ClusterSpec { clients, ..ClusterSpec::named("app") }
+    }
+
+    fn ca() -> String {
+        rcgen::generate_simple_self_signed(["ca".to_string()]).unwrap().cert.pem()
+    }
+
+    #[test]
+    fn rules_and_names_wait_for_the_last_stage() {
+        let mut named = ClusterSpec::named("app");
+        check_spec(&named, TrustStage::Shared).unwrap();
+        named.tls.names.push("db.example.com".to_string());
+        for spec in [named, with_ca(&ca())] {
+            assert!(matches!(check_spec(&spec, TrustStage::OwnLeaves), Err(Rejected::Conflict { .. })));
+            check_spec(&spec, TrustStage::NodeKeys).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_damaged_certificate_is_named_by_its_number() {
+        for second in
+            ["-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", "-----BEGIN CERTIFICATE-----\nAAAA\n"]
+        {
+            let refused = check_spec(&with_ca(&(ca() + second)), TrustStage::NodeKeys).unwrap_err().to_string();
+            assert!(refused.contains("clients.client_ca: certificate 2"), "{refused}");
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! Tells libldap which CA to trust, and how long to wait. `pg_hba.conf` has options for neither.
+//!
+//! Each backend initializes libldap at its first LDAP login, and reads the file `ldaprc` in its working directory, which is the data
+//! directory. So a change applies to the next login. An environment variable would need a restart.
+
+use crate::atomic_files::{self, Survives};
+use crate::instance::InstanceConfig;
+use std::io;
+
+/// A login holds a connection slot while it waits for the directory, and ignores `authentication_timeout`.
+const WAIT_SECONDS_MAX: u32 = 5;
+
+/// Writes the files if the spec names a directory server.
+pub(super) fn write_files(config: &InstanceConfig) -> io::Result<()> {
+    let Some(ldap) = &config.clients.ldap else { return Ok(()) };
+    let (owner, directory) = (config.owner(), config.run_file("ldap"));
+    atomic_files::ensure_directory(&directory, owner)?;
+    atomic_files::ensure(&directory.join("ca.crt"), ldap.ca.as_bytes(), owner, Survives::Processes)?;
+    // Both CA settings override the host's `ldap.conf`. `TCP_USER_TIMEOUT` limits the connection attempt, because with `NETWORK_TIMEOUT`
+    // libldap 2.5 waits for a TLS handshake in a busy loop.
+    let text = format!(
+        "# Written by pgstead; changes are overwritten.\n\
+         TLS_CACERT {0}/ca.crt\n\
+         TLS_CACERTDIR {0}\n\
+         TLS_REQCERT demand\n\
+         TIMEOUT {WAIT_SECONDS_MAX}\n\
+         TCP_USER_TIMEOUT {WAIT_SECONDS_MAX}000\n\
+         KEEPALIVE_IDLE 2\n\
+         KEEPALIVE_INTERVAL 1\n\
+         KEEPALIVE_PROBES 3\n",
+        directory.display()
+    );
+    atomic_files::ensure(&config.data_dir.join("ldaprc"), text.as_bytes(), owner, Survives::Processes)
+}
